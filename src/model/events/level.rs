@@ -33,8 +33,10 @@ impl Level {
     pub const CALENDARS: Level = Level(6);
     /// Tasks that workers fetch from queues.
     pub const QUEUES: Level = Level(7);
+    /// Stricter rules for worker leases, expiry and restored clusters.
+    pub const SAFETY: Level = Level(8);
     /// What this version knows.
-    pub const NEWEST: Level = Level::QUEUES;
+    pub const NEWEST: Level = Level::SAFETY;
 }
 
 impl std::fmt::Display for Level {
