@@ -5,10 +5,9 @@
 //! see each other. A scripted receiver in this process plays the targets.
 #![allow(clippy::disallowed_methods)] // reason: a black-box test lives in real time
 
+mod support;
+
 mod contract {
-    pub mod http;
-    pub mod node;
-    pub mod receiver;
     pub mod task;
 
     mod access;

@@ -18,8 +18,8 @@ use crate::due::Ran;
 use crate::product::{About, Client, Product, Tasks, launch, ready, version};
 use crate::request::payload;
 use crate::server::Server;
-use crate::support::node::free_port;
 use crate::support::now_ms;
+use crate::support::ports::free_port;
 
 /// Field numbers of its messages, as bytes before a field that has a length.
 mod field {

@@ -17,8 +17,8 @@ use crate::line::Line;
 use crate::product::{About, Client, Product, TAKEN, Tasks, launch, version};
 use crate::request::payload;
 use crate::server::Server;
-use crate::support::node::free_port;
 use crate::support::now_ms;
+use crate::support::ports::free_port;
 
 /// Not the one in the path: that is for root and the user `rabbitmq` only, and has a place of its own.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";

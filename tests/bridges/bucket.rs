@@ -10,7 +10,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::binary;
 use crate::support::work::{metric, read, submit_surely, task};
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 
 /// Larger than one part of an upload.
 const LARGE: usize = 40 << 20;
@@ -84,8 +84,8 @@ fn a_bucket_is_as_good_as_a_folder() {
     let mut old = old.start();
     let mut client = old.client(1);
     let one = task("one", now_ms() + 3_600_000, "http://127.0.0.1:9/");
-    submit_surely(&mut client, &one, seconds(10));
-    wait_for("a regular backup", seconds(20), || {
+    submit_surely(&mut client, &one);
+    wait_for("a regular backup", || {
         (metric(&mut client, "horolog_backup_overdue") == 0).then_some(())
     });
     let list = objects.get("/backups?prefix=nightly/").unwrap().text();
@@ -126,7 +126,7 @@ fn an_upload_that_is_cut_off_leaves_what_was_there() {
     for n in 0..LARGE.div_ceil(PAYLOAD) {
         let mut large = task(&n.to_string(), now_ms() + 3_600_000, "http://127.0.0.1:9/");
         large["target"]["http"]["body"] = noise(n as u64).into();
-        submit_surely(&mut cluster.client(1), &large, seconds(10));
+        submit_surely(&mut cluster.client(1), &large);
     }
     let whole = cluster.client(1).get("/v1/backup").unwrap().body;
     assert!(whole.len() > LARGE);
@@ -145,9 +145,7 @@ fn an_upload_that_is_cut_off_leaves_what_was_there() {
         let head = b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n";
         connection.write_all(head).unwrap();
         connection.write_all(&whole[..whole.len() - 8]).unwrap();
-        wait_for("an upload", seconds(20), || {
-            (uploads(&mut objects) == 1).then_some(())
-        });
+        wait_for("an upload", || (uploads(&mut objects) == 1).then_some(()));
         match killed {
             true => save.kill().unwrap(),
             false => drop(connection),

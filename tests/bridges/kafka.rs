@@ -130,10 +130,10 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
         produce(&producer, "orders", key, value);
     }
     producer.flush(seconds(10)).unwrap();
-    wait_for("all tasks to be done", seconds(60), || {
+    wait_for("all tasks to be done", || {
         (count(&mut client, "done")? == TASKS).then_some(())
     });
-    wait_for("all records to be taken", seconds(20), || {
+    wait_for("all records to be taken", || {
         let orders = bridge(&mut client, "orders")?;
         (orders["passed"] == TASKS && orders["rejected"] == bad.len()).then_some(())
     });
@@ -151,7 +151,7 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
         assert!(!reason.unwrap().value.unwrap().is_empty(), "{key}");
     }
     let expected: BTreeSet<String> = (0..TASKS).map(|n| format!("{APP}/o-{n}")).collect();
-    let told = wait_for("all outcomes to be told", seconds(20), || {
+    let told = wait_for("all outcomes to be told", || {
         let told = consume(&broker, "outcomes");
         (told.len() as u64 >= 2 * TASKS).then_some(told)
     });
@@ -179,7 +179,7 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
     producer.flush(seconds(10)).unwrap();
     let resumed = client.post("/v1/bridges/orders/resume", &json!({}));
     assert_eq!(resumed.unwrap().status, 200);
-    wait_for("the late one", seconds(20), || {
+    wait_for("the late one", || {
         let answer = client.get(&format!("/v1/tasks/{APP}/late")).ok()?;
         answer.is_ok().then_some(())
     });
@@ -243,7 +243,7 @@ fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
     };
     let mut looked = 0;
     for kill in 1..=4 {
-        wait_for("a part of the tasks", seconds(300), || {
+        wait_for("a part of the tasks", || {
             (tasks(&cluster)? >= good * kill / 5).then_some(())
         });
         match kill {
@@ -278,11 +278,9 @@ fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
         looked > 500,
         "offsets were committed while it ran: {looked}"
     );
-    wait_for("all tasks", seconds(300), || {
-        (tasks(&cluster)? >= good).then_some(())
-    });
+    wait_for("all tasks", || (tasks(&cluster)? >= good).then_some(()));
     let mut client = cluster.client(1);
-    let bridge = wait_for("the last batch to be noted", seconds(60), || {
+    let bridge = wait_for("the last batch to be noted", || {
         let bridge = bridge(&mut client, "orders")?;
         let places = bridge["places"].as_object()?.values();
         let places = places.filter_map(|place| place.as_str()?.parse::<u64>().ok());

@@ -150,7 +150,7 @@ fn both_worlds_share_the_topics_and_each_task_is_called_once() {
     let cluster = beside(&kafka, &redis);
     let mut client = cluster.client(1);
     let receiver = Receiver::start();
-    wait_for("the bridge to read", seconds(20), || {
+    wait_for("the bridge to read", || {
         (bridge(&mut client, "old")?["places"].as_object()?.len() == 9).then_some(())
     });
     // Until horolog can say what is its own, the old ones call as well.
@@ -159,7 +159,7 @@ fn both_worlds_share_the_topics_and_each_task_is_called_once() {
     });
     assert!(client.post("/submit", &first).unwrap().is_ok());
     let mut claims = connect(&redis);
-    wait_for("a claim", seconds(20), || {
+    wait_for("a claim", || {
         claims
             .get::<_, Option<i64>>("task:shop:first")
             .unwrap()
@@ -181,7 +181,7 @@ fn both_worlds_share_the_topics_and_each_task_is_called_once() {
         sent.insert(id);
         pass(std::time::Duration::from_millis(10));
     }
-    let done = wait_for("all tasks to be called", seconds(30), || {
+    let done = wait_for("all tasks to be called", || {
         let stats = client.get("/v1/stats").ok()?.json();
         (stats["tasks"]["done"].as_u64()? >= sent.len() as u64).then_some(stats)
     });

@@ -13,7 +13,7 @@ use crate::support::cluster::Cluster;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, list, submit_all, task};
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 
 /// Each of so many tasks is due long after the test.
 const LATER_EACH: u64 = 50;
@@ -91,9 +91,7 @@ fn outage(tasks: u64, within: u64) {
     // The first seventh of the calls has all servers, and so has the last.
     let called = |sevenths: u64| {
         let calls = usize::try_from(sevenths * (tasks - tasks / LATER_EACH) / 7).unwrap();
-        wait_for("calls", seconds(within + 60), || {
-            (receiver.count() >= calls).then_some(())
-        });
+        wait_for("calls", || (receiver.count() >= calls).then_some(()));
     };
     let mut away = Vec::new();
     for (n, server) in [&mut kafka, &mut redis, &mut postgres]
@@ -112,7 +110,7 @@ fn outage(tasks: u64, within: u64) {
         server.start();
         away.push((from, now_ms()));
     }
-    receiver.wait_tasks((tasks - tasks / LATER_EACH) as usize, seconds(within + 60));
+    receiver.wait_tasks((tasks - tasks / LATER_EACH) as usize);
     let late = |is_away: bool| {
         let is_due = |due| away.iter().any(|(from, to)| (*from..*to).contains(&due));
         let arrivals = receiver.arrivals().into_iter();
@@ -130,7 +128,7 @@ fn outage(tasks: u64, within: u64) {
     );
     receiver.assert_sound();
 
-    let expected = wait_for("the end of all tasks", seconds(60), || {
+    let expected = wait_for("the end of all tasks", || {
         let tasks = list(&mut client, "");
         let is_over = |task: &Value| task["stage"] == "done" || task["attempt"] == 0;
         tasks.values().all(is_over).then_some(tasks)
@@ -138,7 +136,7 @@ fn outage(tasks: u64, within: u64) {
     assert_eq!(expected.len() as u64, tasks);
 
     let mut database = Database::connect(&url);
-    wait_for("the table to be equal", seconds(120), || {
+    wait_for("the table to be equal", || {
         let rows = database.ask(
             "SELECT task_id, stage, CAST(due_at AS TEXT), CAST(attempt AS TEXT), \
              CAST(finished_at AS TEXT) FROM horolog_tasks"
@@ -156,7 +154,7 @@ fn outage(tasks: u64, within: u64) {
     });
 
     let mut redis = super::redis::connect(&redis);
-    wait_for("the stages to be equal", seconds(120), || {
+    wait_for("the stages to be equal", || {
         let keys: Vec<String> = expected
             .keys()
             .map(|id| format!("task:{APP}:{id}"))
@@ -179,7 +177,7 @@ fn outage(tasks: u64, within: u64) {
         .iter()
         .map(|(id, task)| (id.clone(), kinds(task)))
         .collect();
-    wait_for("every outcome in the topic", seconds(120), || {
+    wait_for("every outcome in the topic", || {
         let mut told: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for message in consume(&kafka, "outcomes") {
             let event: Value = serde_json::from_slice(message.payload().unwrap()).unwrap();

@@ -8,12 +8,12 @@ use super::shown::{bridge, count};
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, task};
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 
 pub fn connect(server: &Server) -> Connection {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}", server.port)).unwrap();
     // One that has just begun to listen may still be loading its data.
-    wait_for("Redis to answer", seconds(30), || {
+    wait_for("Redis to answer", || {
         let mut redis = client.get_connection().ok()?;
         redis::cmd("PING").exec(&mut redis).ok().map(|()| redis)
     })
@@ -67,21 +67,21 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
     let _: () = redis.lpush("orders", "hello").unwrap();
     let cluster = cluster(&server).start();
     let mut client = cluster.client(1);
-    wait_for("all tasks to be done", seconds(60), || {
+    wait_for("all tasks to be done", || {
         (count(&mut client, "done")? == 2 * EACH).then_some(())
     });
     let rejected: Vec<String> = redis.lrange("{orders}:rejected", 0, -1).unwrap();
     assert_eq!(rejected, ["hello"]);
-    wait_for("nothing to be left", seconds(10), || {
+    wait_for("nothing to be left", || {
         let [left, taken]: [u64; 2] =
             ["orders", "{orders}:horolog"].map(|l| redis.llen(l).unwrap());
         (left + taken == 0).then_some(())
     });
-    wait_for("the stages", seconds(10), || {
+    wait_for("the stages", || {
         let done = |n| stage(&mut redis, &format!("list-{n}")) == Some(2);
         (0..EACH).all(done).then_some(())
     });
-    wait_for("the events", seconds(10), || {
+    wait_for("the events", || {
         let events: u64 = redis.xlen("events").unwrap();
         (events >= 2 * EACH).then_some(())
     });
@@ -94,7 +94,7 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
     let asked = [("stream", "yesterday"), ("list", "oldest"), ("stages", "x")];
     assert_eq!(asked.map(|(name, place)| from(name, place)), [422; 3]);
     assert_eq!(from("stream", "oldest"), 200);
-    wait_for("the stream to be read again", seconds(20), || {
+    wait_for("the stream to be read again", || {
         let stream = bridge(&mut client, "stream")?;
         (stream["passed"] == 2 * EACH && stream["lag"] == 0).then_some(())
     });
@@ -105,18 +105,18 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
     let mut far = task("far", now_ms() + 86_400_000, &receiver.url);
     far["labels"] = json!({ "order": "17" });
     assert_eq!(client.post("/v1/tasks", &far).unwrap().status, 201);
-    wait_for("the bridge to say what is wrong", seconds(30), || {
+    wait_for("the bridge to say what is wrong", || {
         bridge(&mut client, "stages")?["error"]
             .as_str()
             .map(str::to_owned)
     });
     server.start();
     let mut redis = connect(&server);
-    wait_for("the stage of the new one", seconds(60), || {
+    wait_for("the stage of the new one", || {
         (stage(&mut redis, "far") == Some(0)).then_some(())
     });
     client.delete(&format!("/v1/tasks/{APP}/far")).unwrap();
-    wait_for("its end", seconds(20), || {
+    wait_for("its end", || {
         (stage(&mut redis, "far") == Some(2)).then_some(())
     });
     let ttl: i64 = redis.pttl(format!("task:{APP}:far")).unwrap();
@@ -158,10 +158,8 @@ fn old_cron_nodes_are_understood_and_served() {
         "nonsense",
     ];
     let _: () = redis.lpush("node-1", &messages).unwrap();
-    wait_for("two runs", seconds(20), || {
-        (receiver.count() == 2).then_some(())
-    });
-    wait_for("the others to be set aside", seconds(20), || {
+    wait_for("two runs", || (receiver.count() == 2).then_some(()));
+    wait_for("the others to be set aside", || {
         let rejected: Vec<String> = redis.lrange("{node-1}:rejected", 0, -1).unwrap();
         (rejected == ["nonsense", "shop.unknown"]).then_some(())
     });
@@ -171,7 +169,7 @@ fn old_cron_nodes_are_understood_and_served() {
     let message = json!({ "taskId": "shop.report", "targetNode": "node-2" });
     task["target"] = json!({ "invoke": "node_2.send", "params": message });
     assert_eq!(client.post("/v1/tasks", &task).unwrap().status, 201);
-    let sent: Vec<String> = wait_for("the message", seconds(20), || {
+    let sent: Vec<String> = wait_for("the message", || {
         let sent: Vec<String> = redis.lrange("node-2", 0, -1).unwrap();
         (!sent.is_empty()).then_some(sent)
     });
@@ -195,10 +193,10 @@ fn a_cluster_at_an_older_level_says_so_and_goes_on() {
     client
         .post("/v1/tasks", &task("a", now_ms(), &receiver.url))
         .unwrap();
-    wait_for("a task as ever", seconds(20), || {
+    wait_for("a task as ever", || {
         (count(&mut client, "done")? == 1).then_some(())
     });
-    wait_for("the reason", seconds(20), || {
+    wait_for("the reason", || {
         let said = cluster.nodes[0].said();
         let said = said
             .lines()
@@ -208,10 +206,10 @@ fn a_cluster_at_an_older_level_says_so_and_goes_on() {
     let waiting: u64 = redis.llen("orders").unwrap();
     assert_eq!(waiting, 1, "nothing is taken that could not be noted");
 
-    cluster.node(1).terminate(seconds(20));
+    cluster.node(1).terminate();
     cluster.node(1).env.retain(|(name, _)| name != LEVEL);
     cluster.node(1).start();
-    wait_for("the message to become a task", seconds(30), || {
+    wait_for("the message to become a task", || {
         (count(&mut client, "done")? == 2).then_some(())
     });
 }
@@ -227,7 +225,7 @@ fn a_cluster_of_three_servers() {
         .iter()
         .map(|s| format!("redis://127.0.0.1:{}", s.port));
     let client = redis::cluster::ClusterClient::new(urls).unwrap();
-    let mut redis = wait_for("the cluster", seconds(30), || client.get_connection().ok());
+    let mut redis = wait_for("the cluster", || client.get_connection().ok());
     let receiver = Receiver::start();
     for n in 0..EACH {
         let order = |kind: &str| task(&format!("{kind}-{n}"), now_ms(), &receiver.url).to_string();
@@ -239,10 +237,10 @@ fn a_cluster_of_three_servers() {
     let servers: Vec<&Server> = servers.iter().collect();
     let cluster = cluster_at(&servers).start();
     let mut client = cluster.client(1);
-    wait_for("all tasks to be done", seconds(60), || {
+    wait_for("all tasks to be done", || {
         (count(&mut client, "done")? == 2 * EACH).then_some(())
     });
-    wait_for("their stages and events", seconds(20), || {
+    wait_for("their stages and events", || {
         let stage = |n| {
             redis
                 .get::<_, Option<u8>>(format!("task:{APP}:stream-{n}"))

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-use crate::support::node::free_port;
-use crate::support::{seconds, wait_for};
+use crate::support::ports::free_port;
+use crate::support::{skip, wait_for};
 
 /// A server's process; dropping it ends it.
 pub struct Server {
@@ -42,7 +42,7 @@ impl Server {
     pub fn start(&mut self) {
         let log = self.dir.path().join("log");
         let log = File::options().create(true).append(true).open(log).unwrap();
-        wait_for("the server to listen", seconds(60), || {
+        wait_for("the server to listen", || {
             // PostgreSQL gives up while processes of the killed server are still ending.
             let child = self.child.as_mut().map(|child| child.try_wait().unwrap());
             if !matches!(child, Some(None)) {
@@ -95,16 +95,11 @@ impl Drop for Server {
     }
 }
 
-/// Says that a test is skipped, because this machine lacks a server.
-pub fn skipped(server: &str) {
-    eprintln!("skipped: there is no {server} on this machine; .ci/run says how to install it");
-}
-
 /// One broker of Kafka, without ZooKeeper. `None`: it is not installed.
 pub fn kafka() -> Option<Server> {
     let libs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/kafka");
     if !libs.join("kafka_2.13-4.4.0.jar").exists() {
-        skipped("Kafka");
+        skip("Kafka in target/kafka", "see .ci/run");
         return None;
     }
     let dir = TempDir::with_prefix("horolog-kafka-").unwrap();
@@ -146,7 +141,7 @@ pub fn redis() -> Option<Server> {
         .output()
         .is_err()
     {
-        skipped("Redis");
+        skip("Redis", "apt-get install redis-server");
         return None;
     }
     Some(start_redis(Vec::new()))
@@ -219,7 +214,7 @@ pub fn postgres_with(more: &'static [&str]) -> Option<Server> {
         .filter_map(|entry| Some(entry.ok()?.path().join("bin")))
         .max();
     let Some(bin) = bin else {
-        skipped("PostgreSQL");
+        skip("PostgreSQL", "apt-get install postgresql");
         return None;
     };
     let dir = TempDir::with_prefix("horolog-postgres-").unwrap();
@@ -248,7 +243,7 @@ pub fn postgres_with(more: &'static [&str]) -> Option<Server> {
 /// MariaDB. `None`: it is not installed.
 pub fn mariadb() -> Option<Server> {
     if !Path::new("/usr/sbin/mariadbd").exists() {
-        skipped("MariaDB");
+        skip("MariaDB", "apt-get install mariadb-server");
         return None;
     }
     let dir = TempDir::with_prefix("horolog-mariadb-").unwrap();
@@ -280,7 +275,10 @@ pub fn mariadb() -> Option<Server> {
 pub fn s3() -> Option<Server> {
     let moto = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/moto/bin/moto_server");
     if !moto.exists() {
-        skipped("moto");
+        skip(
+            "moto",
+            "python3 -m venv target/moto && target/moto/bin/pip install 'moto[server]'",
+        );
         return None;
     }
     let dir = TempDir::with_prefix("horolog-s3-").unwrap();

@@ -10,7 +10,7 @@ use crate::support::cluster::Cluster;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, list, task};
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 
 /// A connection of the test's own.
 pub struct Database {
@@ -26,7 +26,7 @@ impl Database {
             .build()
             .unwrap();
         // A database that has just begun to listen may still be getting ready.
-        let connection = wait_for("the database", seconds(30), || {
+        let connection = wait_for("the database", || {
             runtime.block_on(AnyConnection::connect(url)).ok()
         });
         Database {
@@ -113,11 +113,11 @@ fn in_both_directions(url: &str) {
 
     let cluster = cluster.start();
     let mut client = cluster.client(1);
-    wait_for("all tasks", seconds(60), || {
+    wait_for("all tasks", || {
         let done = count(&mut client, "done")? + count(&mut client, "scheduled")?;
         (done == TASKS && count(&mut client, "scheduled")? == TASKS / 3).then_some(())
     });
-    let rejected = wait_for("the outbox to be empty", seconds(20), || {
+    let rejected = wait_for("the outbox to be empty", || {
         let left = database.ask(format!("SELECT {} FROM outbox", text(url, "id")));
         let rejected = || database.ask("SELECT reason FROM outbox_rejected".into());
         left.is_empty().then(rejected)
@@ -154,7 +154,7 @@ fn in_both_directions(url: &str) {
                     && labels == task["labels"]
             })
     };
-    wait_for("the table to be equal", seconds(30), || {
+    wait_for("the table to be equal", || {
         let tasks: BTreeMap<String, Value> = list(&mut client, "").into_iter().collect();
         let rows = rows(&mut database);
         (rows.len() == tasks.len() && same(&rows, &tasks)).then_some(())

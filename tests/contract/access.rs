@@ -5,10 +5,12 @@ use serde_json::{Value, json};
 use std::io::Write as _;
 use std::net::{IpAddr, ToSocketAddrs};
 
-use super::http::{Answer, connect, read, send};
-use super::node::{Node, cli, free, until};
-use super::receiver::receiver;
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::http::{Answer, connect, read, send};
+use crate::support::node::{Node, cli};
+use crate::support::ports::free_address;
+use crate::support::receiver::receiver;
+use crate::support::{skip, wait_for};
 
 const TOKEN: (&str, &str) = ("HOROLOG_API_TOKEN", "t0ken");
 const SECRET: (&str, &str) = ("HOROLOG_CLUSTER_SECRET", "s3cret");
@@ -27,7 +29,7 @@ fn ask(node: &Node, method: &str, path: &str, bearer: Option<&str>, body: &Value
 
 #[test]
 fn each_path_asks_for_its_credential() {
-    let node = Node::start(&[TOKEN, SECRET, ("HOROLOG_CALLBACKS_PRIVATE", "true")]);
+    let node = Node::single(&[TOKEN, SECRET, ("HOROLOG_CALLBACKS_PRIVATE", "true")]);
     for path in ["/livez", "/readyz"] {
         node.get(path).expect(200);
     }
@@ -90,7 +92,7 @@ fn each_path_asks_for_its_credential() {
     )
     .json();
     assert_eq!(events["events"][0]["by"], "token");
-    assert!(!node.log().contains("t0ken") && !node.log().contains("s3cret"));
+    assert!(!node.said().contains("t0ken") && !node.said().contains("s3cret"));
     // The command line hands the token on.
     let words = [
         "task",
@@ -109,7 +111,7 @@ fn each_path_asks_for_its_credential() {
 fn beyond_loopback_nothing_starts_without_both() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
-    let (http, peer) = (free().port(), free());
+    let (http, peer) = (free_address().port(), free_address());
     let (everywhere, peer) = (format!("0.0.0.0:{http}"), peer.to_string());
     let words = [
         "serve",
@@ -154,12 +156,12 @@ fn a_token_is_changed_without_a_gap() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "old\n").unwrap();
-    let node = Node::start(&[("HOROLOG_API_TOKEN_FILE", file.to_str().unwrap())]);
+    let node = Node::single(&[("HOROLOG_API_TOKEN_FILE", file.to_str().unwrap())]);
     let status = |token: &str| ask(&node, "GET", "/v1/stats", Some(token), &Value::Null).status;
     let change = |text: &str, token: &str, becomes: u16, kept: &str| {
         std::fs::write(&file, text).unwrap();
         node.signal(Signal::HUP);
-        until("the change", PATIENCE, || {
+        wait_for("the change", || {
             assert_eq!(status(kept), 200, "{text:?}");
             (status(token) == becomes).then_some(())
         });
@@ -170,15 +172,15 @@ fn a_token_is_changed_without_a_gap() {
     // An empty file opens nothing and closes nothing.
     std::fs::write(&file, "").unwrap();
     node.signal(Signal::HUP);
-    until("a word about it", PATIENCE, || {
-        node.log().contains("api.token_file: ").then_some(())
+    wait_for("a word about it", || {
+        node.said().contains("api.token_file: ").then_some(())
     });
     assert_eq!((status("new"), status("")), (200, 401));
 }
 
 #[test]
 fn metrics_and_internal_paths_have_tokens_of_their_own() {
-    let node = Node::start(&[
+    let node = Node::single(&[
         TOKEN,
         SECRET,
         ("HOROLOG_API_METRICS_TOKEN", "m3trics"),
@@ -201,7 +203,7 @@ fn metrics_and_internal_paths_have_tokens_of_their_own() {
 /// What browsers send for a page whose name its owner has pointed to this machine.
 #[test]
 fn a_page_of_somebody_else_gets_nothing_from_a_node_without_a_token() {
-    let node = Node::start(&[("HOROLOG_API_HOSTS", "jobs.example.com")]);
+    let node = Node::single(&[("HOROLOG_API_HOSTS", "jobs.example.com")]);
     let sent = task("a-page", "a", "http://127.0.0.1:9/");
     let ask = |method: &str, path: &str, headers: &[(&str, &str)]| {
         let mut head = format!("{method} {path} HTTP/1.1\r\nconnection: close\r\n");
@@ -256,7 +258,7 @@ fn secrets_come_from_files_as_well() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "t0ken\n").unwrap();
-    let node = Node::start(&[("HOROLOG_API_TOKEN_FILE", file.to_str().unwrap())]);
+    let node = Node::single(&[("HOROLOG_API_TOKEN_FILE", file.to_str().unwrap())]);
     ask(&node, "GET", "/v1/stats", None, &Value::Null).problem(401);
     ask(&node, "GET", "/v1/stats", Some("t0ken"), &Value::Null).expect(200);
     // A token alone guards the inner paths too.
@@ -337,7 +339,10 @@ fn a_node_that_others_reach_calls_no_private_address() {
     .problem(422);
     // A name says nothing at submit; the address that it leads to is looked at when connecting.
     let Some(name) = private_name() else {
-        eprintln!("skipped: this machine knows no name with a private address");
+        skip(
+            "a host name with a private address",
+            "add one to /etc/hosts",
+        );
         return;
     };
     let once = json!({ "retry": { "attempts": 1 } });
@@ -346,7 +351,7 @@ fn a_node_that_others_reach_calls_no_private_address() {
         once,
     );
     ask(&node, "POST", "/v1/tasks", Some("t0ken"), &named).expect(201);
-    let dead = until("it is dead", PATIENCE, || {
+    let dead = wait_for("it is dead", || {
         let now = ask(
             &node,
             "GET",
@@ -369,7 +374,7 @@ fn a_node_that_others_reach_calls_no_private_address() {
 fn a_token_closes_the_own_network_on_loopback_too() {
     let url = receiver().url("/a-token");
     let submit = |settings: &[(&str, &str)]| {
-        let node = Node::start(settings);
+        let node = Node::single(settings);
         ask(
             &node,
             "POST",
@@ -403,7 +408,7 @@ fn what_is_allowed_is_called() {
 
 #[test]
 fn what_is_denied_is_not_called_even_from_loopback() {
-    let node = Node::start(&[("HOROLOG_CALLBACKS_DENY", "127.0.0.2,bad.example.org")]);
+    let node = Node::single(&[("HOROLOG_CALLBACKS_DENY", "127.0.0.2,bad.example.org")]);
     for url in ["http://127.0.0.2/", "http://bad.example.org/"] {
         let detail = node
             .post("/v1/tasks", &task("a-deny", "a", url))
@@ -416,12 +421,12 @@ fn what_is_denied_is_not_called_even_from_loopback() {
 fn each_request_leaves_a_line() {
     let dir = tempfile::tempdir().unwrap();
     let logs = dir.path().join("logs");
-    let node = Node::start(&[("HOROLOG_ACCESS_LOG_DIR", logs.to_str().unwrap())]);
+    let node = Node::single(&[("HOROLOG_ACCESS_LOG_DIR", logs.to_str().unwrap())]);
     node.get("/uuid").expect(200);
     node.get("/v1/tasks/nobody/nothing?read=local").problem(404);
     node.post("/v1/tasks", &json!({})).problem(422);
     node.get("/%0aforged").problem(404);
-    let lines = until("the lines", PATIENCE, || {
+    let lines = wait_for("the lines", || {
         let file = std::fs::read_dir(&logs).ok()?.next()?.ok()?;
         let name = file.file_name().into_string().unwrap();
         let day = name.strip_prefix("access.")?.strip_suffix(".log")?;

@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 
-use super::http::{self, Answer, connect};
-use super::node::{shared, until};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::http::{self, Answer, connect};
+use crate::support::node::shared;
+use crate::support::wait_for;
 
 const URL: &str = "http://127.0.0.1:9/hook";
 const NDJSON: &[(&str, &str)] = &[("content-type", "application/x-ndjson")];
@@ -159,8 +160,8 @@ fn a_body_that_breaks_off_is_said_to() {
     stream.shutdown(std::net::Shutdown::Write).unwrap();
     // Whoever stops half-way may hear nothing; what came whole is kept, and the node lives.
     let _ = http::read(&mut stream);
-    until("the first line", PATIENCE, || {
+    wait_for("the first line", || {
         (node.get("/v1/tasks/b-broken/a").status == 200).then_some(())
     });
-    assert!(!node.log().contains("panicked"), "{}", node.log());
+    assert!(!node.said().contains("panicked"), "{}", node.said());
 }

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::node::shared;
 use super::task::{task, with};
+use crate::support::node::shared;
 
 const URL: &str = "http://127.0.0.1:9/hook";
 
@@ -84,7 +84,8 @@ fn a_long_walk_goes_on_where_it_ended() {
     }
     let ndjson = &[("content-type", "application/x-ndjson")];
     let http = shared().http;
-    super::http::send(http, "POST", "/v1/tasks/batch", ndjson, lines.as_bytes()).expect(200);
+    crate::support::http::send(http, "POST", "/v1/tasks/batch", ndjson, lines.as_bytes())
+        .expect(200);
     let mut body = json!({ "filter": { "app": "k-long" }, "action": "cancel" });
     let (mut changed, mut requests) = (0, 0);
     loop {

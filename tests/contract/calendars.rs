@@ -1,15 +1,14 @@
 //! Named calendars: schedules do not run on their days, and say which one was the reason.
 
 use serde_json::{Value, json};
-use std::time::Duration;
 
-use super::node::{now, shared, until};
-use super::receiver::receiver;
+use crate::support::node::shared;
+use crate::support::receiver::receiver;
+use crate::support::{now_ms, wait_for};
 
 const HOUR_MS: u64 = 3_600_000;
-const SOON: Duration = Duration::from_secs(20);
 
-fn put(name: &str, calendar: &Value) -> super::http::Answer {
+fn put(name: &str, calendar: &Value) -> crate::support::http::Answer {
     shared().send("PUT", &format!("/v1/calendars/{name}"), &[], calendar)
 }
 
@@ -26,7 +25,7 @@ fn fires(id: &str) -> Vec<Value> {
 }
 
 fn frozen_now() -> Value {
-    json!({ "freezes": [{ "from": now() - HOUR_MS, "to": now() + HOUR_MS }] })
+    json!({ "freezes": [{ "from": now_ms() - HOUR_MS, "to": now_ms() + HOUR_MS }] })
 }
 
 #[test]
@@ -95,14 +94,12 @@ fn what_a_calendar_excludes_is_skipped_with_a_line_that_names_it() {
     let calendars = json!({ "calendars": { "except": ["c-freeze"] }, "every": "1s" });
     node.post("/v1/schedules", &schedule("c.freeze", calendars))
         .expect(201);
-    let skipped = until("an occurrence that is skipped", SOON, || {
-        fires("c.freeze").pop()
-    });
+    let skipped = wait_for("an occurrence that is skipped", || fires("c.freeze").pop());
     let told = ["outcome", "reason", "calendar"].map(|member| &skipped[member]);
     assert_eq!(told, ["skipped", "calendar", "c-freeze"]);
     // The freeze is over: the next occurrences run, and nothing is left out.
     put("c-freeze", &json!({ "note": "over" })).expect(200);
-    until("a run", SOON, || {
+    wait_for("a run", || {
         let fires = fires("c.freeze");
         fires
             .iter()

@@ -2,9 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, free, now, shared, until};
-use super::receiver::{Arrival, Reply, receiver};
-use super::task::{PATIENCE, millis, path, task, with};
+use super::task::{millis, path, task, with};
+use crate::support::node::{Node, shared};
+use crate::support::ports::free_address;
+use crate::support::receiver::{Arrival, Reply, receiver};
+use crate::support::{now_ms, wait_for};
 
 /// Retries at once, so that a case does not wait.
 fn quick(attempts: u32) -> Value {
@@ -13,7 +15,7 @@ fn quick(attempts: u32) -> Value {
 
 fn gaps(seen: &[Arrival]) -> Vec<u64> {
     seen.windows(2)
-        .map(|pair| pair[1].at - pair[0].at)
+        .map(|pair| pair[1].at_ms - pair[0].at_ms)
         .collect()
 }
 
@@ -23,7 +25,7 @@ fn headers_and_body_are_as_the_contract_says() {
     let url = receiver().on("/headers", |n| {
         Reply::Status(if n == 0 { 500 } else { 200 })
     });
-    let due = now() + 300;
+    let due = now_ms() + 300;
     let mut sent = with(task("c-head", "order:17", &url), quick(3));
     sent["due_at"] = json!(due);
     sent["target"]["http"]["method"] = json!("PUT");
@@ -33,11 +35,11 @@ fn headers_and_body_are_as_the_contract_says() {
     let raw = sent
         .to_string()
         .replace("\"method\"", "\"body\":{ \"n\": 1.0 },\"method\"");
-    super::http::send(node.http, "POST", "/v1/tasks", &[], raw.as_bytes()).expect(201);
+    crate::support::http::send(node.http, "POST", "/v1/tasks", &[], raw.as_bytes()).expect(201);
     let seen = receiver().wait("/headers", 2);
     for (n, arrival) in seen.iter().enumerate() {
         assert_eq!(arrival.method, "PUT");
-        assert!(arrival.at >= due, "{} ms early", due - arrival.at);
+        assert!(arrival.at_ms >= due, "{} ms early", due - arrival.at_ms);
         assert_eq!(arrival.body, br#"{ "n": 1.0 }"#);
         for (name, value) in [
             ("content-length", "12"),
@@ -51,7 +53,12 @@ fn headers_and_body_are_as_the_contract_says() {
         }
         assert_eq!(arrival.number("horolog-attempt"), n as u64 + 1);
         assert_eq!(millis(&json!(arrival.header("horolog-due"))), due);
-        assert!(arrival.number("webhook-timestamp").abs_diff(now() / 1_000) < 60);
+        assert!(
+            arrival
+                .number("webhook-timestamp")
+                .abs_diff(now_ms() / 1_000)
+                < 60
+        );
         assert!(arrival.headers.iter().all(|h| h.0 != "transfer-encoding"));
     }
     assert!(!seen[0].header("webhook-id").is_empty());
@@ -203,7 +210,7 @@ fn retry_after_is_a_minimum_for_that_task_only() {
     assert_eq!(receiver().seen("/later-429").len(), 1);
     for id in ["429", "503"] {
         let seen = receiver().wait(&format!("/later-{id}"), 2);
-        let gap = seen[1].at - seen[0].at;
+        let gap = seen[1].at_ms - seen[0].at_ms;
         assert!((2_000..4_000).contains(&gap), "{gap}");
         node.wait_stage("c-later", id, "done");
     }
@@ -306,7 +313,7 @@ fn broken_answers_are_failures() {
         let attempts = node.part("c-broken", id, "attempts");
         assert!(attempts[0]["error"].is_string(), "{id}: {attempts}");
     }
-    let url = format!("http://{}/", free());
+    let url = format!("http://{}/", free_address());
     node.submit(&with(task("c-broken", "refused", &url), quick(2)));
     let dead = node.wait_stage("c-broken", "refused", "dead");
     assert_eq!(dead["attempt"], 2);
@@ -360,7 +367,7 @@ fn what_has_not_started_by_expires_at_is_dead() {
     let url = receiver().url("/expired");
     let sent = with(
         task("c-expire", "past", &url),
-        json!({ "expires_at": now() - 1_000 }),
+        json!({ "expires_at": now_ms() - 1_000 }),
     );
     node.submit(&sent);
     let dead = node.wait_stage("c-expire", "past", "dead");
@@ -374,7 +381,7 @@ fn what_has_not_started_by_expires_at_is_dead() {
     assert!(receiver().seen("/expired").is_empty());
     let sent = with(
         task("c-expire", "future", &url),
-        json!({ "expires_at": now() + 60_000 }),
+        json!({ "expires_at": now_ms() + 60_000 }),
     );
     node.submit(&sent);
     node.wait_stage("c-expire", "future", "done");
@@ -464,8 +471,8 @@ fn running_is_left_alone() {
 #[test]
 fn a_slow_target_does_not_hold_up_another() {
     // Two calls at once to a target: the third task of the slow one waits, the fast one does not.
-    let node = Node::start(&[("HOROLOG_CALLBACKS_PER_TARGET", "2")]);
-    let slow = super::receiver::Receiver::start();
+    let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", "2")]);
+    let slow = crate::support::receiver::Receiver::start();
     let url = slow.on("/slow", |_| Reply::Gate);
     for id in ["a", "b", "c"] {
         node.submit(&task("c-slow", id, &url));
@@ -476,7 +483,7 @@ fn a_slow_target_does_not_hold_up_another() {
     assert_eq!(slow.seen("/slow").len(), 2);
     slow.open("/slow");
     slow.wait("/slow", 3);
-    let last = until("all three are done", PATIENCE, || {
+    let last = wait_for("all three are done", || {
         let stats = node.get("/v1/stats?app=c-slow").json();
         (stats["tasks"]["done"] == 4).then_some(stats)
     });

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::node::shared;
-use super::receiver::{Reply, receiver};
 use super::task::{path, task, with};
+use crate::support::node::shared;
+use crate::support::receiver::{Reply, receiver};
 
 const APP: &str = "c-chain";
 

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, cli, shared};
-use super::receiver::{Reply, receiver};
 use super::task::{task, with};
+use crate::support::node::{Node, cli, shared};
+use crate::support::receiver::{Reply, receiver};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 

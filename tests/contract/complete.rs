@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::http;
-use super::node::{now, shared};
-use super::receiver::{Reply, receiver};
 use super::task::{path, task, with};
+use crate::support::node::shared;
+use crate::support::receiver::{Reply, receiver};
+use crate::support::{http, now_ms};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 
@@ -85,9 +85,9 @@ fn accepted_and_never_done_is_tried_again() {
     node.submit(&with(task("d-never", "a", &url), more));
     let seen = receiver().wait("/never", 2);
     assert!(
-        seen[1].at - seen[0].at >= 450,
+        seen[1].at_ms - seen[0].at_ms >= 450,
         "{}",
-        seen[1].at - seen[0].at
+        seen[1].at_ms - seen[0].at_ms
     );
     node.wait_stage("d-never", "a", "done");
     assert_eq!(
@@ -109,7 +109,7 @@ fn accepted_and_never_done_is_tried_again() {
 fn a_done_task_never_fires() {
     let node = shared();
     let url = receiver().url("/never-fires");
-    let due = now() + 400;
+    let due = now_ms() + 400;
     node.submit(&with(task("d-early", "a", &url), json!({ "due_at": due })));
     let ended = done("d-early", "a", &json!({ "ok": true }))
         .expect(200)

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::http::{Answer, send};
-use super::node::Node;
 use super::task::{task, with};
+use crate::support::http::{Answer, send};
+use crate::support::node::Node;
 
 fn look(node: &Node, path: &str, cookie: &str) -> Answer {
     send(node.http, "GET", path, &[("cookie", cookie)], b"")
@@ -20,7 +20,7 @@ fn press(node: &Node, path: &str, cookie: &str, origin: Option<&str>, form: &str
 
 #[test]
 fn pages_show_what_users_wrote_as_text_and_buttons_do_what_they_say() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let own = format!("http://{}", node.http);
     let script = "<script>alert(1)</script>";
     let labels = json!({ "delay": "1h", "labels": { "note": script } });
@@ -73,7 +73,7 @@ fn pages_show_what_users_wrote_as_text_and_buttons_do_what_they_say() {
 #[test]
 fn a_question_changes_nothing_and_yes_reaches_every_task_that_is_named() {
     const TASKS: usize = 1_200;
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let own = format!("http://{}", node.http);
     let later = |app: &str, id: &str| {
         with(
@@ -99,7 +99,7 @@ fn a_question_changes_nothing_and_yes_reaches_every_task_that_is_named() {
 
 #[test]
 fn a_preview_reads_expressions_as_a_new_schedule_does() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let page = look(&node, "/ui/schedules/preview?cron=0+0+*%2F2+*+1", "");
     let page = page.expect(200).text();
     assert!(page.contains("Mon "), "{page}");
@@ -110,7 +110,7 @@ fn a_preview_reads_expressions_as_a_new_schedule_does() {
 
 #[test]
 fn who_signs_in_sees_what_the_token_allows() {
-    let node = Node::start(&[("HOROLOG_API_TOKEN", "0perator")]);
+    let node = Node::single(&[("HOROLOG_API_TOKEN", "0perator")]);
     let own = format!("http://{}", node.http);
     let sent = look(&node, "/ui/cluster", "").expect(303);
     let to = "/ui/sign-in?to=%2Fui%2Fcluster";
@@ -161,7 +161,7 @@ fn who_signs_in_sees_what_the_token_allows() {
 
 #[test]
 fn a_page_that_has_not_changed_is_not_sent_again() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let again = |seen: &str| send(node.http, "GET", "/ui/bridges", &[("x-again", seen)], b"");
     let first = again("").expect(200);
     assert!(
@@ -176,7 +176,7 @@ fn a_page_that_has_not_changed_is_not_sent_again() {
 
 #[test]
 fn a_proxy_is_told_from_a_page_of_another_site_by_the_names_that_are_listed() {
-    let node = Node::start(&[
+    let node = Node::single(&[
         ("HOROLOG_API_TOKEN", "0perator"),
         ("HOROLOG_API_HOSTS", "scheduler.example.com"),
     ]);

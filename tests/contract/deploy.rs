@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use super::node::shared;
+use crate::support::node::shared;
+use crate::support::skip;
 
 const ALERTS: &str = include_str!("../../deploy/alerts.yaml");
 const PROOFS: &str = include_str!("../../deploy/alerts.test.yaml");
@@ -84,7 +85,7 @@ fn every_alert_fires_and_stops() {
         .arg(proofs)
         .output();
     let Ok(ran) = ran else {
-        println!("skipped: promtool is not installed (Debian: prometheus)");
+        skip("promtool", "apt-get install prometheus");
         return;
     };
     let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
@@ -121,7 +122,7 @@ fn the_chart_renders_and_sets_what_there_is_to_set() {
     };
     let secret = ["--set", "existingSecret=keys", "--set", "monitoring=true"];
     let Some((sound, said)) = helm(&[&["lint", "--strict"][..], &secret].concat()) else {
-        println!("skipped: helm is not installed");
+        skip("helm", "see https://helm.sh/docs/intro/install/");
         return;
     };
     assert!(sound, "{said}");

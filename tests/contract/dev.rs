@@ -3,16 +3,16 @@
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
 
-use super::http::{Answer, send};
-use super::node::{BINARY, cli, until};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::http::{Answer, send};
+use crate::support::node::{binary, cli};
+use crate::support::ports::free_ports;
+use crate::support::{deadline, wait_for};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 
@@ -28,7 +28,7 @@ pub struct Dev {
 impl Dev {
     /// Starts it and waits for its line `ready`.
     pub fn start(port: u16, more: &[&str]) -> Dev {
-        let mut child = Command::new(BINARY)
+        let mut child = binary()
             .args(["dev", "--port", &port.to_string()])
             .args(more)
             .stdin(Stdio::null())
@@ -50,10 +50,7 @@ impl Dev {
             before: Vec::new(),
         };
         loop {
-            let line = dev
-                .lines
-                .recv_timeout(Duration::from_secs(60))
-                .expect("a line");
+            let line = dev.lines.recv_timeout(deadline()).expect("a line");
             if line == "ready" {
                 return dev;
             }
@@ -102,9 +99,7 @@ impl Dev {
         let nodes = self.nodes();
         assert!(!nodes.is_empty());
         kill_process(Pid::from_child(&self.child), signal).unwrap();
-        let status = until("the end of dev", PATIENCE, || {
-            self.child.try_wait().unwrap()
-        });
+        let status = wait_for("the end of dev", || self.child.try_wait().unwrap());
         assert!(
             nodes.iter().all(|pid| is_gone(*pid)),
             "no node is left behind"
@@ -133,15 +128,9 @@ fn is_gone(pid: Pid) -> bool {
             .is_some_and(|(_, rest)| rest.starts_with('Z'))
 }
 
-/// A port that is free with those that follow from it, another one each time.
-fn port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let fits = |port: &u16| (0..3).all(|n| is_free(port + n) && is_free(port + 100 + n));
-    // Below the range from which the system hands out ports.
-    let first = 20_000 + (std::process::id() % 40) as u16 * 250;
-    let next = || first + NEXT.fetch_add(3, Ordering::SeqCst) % 99;
-    (0..33).map(|_| next()).find(fits).expect("a free port")
+/// Reserves the ports of one `dev`: APIs, peers and the receiver.
+pub fn port() -> u16 {
+    free_ports(151)
 }
 
 #[test]
@@ -201,11 +190,11 @@ fn three_nodes_of_which_a_killed_one_comes_back_when_asked_for() {
         "{cluster}"
     );
     kill_process(nodes[0], Signal::KILL).unwrap();
-    until("three again", PATIENCE, || {
+    wait_for("three again", || {
         (dev.nodes().len() == 3 && is_gone(nodes[0])).then_some(())
     });
     for node in 1..=3 {
-        until("ready again", PATIENCE, || {
+        wait_for("ready again", || {
             TcpStream::connect(dev.address(node)).ok()?;
             (dev.get(node, "/readyz").status == 200).then_some(())
         });
@@ -217,10 +206,8 @@ fn three_nodes_of_which_a_killed_one_comes_back_when_asked_for() {
 fn without_restart_a_killed_node_stays_away() {
     let dev = Dev::start(port(), &["--nodes", "1"]);
     kill_process(dev.nodes()[0], Signal::KILL).unwrap();
-    until("the node is gone", PATIENCE, || {
-        dev.nodes().is_empty().then_some(())
-    });
-    until("its port is closed", PATIENCE, || {
+    wait_for("the node is gone", || dev.nodes().is_empty().then_some(()));
+    wait_for("its port is closed", || {
         TcpStream::connect(dev.address(1)).err()
     });
     drop(dev);
@@ -231,7 +218,7 @@ fn a_killed_dev_leaves_no_node_behind() {
     let mut dev = Dev::start(port(), &["--nodes", "1"]);
     let nodes = dev.nodes();
     dev.child.kill().unwrap();
-    until("the node has ended", PATIENCE, || {
+    wait_for("the node has ended", || {
         nodes.iter().all(|pid| is_gone(*pid)).then_some(())
     });
 }

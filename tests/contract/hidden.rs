@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::node::shared;
-use super::receiver::receiver;
 use super::task::{path, task, with};
+use crate::support::node::shared;
+use crate::support::receiver::receiver;
 
 const SECRET: &str = "Bearer one-two-three";
 

@@ -2,15 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, now, shared};
-use super::receiver::{Receiver, Reply, receiver};
 use super::task::{millis, path, task, with};
+use crate::support::node::{Node, shared};
+use crate::support::now_ms;
+use crate::support::receiver::{Receiver, Reply, receiver};
 
 #[test]
 fn on_time() {
     let node = shared();
     let url = receiver().on("/h-ontime", |_| Reply::Body(200, b"thanks".to_vec()));
-    let due = now() + 500;
+    let due = now_ms() + 500;
     let index =
         node.submit(&with(task("h-ontime", "a", &url), json!({ "due_at": due })))["index"].clone();
     let done = node.wait_stage("h-ontime", "a", "done");
@@ -123,7 +124,7 @@ fn waiting_and_overdue() {
     // Submitted late: the lateness is the submitter's.
     node.submit(&with(
         task("h-wait", "b", &url),
-        json!({ "due_at": now() - 5_000 }),
+        json!({ "due_at": now_ms() - 5_000 }),
     ));
     node.wait_stage("h-wait", "b", "done");
     let explained = node.explained("h-wait", "b");
@@ -164,7 +165,7 @@ fn unknown_tasks_have_no_history() {
 
 #[test]
 fn an_attempt_that_the_crash_interrupted_is_handed_out_again() {
-    let mut node = Node::start(&[]);
+    let mut node = Node::single(&[]);
     let slow = Receiver::start();
     let url = slow.on("/h-crash", |n| {
         if n == 0 {

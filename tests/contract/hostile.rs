@@ -7,9 +7,10 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::http::{self, Answer, connect};
-use super::node::{Node, now, until};
 use super::task::{task, with};
+use crate::support::http::{self, Answer, connect};
+use crate::support::node::Node;
+use crate::support::{now_ms, wait_for};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 /// Requests of the random part, all threads together.
@@ -351,11 +352,11 @@ fn round(node: &Node, seed: u64, requests: u64) -> [u64; 3] {
 
 #[test]
 fn ten_thousand_random_requests() {
-    let mut node = Node::start(&[]);
+    let node = Node::single(&[]);
     let seed = std::env::var("HOROLOG_TEST_SEED")
         .ok()
         .and_then(|text| text.parse().ok())
-        .unwrap_or(now());
+        .unwrap_or(now_ms());
     println!("HOROLOG_TEST_SEED={seed}");
     let begun = Instant::now();
     let warm = round(&node, seed, REQUESTS / 5);
@@ -366,7 +367,7 @@ fn ten_thousand_random_requests() {
         "(served, refused, closed): {warm:?} and {rest:?} in {:?}; resident {before} then {after}",
         begun.elapsed()
     );
-    assert!(node.is_alive(), "{}", node.log());
+    assert!(node.is_alive(), "{}", node.said());
     assert!(
         rest[0] > 250 && rest[1] > 1_000 && rest[2] < REQUESTS / 10,
         "a fair mixture: {rest:?}"
@@ -375,7 +376,7 @@ fn ten_thousand_random_requests() {
         after < before + GROWTH_MAX,
         "resident {before} then {after}"
     );
-    assert!(!node.log().contains("panicked"), "{}", node.log());
+    assert!(!node.said().contains("panicked"), "{}", node.said());
     node.submit(&with(task("after", "a", URL), json!({ "delay": "1h" })));
     node.get("/readyz").expect(200);
 }
@@ -387,11 +388,11 @@ fn slow_and_silent_clients_are_let_go() {
         ("HOROLOG_LIMITS_BODY_TIMEOUT", "500ms"),
         ("HOROLOG_LIMITS_CONNECTIONS", "64"),
     ];
-    let node = Node::start(&limits);
+    let node = Node::single(&limits);
     // A byte at a time: the head as a whole has its time.
     let mut slow = connect(node.http);
     let begun = Instant::now();
-    let cut = until("the end of a slow head", Duration::from_secs(10), || {
+    let cut = wait_for("the end of a slow head", || {
         slow.write_all(b"G").err().map(|_| begun.elapsed())
     });
     assert!(cut < Duration::from_secs(5), "{cut:?}");
@@ -422,7 +423,7 @@ fn slow_and_silent_clients_are_let_go() {
 #[test]
 fn a_thousand_idle_connections_hold_up_nobody() {
     raise_open_files();
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let idle: Vec<TcpStream> = (0..1_000).map(|_| connect(node.http)).collect();
     let kept: Vec<TcpStream> = (0..100)
         .map(|_| {
@@ -455,7 +456,7 @@ fn raise_open_files() {
 
 #[test]
 fn requests_in_a_row_are_answered_in_order() {
-    let node = super::node::shared();
+    let node = crate::support::node::shared();
     let mut stream = connect(node.http);
     let mut bytes = Vec::new();
     for n in 0..100 {
@@ -474,7 +475,7 @@ fn requests_in_a_row_are_answered_in_order() {
 
 #[test]
 fn deep_json_and_large_numbers_are_refused_or_kept() {
-    let node = super::node::shared();
+    let node = crate::support::node::shared();
     let send = |body: &str| http::send(node.http, "POST", "/v1/tasks", &[], body.as_bytes());
     let deep = "[".repeat(100_000);
     send(&deep).problem(400);

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::node::shared;
 use super::task::{task, with};
+use crate::support::node::shared;
 
 fn tasks(n: usize) -> String {
     let line = |n| {

@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, shared, until};
-use super::receiver::{Reply, receiver};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::node::{Node, shared};
+use crate::support::receiver::{Reply, receiver};
+use crate::support::wait_for;
 
 fn ids(answer: &Value) -> Vec<&str> {
     let tasks = answer["tasks"].as_array().unwrap().iter();
@@ -17,7 +18,7 @@ fn get(node: &Node, path: &str) -> Value {
 
 #[test]
 fn dead_tasks_are_grouped_by_what_went_wrong_and_a_group_runs_again() {
-    let node = Node::start(&[("HOROLOG_CALLBACKS_BREAKER_PERCENT", "0")]);
+    let node = Node::single(&[("HOROLOG_CALLBACKS_BREAKER_PERCENT", "0")]);
     let once = json!({ "retry": { "attempts": 1 } });
     let bad = receiver().on("/insight/710001/pay", |_| Reply::Status(500));
     let other = receiver().on("/insight/other", |_| Reply::Status(404));
@@ -69,11 +70,11 @@ fn dead_tasks_are_grouped_by_what_went_wrong_and_a_group_runs_again() {
 
 #[test]
 fn a_due_task_that_is_not_called_is_late() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     node.post("/v1/apps/store/pause", &json!({})).expect(200);
     let url = receiver().on("/insight/late", |_| Reply::Status(200));
     node.submit(&task("store", "pick", &url));
-    let late = until("a late task", PATIENCE, || {
+    let late = wait_for("a late task", || {
         let late = get(&node, "/v1/late?by=50ms");
         (late["count"] == 1).then_some(late)
     });
@@ -90,7 +91,7 @@ fn a_due_task_that_is_not_called_is_late() {
 
 #[test]
 fn a_forecast_counts_waiting_tasks_and_runs_of_schedules() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     for (id, delay) in [("a", "30m"), ("b", "30m"), ("far", "3d")] {
         let later = json!({ "delay": delay });
         node.submit(&with(task("f", id, "http://127.0.0.1:9/"), later));

@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::http;
-use super::node::{Node, shared, until};
 use super::task::{task, with};
-use std::time::Duration;
+use crate::support::node::{Node, shared};
+use crate::support::{http, wait_for};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 const DUTIES: [&str; 4] = ["load", "watchdog", "retire", "checkpoint"];
@@ -56,7 +55,7 @@ fn what_is_no_duty_is_refused() {
 
 #[test]
 fn they_need_the_token() {
-    let node = Node::start(&[("HOROLOG_API_TOKEN", "t0ken")]);
+    let node = Node::single(&[("HOROLOG_API_TOKEN", "t0ken")]);
     for duty in DUTIES {
         let path = format!("/v1/lifecycle/{duty}");
         node.post(&path, &json!({})).problem(401);
@@ -67,7 +66,7 @@ fn they_need_the_token() {
 
 #[test]
 fn a_checkpoint_covers_every_write_before_it() {
-    let mut node = Node::start(&[]);
+    let mut node = Node::single(&[]);
     let index = node
         .post("/v1/tasks", &far("l-check", "a"))
         .expect(201)
@@ -92,14 +91,14 @@ fn retire_drops_what_is_old_enough_and_the_watchdog_leaves_what_waits() {
         ("HOROLOG_WATCHDOG_PERIOD", "1h"),
         ("HOROLOG_WATCHDOG_AFTER", "0s"),
     ];
-    let node = Node::start(&settings);
+    let node = Node::single(&settings);
     for id in ["a", "b", "c"] {
         node.post("/v1/tasks", &far("l-gone", id)).expect(201);
     }
     node.delete("/v1/tasks/l-gone/a").expect(200);
     node.delete("/v1/tasks/l-gone/b").expect(200);
     node.get("/v1/tasks/l-gone/a").expect(200);
-    until("both are gone", Duration::from_secs(10), || {
+    wait_for("both are gone", || {
         run(&node, "retire");
         (node.get("/v1/tasks/l-gone/b").status == 404).then_some(())
     });
@@ -138,7 +137,7 @@ fn retire_drops_what_is_old_enough_and_the_watchdog_leaves_what_waits() {
 
 #[test]
 fn a_sound_state_is_checked_and_has_no_findings() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     node.post("/v1/tasks", &far("l-sound", "a")).expect(201);
     let schedule = json!({
         "id": "l-sound.tick", "every": "1h",

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::node::{Node, now, shared, until};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::node::{Node, shared};
+use crate::support::{now_ms, wait_for};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 
@@ -36,7 +37,7 @@ fn list(node: &Node, query: &str) -> Value {
 #[test]
 fn in_order_and_filtered() {
     let node = shared();
-    let due = now() + 3_600_000;
+    let due = now_ms() + 3_600_000;
     for (n, id) in ["b", "a", "C", "a-1", "a.2"].into_iter().enumerate() {
         let more = json!({ "labels": { "order": n.to_string(), "all": "yes" } });
         add("l-order", id, more);
@@ -104,7 +105,7 @@ fn a_label_finds_what_is_near_and_what_is_far() {
         ("HOROLOG_RAFT_SNAPSHOT_ENTRIES", "60"),
         ("HOROLOG_STORE_CHECKPOINT_AGE", "500ms"),
     ];
-    let mut node = Node::start(&settings);
+    let mut node = Node::single(&settings);
     let sent = |id: &str, delay: &str, labels: Value| {
         let more = json!({ "delay": delay, "labels": labels });
         node.submit(&with(task("l-far", id, URL), more))["index"]
@@ -118,7 +119,7 @@ fn a_label_finds_what_is_near_and_what_is_far() {
     sent("near", "1h", json!({ "order": "17", "all": "yes" }));
     let last = sent("far", "30d", json!({ "order": "17", "all": "yes" }));
     let checkpointed = |node: &Node, index: u64| {
-        until("a checkpoint", PATIENCE, || {
+        wait_for("a checkpoint", || {
             let cluster = node.get("/v1/cluster").expect(200).json();
             let done = cluster["nodes"][0]["checkpoint"].as_u64()? >= index;
             done.then_some(())
@@ -174,7 +175,7 @@ fn a_label_finds_what_is_near_and_what_is_far() {
     assert_eq!(seen.len(), 42, "{seen:?}");
     assert!(seen.is_sorted_by(|a, b| a < b), "{seen:?}");
     let dir = node.crash();
-    let verified = super::node::cli(&["log", "verify", dir.to_str().unwrap()], &[]);
+    let verified = crate::support::node::cli(&["log", "verify", dir.to_str().unwrap()], &[]);
     assert_eq!(verified.code, Some(0), "{verified:?}");
 }
 
@@ -221,7 +222,7 @@ fn limits_and_unknown_parameters() {
         })
         .collect();
     let kind = [("content-type", "application/x-ndjson")];
-    super::http::send(
+    crate::support::http::send(
         node.http,
         "POST",
         "/v1/tasks/batch",

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, cli};
 use super::task::{task, with};
+use crate::support::node::{Node, cli};
 
 #[test]
 fn a_killed_nodes_log_is_exported_and_checked() {
-    let mut node = Node::start(&[]);
+    let mut node = Node::single(&[]);
     let mut sent = task("o-log", "a", "http://127.0.0.1:9/hook");
     sent["target"]["http"]["headers"] = json!({ "authorization": "Bearer s3cret", "x-shop": "h" });
     sent["target"]["http"]["body"] = json!("what the task carries");
@@ -86,7 +86,7 @@ fn a_killed_nodes_log_is_exported_and_checked() {
 
 #[test]
 fn a_log_is_moved_to_another_engine_and_back() {
-    let mut node = Node::start(&[]);
+    let mut node = Node::single(&[]);
     node.submit(&task("o-move", "a", "http://127.0.0.1:9/"));
     let dir = node.crash();
     for (engine, file) in [("redb", "log.redb"), ("append", "log.append")] {

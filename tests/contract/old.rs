@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::http::{self, Answer};
-use super::node::{Node, now, shared};
-use super::receiver::{Reply, receiver};
 use super::task::{millis, task, with};
+use crate::support::http::{self, Answer};
+use crate::support::node::{Node, shared};
+use crate::support::now_ms;
+use crate::support::receiver::{Reply, receiver};
 
 /// A success in the envelope; its data.
 #[track_caller]
@@ -37,7 +38,7 @@ fn submit_fires_and_repeats_are_the_same_task() {
     let url = receiver().on("/old-submit", |n| {
         Reply::Status(if n < 2 { 500 } else { 200 })
     });
-    let sent = json!({ "appId": "o-submit", "uuid": "order-1", "expireTime": now() + 200, "url": url, "method": "PUT",
+    let sent = json!({ "appId": "o-submit", "uuid": "order-1", "expireTime": now_ms() + 200, "url": url, "method": "PUT",
         "headers": { "x-a": "b" }, "body": "hello", "timeout": 5_000, "retryCount": 2, "retryInterval": 50 });
     let first = node.post("/submit", &sent);
     assert_eq!(data(&first), json!({ "uuid": "order-1" }));
@@ -47,13 +48,13 @@ fn submit_fires_and_repeats_are_the_same_task() {
         json!({ "uuid": "order-1" })
     );
     let seen = receiver().wait("/old-submit", 3);
-    assert!(seen[0].at >= sent["expireTime"].as_u64().unwrap());
+    assert!(seen[0].at_ms >= sent["expireTime"].as_u64().unwrap());
     assert_eq!(
         (seen[0].method.as_str(), seen[0].header("x-a")),
         ("PUT", "b")
     );
     assert_eq!(seen[0].body, b"hello");
-    assert!(seen[1].at - seen[0].at >= 50);
+    assert!(seen[1].at_ms - seen[0].at_ms >= 50);
     let done = node.wait_stage("o-submit", "order-1", "done");
     assert_eq!(done["retry"]["attempts"], 3);
     assert_eq!(done["target"]["http"]["timeout"], "5s");
@@ -195,7 +196,7 @@ fn execute_runs_now() {
 
 #[test]
 fn other_names_numbers_and_statuses() {
-    let node = Node::start(&[
+    let node = Node::single(&[
         ("HOROLOG_COMPAT_STATUS", "always_200"),
         (
             "HOROLOG_COMPAT_FIELDS",

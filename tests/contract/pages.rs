@@ -2,14 +2,13 @@
 //! against a cluster as `horolog dev` starts it, and no task of theirs ends dead.
 
 use serde_json::{Value, json};
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::dev::Dev;
-use super::http::{Answer, send};
-use super::node::BINARY;
-use super::task::PATIENCE;
+use crate::support::http::{Answer, send};
+use crate::support::node::program;
+use crate::support::{deadline, skip};
 
 /// A block below a comment that begins so is left out, for the reason that stands there.
 const LEFT_OUT: &str = "<!-- not run: ";
@@ -43,7 +42,8 @@ fn moved(text: &str, port: u16) -> String {
 
 fn run(page: &str, port: u16) {
     let dir = tempfile::tempdir().unwrap();
-    let programs = Path::new(BINARY).parent().unwrap().display();
+    let program = program();
+    let programs = program.parent().unwrap().display();
     let path = std::env::var("PATH").unwrap();
     let script = format!("{PRELUDE}{}", moved(&blocks(page, "sh").concat(), port));
     let ran = Command::new("bash")
@@ -76,11 +76,10 @@ fn carry_out(post: &dyn Fn(&str, &Value) -> Answer, tasks: &Value) {
 #[test]
 fn what_they_print_works() {
     if Command::new("curl").arg("--version").output().is_err() {
-        eprintln!("skipped: there is no curl");
+        skip("curl", "apt-get install curl");
         return;
     }
-    // Above the ports of the other tests of `dev`, below those that the system hands out.
-    let port = 30_000 + (std::process::id() % 16) as u16 * 160;
+    let port = super::dev::port();
     let dev = Dev::start(port, &[]);
     let one = dev.address(1);
     let post = |path: &str, body: &Value| {
@@ -108,7 +107,7 @@ fn what_they_print_works() {
     assert_eq!(stats["tasks"]["dead"], 0, "{stats}");
     // The receiver has shown the README's first call.
     let shown = |line: &String| line.contains("POST /hook  shop/order-17  attempt 1  ");
-    let within = |()| dev.lines.recv_timeout(PATIENCE).expect("the call");
+    let within = |()| dev.lines.recv_timeout(deadline()).expect("the call");
     assert!(std::iter::repeat(()).map(within).any(|line| shown(&line)));
     let body = dev.lines.recv_timeout(Duration::ZERO).unwrap();
     assert_eq!(body.trim(), r#"{ "order": 17 }"#);

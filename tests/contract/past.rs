@@ -2,13 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, cli, until};
-use super::receiver::receiver;
-use super::task::{PATIENCE, path, task, with};
+use super::task::{path, task, with};
+use crate::support::node::{Node, cli};
+use crate::support::receiver::receiver;
+use crate::support::wait_for;
 
 /// Waits until an id names no task any more.
 fn wait_retired(node: &Node, app: &str, id: &str) {
-    until(&format!("{app}/{id} is retired"), PATIENCE, || {
+    wait_for(&format!("{app}/{id} is retired"), || {
         (node.get(&path(app, id)).status == 404).then_some(())
     });
 }
@@ -32,7 +33,7 @@ fn kinds(answer: &Value) -> Vec<&str> {
 
 #[test]
 fn what_happened_outlives_the_task_and_a_crash() {
-    let mut node = Node::start(&[
+    let mut node = Node::single(&[
         ("HOROLOG_RETENTION_DONE", "1s"),
         ("HOROLOG_HISTORY_RETENTION", "1h"),
         ("HOROLOG_STORE_CHECKPOINT_AGE", "1s"),
@@ -56,7 +57,7 @@ fn what_happened_outlives_the_task_and_a_crash() {
         assert!(ran.out.contains("A task that was: done"), "{ran:?}");
         assert!(ran.out.contains(said), "{ran:?}");
     }
-    until("it is in the store", PATIENCE, || {
+    wait_for("it is in the store", || {
         (gauge(&node, "horolog_history_tasks ") == 1).then_some(())
     });
     assert!(gauge(&node, "horolog_history_bytes ") > 100);
@@ -97,12 +98,12 @@ fn what_happened_outlives_the_task_and_a_crash() {
 
 #[test]
 fn it_ends_after_its_time() {
-    let node = Node::start(&[
+    let node = Node::single(&[
         ("HOROLOG_RETENTION_DONE", "1s"),
         ("HOROLOG_HISTORY_RETENTION", "2s"),
     ]);
     node.submit(&task("past-age", "a", &receiver().url("/past-age")));
-    until("its history is gone", PATIENCE, || {
+    wait_for("its history is gone", || {
         let there = format!("{}/events", path("past-age", "a"));
         (node.get(&there).status == 404).then_some(())
     });
@@ -112,7 +113,7 @@ fn it_ends_after_its_time() {
 #[test]
 fn it_ends_when_it_takes_too_much_the_oldest_first() {
     const MOST: u64 = 4_000;
-    let node = Node::start(&[
+    let node = Node::single(&[
         ("HOROLOG_RETENTION_DONE", "1s"),
         ("HOROLOG_HISTORY_RETENTION", "1h"),
         ("HOROLOG_HISTORY_MAX_BYTES", &MOST.to_string()),
@@ -126,7 +127,7 @@ fn it_ends_when_it_takes_too_much_the_oldest_first() {
     }
     ids.iter()
         .for_each(|id| wait_retired(&node, "past-bytes", id));
-    until("the store has what it may have", PATIENCE, || {
+    wait_for("the store has what it may have", || {
         let bytes = gauge(&node, "horolog_history_bytes ");
         (bytes > 0 && bytes <= MOST && gauge(&node, "horolog_history_tasks ") < 20).then_some(())
     });

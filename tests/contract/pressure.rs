@@ -4,13 +4,14 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::node::{Node, now, shared, until};
-use super::receiver::{Receiver, Reply, receiver};
-use super::task::{PATIENCE, path, task, with};
+use super::task::{path, task, with};
+use crate::support::node::{Node, shared};
+use crate::support::receiver::{Receiver, Reply, receiver};
+use crate::support::{now_ms, wait_for};
 
 #[test]
 fn a_paused_application_is_not_called_and_everything_else_goes_on() {
-    let mut node = Node::start(&[]);
+    let mut node = Node::single(&[]);
     let (url, other) = (receiver().url("/held"), receiver().url("/held-not"));
     let index = node
         .post("/v1/tasks", &task("x", "none", &other))
@@ -94,7 +95,7 @@ fn an_hour_east(millis: u64) -> String {
 
 #[test]
 fn a_failing_target_is_left_alone_and_nothing_fails_meanwhile() {
-    let node = Node::start(&[
+    let node = Node::single(&[
         ("HOROLOG_CALLBACKS_BREAKER_CALLS", "4"),
         ("HOROLOG_CALLBACKS_BREAKER_OPEN", "10s"),
         ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "10s"),
@@ -119,14 +120,14 @@ fn a_failing_target_is_left_alone_and_nothing_fails_meanwhile() {
     );
     assert_eq!(target["target"], format!("http://{}", ill.address));
     node.submit(&once("waits"));
-    let hurried = with(once("hurried"), json!({ "expires_at": now() + 1_500 }));
+    let hurried = with(once("hurried"), json!({ "expires_at": now_ms() + 1_500 }));
     node.submit(&hurried);
     node.submit(&task("well", "a", &well.url("/")));
     node.wait_stage("well", "a", "done");
     let told = node.part("ill", "waits", "explain").to_string();
     assert!(told.contains("circuit breaker of http://"), "{told}");
     // Whoever knows only the time is told the same, and by the clock that they asked with.
-    let told = node.cli(&["task", "explain", "--at", &an_hour_east(now())]);
+    let told = node.cli(&["task", "explain", "--at", &an_hour_east(now_ms())]);
     for part in [
         "at UTC+01:00",
         &format!("http://{}: 4 attempts failed from ", ill.address),
@@ -157,11 +158,11 @@ fn a_failing_target_is_left_alone_and_nothing_fails_meanwhile() {
 
 #[test]
 fn an_application_that_submits_too_fast_is_told_when_to_come_back() {
-    let node = Node::start(&[("HOROLOG_LIMITS_APP_SUBMITS_PER_SECOND", "3")]);
+    let node = Node::single(&[("HOROLOG_LIMITS_APP_SUBMITS_PER_SECOND", "3")]);
     let url = receiver().url("/fast");
     let later =
         |app: &str, n: usize| with(task(app, &n.to_string(), &url), json!({ "delay": "1h" }));
-    let refused = until("a refusal", PATIENCE, || {
+    let refused = wait_for("a refusal", || {
         // More at once than may come in a second.
         let tasks: Vec<Value> = (0..50).map(|n| later("fast", n)).collect();
         batch(&node, &tasks);
@@ -175,7 +176,7 @@ fn an_application_that_submits_too_fast_is_told_when_to_come_back() {
     node.post("/v1/tasks", &later("calm", 1)).expect(201);
 
     // Of a batch of both, each has its own bound.
-    let answers = until("the bound again", PATIENCE, || {
+    let answers = wait_for("the bound again", || {
         let both = [later("fast", 100), later("calm", 2), later("fast", 101)];
         let answers = batch(&node, &both);
         (answers[0]["status"] == 429).then_some(answers)
@@ -193,7 +194,7 @@ fn batch(node: &Node, tasks: &[Value]) -> Vec<Value> {
     let lines: String = tasks.iter().map(|task| format!("{task}\n")).collect();
     let head = [("content-type", "application/x-ndjson")];
     let path = "/v1/tasks/batch";
-    let answer = super::http::send(node.http, "POST", path, &head, lines.as_bytes());
+    let answer = crate::support::http::send(node.http, "POST", path, &head, lines.as_bytes());
     let lines = answer.expect(200).text();
     let read = |line: &str| serde_json::from_str(line).unwrap();
     lines.lines().map(read).collect()
@@ -205,7 +206,7 @@ fn batch(node: &Node, tasks: &[Value]) -> Vec<Value> {
 fn whoever_has_much_waiting_lets_the_others_have_their_turn() {
     const PLACES: usize = 4;
     const CALM: usize = 20;
-    let node = Node::start(&[("HOROLOG_CALLBACKS_PER_TARGET", &PLACES.to_string())]);
+    let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", &PLACES.to_string())]);
     let slow = Receiver::start();
     let url = slow.on("/turns", |_| Reply::Gate);
     let patient = |app: &str, n: usize| {
@@ -213,7 +214,7 @@ fn whoever_has_much_waiting_lets_the_others_have_their_turn() {
         json!({ "app": app, "id": n.to_string(), "target": { "http": http } })
     };
     let waiting = |count: usize| {
-        until("all of them to wait", PATIENCE, || {
+        wait_for("all of them to wait", || {
             let targets = node.get("/v1/targets").expect(200).json();
             (targets["targets"][0]["queued"] == count).then_some(())
         });
@@ -226,7 +227,7 @@ fn whoever_has_much_waiting_lets_the_others_have_their_turn() {
     waiting(hot.len() - PLACES + CALM);
     slow.open("/turns");
     let seen = slow.wait("/turns", hot.len() + CALM);
-    let of_calm = |(n, arrival): (usize, &super::receiver::Arrival)| {
+    let of_calm = |(n, arrival): (usize, &crate::support::receiver::Arrival)| {
         (arrival.header("horolog-app") == "calm").then_some(n)
     };
     let turns: Vec<usize> = seen.iter().enumerate().filter_map(of_calm).collect();
@@ -239,14 +240,14 @@ fn whoever_has_much_waiting_lets_the_others_have_their_turn() {
 #[test]
 fn without_room_on_disk_no_tasks_are_taken_and_all_else_is() {
     // Nothing is ever entirely free.
-    let node = Node::start(&[("HOROLOG_DISK_REFUSE_BELOW", "100%")]);
-    let warned = until("the warning", PATIENCE, || {
+    let node = Node::single(&[("HOROLOG_DISK_REFUSE_BELOW", "100%")]);
+    let warned = wait_for("the warning", || {
         node.get("/readyz").expect(200).json()["warning"]
             .as_str()
             .map(String::from)
     });
     assert!(warned.contains("nearly full"), "{warned}");
-    let refused = until("a refusal", PATIENCE, || {
+    let refused = wait_for("a refusal", || {
         let answer = node.post("/v1/tasks", &task("full", "a", "http://127.0.0.1:9/"));
         (answer.status == 503).then_some(answer)
     });

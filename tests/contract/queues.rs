@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::http::Answer;
-use super::node::{Node, now as now_ms, shared};
+use crate::support::http::Answer;
+use crate::support::node::{Node, shared};
+use crate::support::now_ms;
 
 fn submit(queue: &str, id: &str, more: &Value) {
     let mut target = json!({ "queue": queue, "payload": { "id": id } });
@@ -411,7 +412,7 @@ fn a_paused_application_keeps_its_tasks_from_workers() {
 
 #[test]
 fn a_token_for_an_application_has_only_its_tasks() {
-    let node = Node::start(&[("HOROLOG_API_TOKEN", "operator")]);
+    let node = Node::single(&[("HOROLOG_API_TOKEN", "operator")]);
     let ask = |method: &str, path: &str, token: &str, body: &Value| {
         let bearer = format!("Bearer {token}");
         node.send(method, path, &[("authorization", bearer.as_str())], body)

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::node::{Node, cli, until};
-use super::receiver::Receiver;
-use super::task::PATIENCE;
+use crate::support::node::{Node, cli};
+use crate::support::receiver::Receiver;
+use crate::support::wait_for;
 
 /// Around the night in which Berlin's clocks are set forward.
 const SPRING: [&str; 6] = [
@@ -121,7 +121,7 @@ fn run_placed(node: &Node, name: &str, url: &str, placement: &Value) -> String {
     assert_eq!(made["placement"], *placement, "{made}");
     node.post(&format!("/v1/schedules/{id}/run"), &json!({}))
         .expect(200);
-    let run = until("the run is a task", PATIENCE, || {
+    let run = wait_for("the run is a task", || {
         let fires = node.get(&format!("/v1/schedules/{id}/fires")).expect(200);
         let run = fires.json()["fires"][0]["task"]["id"].clone();
         run.as_str().map(str::to_owned)
@@ -132,7 +132,7 @@ fn run_placed(node: &Node, name: &str, url: &str, placement: &Value) -> String {
 
 #[test]
 fn the_runs_of_a_schedule_go_where_its_placement_says() {
-    let node = Node::start(&[("HOROLOG_NODE_LABELS", "gpu=yes")]);
+    let node = Node::single(&[("HOROLOG_NODE_LABELS", "gpu=yes")]);
     let receiver = Receiver::start();
     let waits = json!({ "label": "gpu=no" });
     let waits = run_placed(&node, "waits", &receiver.url("/waits"), &waits);
@@ -145,7 +145,7 @@ fn the_runs_of_a_schedule_go_where_its_placement_says() {
         node.wait_stage("place", &run, "done");
         assert_eq!(receiver.seen(&path).len(), 1);
     }
-    let why = until("it is due", PATIENCE, || {
+    let why = wait_for("it is due", || {
         let why = node.explained("place", &waits);
         why.contains("could begin").then_some(why)
     });

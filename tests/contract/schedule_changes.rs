@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 
-use super::node::shared;
-use super::receiver::{Arrival, receiver};
+use crate::support::node::shared;
+use crate::support::receiver::{Arrival, receiver};
 
 const SECRET: &str = "Bearer one-two-three";
 

@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::http::{self, Answer};
-use super::node::{shared, until};
-use super::receiver::receiver;
-use super::task::PATIENCE;
+use crate::support::http::{self, Answer};
+use crate::support::node::shared;
+use crate::support::receiver::receiver;
+use crate::support::wait_for;
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
@@ -125,9 +125,7 @@ fn a_deleted_schedule_takes_back_what_it_has_planned_for_later() {
             .expect(200);
         fires.json()["fires"].as_array().unwrap().clone()
     };
-    until("a run is planned", PATIENCE, || {
-        (!fires().is_empty()).then_some(())
-    });
+    wait_for("a run is planned", || (!fires().is_empty()).then_some(()));
     shared().delete(&format!("/v1/schedules/{id}")).expect(200);
     for line in fires() {
         assert_eq!(

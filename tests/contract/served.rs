@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::node::{Node, shared};
-use super::receiver::{Reply, receiver};
 use super::task::{task, with};
+use crate::support::node::{Node, shared};
+use crate::support::receiver::{Reply, receiver};
 
 #[test]
 fn it_is_alive_and_ready() {
@@ -13,7 +13,7 @@ fn it_is_alive_and_ready() {
         shared().get(path).expect(200);
     }
     shared().get("/nowhere").problem(404);
-    let wrong = super::http::send(shared().http, "DELETE", "/v1/tasks", &[], b"");
+    let wrong = crate::support::http::send(shared().http, "DELETE", "/v1/tasks", &[], b"");
     wrong.problem(405);
     let allow = wrong.header("allow").unwrap();
     assert!(allow.contains("GET") && allow.contains("POST"), "{allow}");
@@ -74,7 +74,8 @@ fn the_description_lists_every_route() {
         let path = path.replace("{app}", "v-doc").replace("{id}", "nobody");
         let path = path.replace("{duty}", "load");
         for method in methods.as_object().unwrap().keys() {
-            let answer = super::http::send(shared().http, &method.to_uppercase(), &path, &[], b"");
+            let answer =
+                crate::support::http::send(shared().http, &method.to_uppercase(), &path, &[], b"");
             let text = answer.text();
             assert!(
                 answer.status != 405 && !text.contains("no-such-path"),
@@ -143,7 +144,7 @@ fn the_cluster_shows_its_one_node() {
 /// What is open of a shard holds its committed position back; an end lets it go on.
 #[test]
 fn the_committed_position_stands_before_what_is_open() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let held_back = || {
         let cluster = node.get("/v1/cluster").expect(200).json();
         let shards = cluster["shards"]["progress"].as_array().unwrap().clone();

@@ -4,8 +4,9 @@
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::node::{Node, now};
 use super::task::{task, with};
+use crate::support::node::Node;
+use crate::support::now_ms;
 
 const APP: &str = "shards";
 
@@ -34,8 +35,8 @@ fn put(node: &Node, name: &str, total: u32) -> (u16, Value) {
 
 #[test]
 fn a_set_is_made_resized_filled_and_handed_out_while_tasks_come() {
-    let mut node = Node::start(&[]);
-    let due = now() + 60_000;
+    let mut node = Node::single(&[]);
+    let due = now_ms() + 60_000;
     let near = submit(&node, "near", 150, due);
     // Beyond the window.
     submit(&node, "far", 20, due + 3_600_000);
@@ -108,7 +109,7 @@ fn a_set_is_made_resized_filled_and_handed_out_while_tasks_come() {
 
 #[test]
 fn the_default_set_and_bad_input_are_refused_with_what_to_do() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let (status, refused) = put(&node, "default", 128);
     assert_eq!(status, 409, "{refused}");
     let why = refused["detail"].as_str().unwrap();
@@ -150,8 +151,8 @@ fn the_default_set_and_bad_input_are_refused_with_what_to_do() {
 
 #[test]
 fn the_old_paths_speak_the_old_envelope() {
-    let node = Node::start(&[]);
-    submit(&node, "a", 1, now() + 60_000);
+    let node = Node::single(&[]);
+    submit(&node, "a", 1, now_ms() + 60_000);
     let data = |node: &Node, path: &str, body: &Value| -> Value {
         let (status, envelope) = post(node, path, body);
         assert_eq!((status, &envelope["code"]), (200, &json!(0)), "{envelope}");
@@ -193,7 +194,7 @@ fn the_old_paths_speak_the_old_envelope() {
 
 #[test]
 fn the_command_line_makes_fills_and_shows_sets() {
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let cases: [(&[&str], &str); 7] = [
         (&["make", "eu", "4"], "eu"),
         (&["fill", "eu", "--window", "1m"], "eu"),

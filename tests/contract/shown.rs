@@ -3,16 +3,17 @@
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use super::http::send;
-use super::node::{BINARY, shared, until};
-use super::receiver::{Reply, receiver};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::http::send;
+use crate::support::node::{binary, shared};
+use crate::support::receiver::{Reply, receiver};
+use crate::support::wait_for;
 
 #[test]
 fn the_receiver_shows_each_call_and_ends_with_its_reader() {
-    let mut child = Command::new(BINARY)
+    let mut child = binary()
         .args(["receiver", "--listen", "127.0.0.1:0"])
         .args(["--status", "503", "--every", "2"])
         .stdout(Stdio::piped())
@@ -40,7 +41,7 @@ fn the_receiver_shows_each_call_and_ends_with_its_reader() {
     assert!(line().ends_with("Z  GET /  answered 503"));
     drop(out);
     send(at, "GET", "/", &[], b"");
-    let ended = until("its end", PATIENCE, || child.try_wait().unwrap());
+    let ended = wait_for("its end", || child.try_wait().unwrap());
     assert!(ended.success(), "{ended}");
 }
 
@@ -59,7 +60,7 @@ fn a_reader_that_has_gone_away_is_told_nothing() {
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let ran = Command::new(BINARY)
+        let ran = binary()
             .args(words)
             .env("HOROLOG_SERVER", node.url())
             .stdout(writer)
@@ -78,7 +79,7 @@ fn a_reader_that_has_gone_away_is_told_nothing() {
 #[test]
 fn what_could_not_be_written_is_a_failure() {
     let full = std::fs::File::options().write(true).open("/dev/full");
-    let ran = Command::new(BINARY)
+    let ran = binary()
         .args(["completions", "bash"])
         .stdout(full.unwrap())
         .output()
@@ -149,7 +150,7 @@ fn what_a_schedule_ran_is_named_with_its_error() {
     ];
     assert_eq!(node.cli(&create).code, Some(0));
     assert_eq!(node.cli(&["schedule", "run", "s.fires"]).code, Some(0));
-    let told = until("the run's end", PATIENCE, || {
+    let told = wait_for("the run's end", || {
         let ran = node.cli(&["schedule", "fires", "s.fires"]);
         ran.out.contains(" dead ").then_some(ran)
     });

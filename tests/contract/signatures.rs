@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
-use super::node::{Node, cli, shared, until};
-use super::receiver::{Arrival, Reply, receiver};
-use super::task::{PATIENCE, task};
+use super::task::task;
+use crate::support::node::{Node, cli, shared};
+use crate::support::receiver::{Arrival, Reply, receiver};
+use crate::support::wait_for;
 
 /// By the specification alone: whether one of the signatures is by this secret.
 fn is_signed_by(arrival: &Arrival, secret: &str) -> bool {
@@ -114,7 +115,7 @@ fn a_key_takes_the_place_of_another() {
     let path = format!("/v1/apps/g-turn/keys/{old}?after=1s");
     let ending = node.delete(&path).expect(200).json();
     assert_eq!(ending["state"], "retiring");
-    until("the key has ended", PATIENCE, || {
+    wait_for("the key has ended", || {
         ids(node, app).is_empty().then_some(())
     });
     let none = called(node, app, "none", json!(1));
@@ -147,7 +148,7 @@ fn what_is_no_key_is_refused() {
 
 #[test]
 fn a_token_makes_keys_for_its_applications_only() {
-    let node = Node::start(&[("HOROLOG_API_TOKEN", "t0ken")]);
+    let node = Node::single(&[("HOROLOG_API_TOKEN", "t0ken")]);
     let ask = |method: &str, path: &str, token: &str, body: &Value| {
         let bearer = format!("Bearer {token}");
         node.send(method, path, &[("authorization", &bearer)], body)
@@ -193,7 +194,7 @@ fn a_master_key_encrypts_what_lies_on_disk() {
     let (old, new) = ("o".repeat(32), "n".repeat(32));
     fs::write(&file, &old).unwrap();
     let setting = ("HOROLOG_CALLBACKS_MASTER_KEY_FILE", file.to_str().unwrap());
-    let mut node = Node::start(&[setting]);
+    let mut node = Node::single(&[setting]);
     let (_, secret) = make(&node, "shop", json!({}));
     let encrypted = |node: &Node| {
         let listed = node.get("/v1/apps/shop/keys").expect(200).json();
@@ -205,8 +206,8 @@ fn a_master_key_encrypts_what_lies_on_disk() {
     fs::write(&file, &new).unwrap();
     node.crash_and_restart();
     node.submit(&task("shop", "a", &receiver().url("/g-master")));
-    until("it says why calls wait", PATIENCE, || {
-        let log = node.log();
+    wait_for("it says why calls wait", || {
+        let log = node.said();
         log.contains("callbacks.master_key does not open")
             .then_some(())
     });
@@ -229,7 +230,7 @@ fn a_master_key_encrypts_what_lies_on_disk() {
 
 #[test]
 fn an_export_shows_no_secret() {
-    let mut node = Node::start(&[]);
+    let mut node = Node::single(&[]);
     let (id, secret) = make(&node, "shop", json!({}));
     let dir = node.crash();
     assert!(

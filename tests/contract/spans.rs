@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::node::{Node, until};
-use super::receiver::{Receiver, Reply, receiver};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::node::Node;
+use crate::support::receiver::{Receiver, Reply, receiver};
+use crate::support::wait_for;
 
 const TRACES: &str = "/v1/traces";
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -14,7 +15,7 @@ const UNRECORDED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0
 /// The spans that a collector has, once there are so many.
 #[track_caller]
 fn spans(collector: &Receiver, count: usize) -> Vec<Value> {
-    until("the spans", PATIENCE, || {
+    wait_for("the spans", || {
         let mut spans = Vec::new();
         for request in collector.seen(TRACES) {
             assert_eq!(request.header("content-type"), "application/json");
@@ -46,7 +47,7 @@ fn node(collector: &Receiver, more: &[(&str, &str)]) -> Node {
         ("HOROLOG_TELEMETRY_OTLP_URL", url.as_str()),
         ("HOROLOG_TELEMETRY_OTLP_HEADERS", "x-team=s3cret"),
     ];
-    Node::start(&[&own, more].concat())
+    Node::single(&[&own, more].concat())
 }
 
 #[test]
@@ -72,7 +73,7 @@ fn an_attempt_stands_between_the_submitter_and_the_receiver() {
         assert_eq!((&span["name"], &span["kind"]), (&json!("POST"), &json!(3)));
         let nanos = |name: &str| span[name].as_str().unwrap().parse::<u64>().unwrap();
         let (start, end) = (nanos("startTimeUnixNano"), nanos("endTimeUnixNano"));
-        assert!(start <= end && (start / 1_000_000).abs_diff(call.at) < 60_000);
+        assert!(start <= end && (start / 1_000_000).abs_diff(call.at_ms) < 60_000);
         let about = attributes(span);
         assert_eq!(about["horolog.task"], "a");
         assert_eq!(about["horolog.attempt"], (n + 1).to_string());
@@ -118,7 +119,7 @@ fn what_the_collector_does_not_take_is_counted_and_delays_no_call() {
         })
         .collect();
     let headers = [("content-type", "application/x-ndjson")];
-    super::http::send(
+    crate::support::http::send(
         node.http,
         "POST",
         "/v1/tasks/batch",
@@ -128,7 +129,7 @@ fn what_the_collector_does_not_take_is_counted_and_delays_no_call() {
     .expect(200);
     receiver().wait("/p-many", TASKS);
     let dropped = format!("horolog_spans_total{{result=\"dropped\"}} {TASKS}");
-    until("they are counted", PATIENCE, || {
+    wait_for("they are counted", || {
         let metrics = node.get("/metrics").expect(200);
         metrics.text().contains(&dropped).then_some(())
     });

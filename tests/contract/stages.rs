@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::node::{Node, now, shared};
-use super::receiver::{Receiver, Reply, receiver};
 use super::task::{millis, path, task, with};
+use crate::support::node::{Node, shared};
+use crate::support::now_ms;
+use crate::support::receiver::{Receiver, Reply, receiver};
 
 const URL: &str = "http://127.0.0.1:9/hook";
 
@@ -12,7 +13,7 @@ const URL: &str = "http://127.0.0.1:9/hook";
 fn scheduled_tasks_are_cancelled_and_never_fire() {
     let node = shared();
     let url = receiver().url("/cancelled");
-    let due = now() + 400;
+    let due = now_ms() + 400;
     node.submit(&with(task("k-sched", "a", &url), json!({ "due_at": due })));
     let there = path("k-sched", "a");
     let cancelled = node.delete(&there).expect(200);
@@ -74,7 +75,7 @@ fn a_change_is_a_merge() {
     sent["target"]["http"]["headers"] = json!({ "authorization": "s3cret", "x": "1" });
     node.submit(&sent);
     let there = path("k-merge", "a");
-    let due = now() + 7_200_000;
+    let due = now_ms() + 7_200_000;
     let patch = json!({ "due_at": due, "labels": { "a": null, "c": "3" }, "retry": { "attempts": 9 },
         "target": { "http": { "method": "PUT", "headers": { "x": null, "y": "2" } } } });
     let changed = node.patch(&there, &patch).expect(200).json();
@@ -115,17 +116,17 @@ fn a_task_is_brought_forward() {
         task("k-forward", "a", &url),
         json!({ "delay": "1h" }),
     ));
-    let due = now() + 200;
+    let due = now_ms() + 200;
     node.patch(&path("k-forward", "a"), &json!({ "due_at": due }))
         .expect(200);
     let seen = receiver().wait("/forward", 1);
-    assert!((due..due + 2_000).contains(&seen[0].at));
+    assert!((due..due + 2_000).contains(&seen[0].at_ms));
     assert_eq!(millis(&json!(seen[0].header("horolog-due"))), due);
 }
 
 #[test]
 fn a_triggered_task_that_waits_is_withdrawn() {
-    let node = Node::start(&[("HOROLOG_CALLBACKS_PER_TARGET", "1")]);
+    let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", "1")]);
     let slow = Receiver::start();
     let url = slow.on("/slow", |_| Reply::Gate);
     node.submit(&task("k-withdraw", "holds", &url));

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::http;
-use super::node::{now, shared};
-use super::receiver::{Reply, receiver};
 use super::task::{millis, path, task, with};
+use crate::support::node::shared;
+use crate::support::receiver::{Reply, receiver};
+use crate::support::{http, now_ms};
 
 /// Nobody listens there, and nothing in these cases is due.
 const URL: &str = "http://127.0.0.1:9/hook";
@@ -147,7 +147,7 @@ fn a_missing_id_becomes_a_uuid_of_version_7() {
         "ordered by time: {ids:?}"
     );
     let made = ids[0].get_timestamp().unwrap().to_unix().0;
-    assert!(made.abs_diff(now() / 1_000) < 60);
+    assert!(made.abs_diff(now_ms() / 1_000) < 60);
 }
 
 #[test]
@@ -247,14 +247,14 @@ fn durations_have_many_spellings_and_one_form() {
 #[test]
 fn due_at_and_delay_say_when() {
     let node = shared();
-    let before = now();
+    let before = now_ms();
     let made = node.submit(&with(
         task("s-when", "delay", URL),
         json!({ "delay": "10m" }),
     ));
     let due = millis(&made["due_at"]);
     assert!(
-        (before + 600_000..=now() + 600_000).contains(&due),
+        (before + 600_000..=now_ms() + 600_000).contains(&due),
         "{made}"
     );
     assert_eq!(due, millis(&made["created_at"]) + 600_000);

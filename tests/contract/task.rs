@@ -1,12 +1,9 @@
 //! What most cases do with tasks.
 
 use serde_json::{Value, json};
-use std::time::Duration;
 
-use super::node::{Node, until};
-
-/// Long enough for a busy machine, short enough to notice a hang.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+use crate::support::node::Node;
+use crate::support::wait_for;
 
 /// A task with the members that must be there.
 pub fn task(app: &str, id: &str, url: &str) -> Value {
@@ -40,7 +37,7 @@ impl Node {
     /// The task, once it is in this stage.
     #[track_caller]
     pub fn wait_stage(&self, app: &str, id: &str, stage: &str) -> Value {
-        until(&format!("{app}/{id} is {stage}"), PATIENCE, || {
+        wait_for(&format!("{app}/{id} is {stage}"), || {
             let task = self.task(app, id);
             (task["stage"] == stage).then_some(task)
         })

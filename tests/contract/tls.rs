@@ -10,9 +10,10 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::http::{connect, read_from};
-use super::node::{Node, cli, shared, until};
-use super::task::{PATIENCE, task, with};
+use super::task::{task, with};
+use crate::support::http::{connect, read};
+use crate::support::node::{Node, cli, shared};
+use crate::support::wait_for;
 
 fn certs(dir: &Path, more: &[&str]) -> String {
     let dir = dir.to_str().unwrap();
@@ -51,7 +52,7 @@ fn clients_speak_https_when_there_is_a_certificate() {
     assert!(settings.contains("[api.tls]"), "{settings}");
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (ca, cert, key) = (path("ca.pem"), path("api.pem"), path("api-key.pem"));
-    let node = Node::start(&[
+    let node = Node::single(&[
         ("HOROLOG_API_TLS_CERT", &cert),
         ("HOROLOG_API_TLS_KEY", &key),
         ("HOROLOG_CA", &ca),
@@ -64,10 +65,10 @@ fn clients_speak_https_when_there_is_a_certificate() {
 
     let request = b"GET /readyz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     // The command line can ask a node before its shards have owners.
-    until("a node that is ready", PATIENCE, || {
+    wait_for("a node that is ready", || {
         let mut stream = open(&node, ca.as_ref(), "http/1.1");
         stream.write_all(request).unwrap();
-        let answer = read_from(&mut stream).unwrap();
+        let answer = read(&mut stream).unwrap();
         (answer.status == 200).then_some(())
     });
     let shown = |node: &Node| {
@@ -92,7 +93,7 @@ fn clients_speak_https_when_there_is_a_certificate() {
     assert!(other.err.contains("does it speak TLS"), "{other:?}");
 
     // It calls itself: a receiver with an authority that only it was told of.
-    assert!(node.log().contains("HTTPS_PROXY is set but ignored"));
+    assert!(node.said().contains("HTTPS_PROXY is set but ignored"));
     let own = format!("{url}/livez");
     let submit = [
         "task", "submit", "--app", "c-tls", "--id", "own", "--method", "GET",
@@ -109,15 +110,15 @@ fn clients_speak_https_when_there_is_a_certificate() {
 
     certs(dir.path(), &["--renew"]);
     node.signal(Signal::HUP);
-    until("the new certificate", PATIENCE, || {
+    wait_for("the new certificate", || {
         (shown(&node) != first).then_some(())
     });
     std::fs::write(&key, "nonsense").unwrap();
     node.signal(Signal::HUP);
-    until("a word about the spoilt key", PATIENCE, || {
-        node.log().contains("api.tls.key: ").then_some(())
+    wait_for("a word about the spoilt key", || {
+        node.said().contains("api.tls.key: ").then_some(())
     });
     assert_ne!(shown(&node), first);
     // With the first signal those of its receivers were read as well.
-    assert!(node.log().contains("https receivers are trusted by"));
+    assert!(node.said().contains("https receivers are trusted by"));
 }

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::http::{Answer, send};
-use super::node::Node;
 use super::task::{task, with};
+use crate::support::http::{Answer, send};
+use crate::support::node::Node;
 
 const OPERATOR: &str = "t0ken";
 
@@ -28,7 +28,7 @@ fn make(node: &Node, asked: &Value) -> String {
 }
 
 fn node() -> Node {
-    Node::start(&[
+    Node::single(&[
         ("HOROLOG_API_TOKEN", OPERATOR),
         ("HOROLOG_CALLBACKS_PRIVATE", "true"),
     ])

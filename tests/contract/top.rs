@@ -5,18 +5,16 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use super::node::{Node, shared, until};
-use super::receiver::receiver;
 use super::task::task;
-
-const SOON: Duration = Duration::from_secs(20);
+use crate::support::node::{Node, shared};
+use crate::support::receiver::receiver;
+use crate::support::{skip, wait_for};
 
 #[test]
 fn in_a_pipe_it_prints_one_page_and_ends() {
     // Of its own: it shows the busiest applications only.
-    let node = Node::start(&[]);
+    let node = Node::single(&[]);
     let url = receiver().url("/top");
     node.post("/v1/tasks", &task("top-app", "a", &url))
         .expect(201);
@@ -87,7 +85,7 @@ impl Terminal {
 
     /// Waits until the newest page says something.
     fn wait(&self, what: &str) -> String {
-        until(what, SOON, || {
+        wait_for(what, || {
             let text = self.text();
             let page = text.rsplit("\x1b[H").next()?.to_owned();
             page.contains(what).then_some(page)
@@ -100,9 +98,7 @@ impl Terminal {
 
     /// It has ended so, and left the terminal as it was.
     fn assert_restored(&mut self) {
-        until("the end", SOON, || {
-            self.text().contains("ended 0").then_some(())
-        });
+        wait_for("the end", || self.text().contains("ended 0").then_some(()));
         let text = self.text();
         let (_, after) = text
             .rsplit_once("\x1b[?1049l")
@@ -118,7 +114,7 @@ impl Terminal {
 fn in_a_terminal_it_takes_keys_and_sizes_and_leaves_it_as_it_was() {
     let node = shared();
     let Some(mut terminal) = Terminal::open(node) else {
-        return println!("skipped: `script` is missing");
+        return skip("script", "apt-get install bsdutils");
     };
     let page = terminal.wait("sort: busiest");
     assert!(
@@ -150,7 +146,7 @@ fn ctrl_c_and_a_signal_leave_the_terminal_as_it_was() {
     let node = shared();
     for signal in [false, true] {
         let Some(mut terminal) = Terminal::open(node) else {
-            return println!("skipped: `script` is missing");
+            return skip("script", "apt-get install bsdutils");
         };
         terminal.wait("q quit");
         match signal {

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::http::send;
-use super::node::{Node, shared};
-use super::receiver::receiver;
 use super::task::{task, with};
+use crate::support::http::send;
+use crate::support::node::{Node, shared};
+use crate::support::receiver::receiver;
 
 /// The examples of the specification.
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

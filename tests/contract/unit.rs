@@ -8,9 +8,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use super::http::{Answer, connect, read};
-use super::node::{BINARY, cli, free, until};
-use super::task::PATIENCE;
+use crate::support::http::{Answer, connect, read};
+use crate::support::node::{cli, program};
+use crate::support::ports::free_address;
+use crate::support::wait_for;
 
 const UNIT: &str = include_str!("../../deploy/horolog.service");
 /// A user and a group that own nothing, in the place of the unit's.
@@ -77,7 +78,7 @@ impl Machine {
         }
         let open = Permissions::from_mode(0o755);
         fs::set_permissions(machine.root.path(), open).unwrap();
-        fs::copy(BINARY, machine.place("/usr/local/bin/horolog")).unwrap();
+        fs::copy(program(), machine.place("/usr/local/bin/horolog")).unwrap();
         machine.own("/etc/horolog", (0, NOBODY), 0o750);
         assert_eq!(value("StateDirectory"), "horolog");
         machine.own("/var/lib/horolog", (NOBODY, NOBODY), 0o700);
@@ -154,7 +155,7 @@ impl Drop for Killed {
 
 #[test]
 fn the_unit_starts_a_node_that_reads_its_files() {
-    let (http, peer) = (free(), free());
+    let (http, peer) = (free_address(), free_address());
     let own = [
         ("10.0.0.1:7400", http.to_string()),
         ("10.0.0.1:7500", peer.to_string()),
@@ -197,7 +198,7 @@ fn the_unit_starts_a_node_that_reads_its_files() {
         read(&mut stream)
     };
     let mut answers = |path: &str, token: &str| {
-        until(path, PATIENCE, || {
+        wait_for(path, || {
             ask(path, token).filter(|answer| answer.status == 200)
         });
     };

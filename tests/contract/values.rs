@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::http;
-use super::node::shared;
-use super::receiver::receiver;
 use super::task::{path, task, with};
+use crate::support::http;
+use crate::support::node::shared;
+use crate::support::receiver::receiver;
 
 const URL: &str = "http://127.0.0.1:9/hook";
 /// 2030-01-01T00:00:00Z.

@@ -1,11 +1,12 @@
 //! The checkers of the fault harness, checked: runs written by hand, good and bad, and a real one.
 
+use crate::alone;
 use crate::check;
 use crate::support::cluster::Cluster;
 use crate::support::http::{Answer, Client};
 use crate::support::receiver::{Receiver, Reply};
 use crate::support::work::{self, APP, list};
-use crate::support::{alone, now_ms, now_us, pass, seconds, wait_for};
+use crate::support::{now_ms, now_us, pass, wait_for};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::fs;
@@ -135,7 +136,7 @@ fn work(mut caller: Caller<'_>, receiver: &Receiver) {
     for n in 0..14 {
         let (node, id) = (caller.node, format!("t{}-{n:02}", caller.node));
         let statuses = replies(&id).iter();
-        receiver.script(&id, statuses.map(|s| Reply::status(*s)).collect());
+        receiver.script(&id, statuses.map(|s| Reply::Status(*s)).collect());
         let due = match n % 5 {
             0 => now_ms() + FAR_MS,
             _ => now_ms() + 40 * (n as u64 % 7),
@@ -230,7 +231,7 @@ fn a_real_run_passes() {
     cluster.wait_ready();
     faults.push(fault("end"));
 
-    wait_for("all due tasks final", seconds(30), || {
+    wait_for("all due tasks final", || {
         let tasks = list(&mut cluster.client(other), "");
         let rest = |task: &&Value| {
             let due: jiff::Timestamp = task["due_at"].as_str().unwrap().parse().unwrap();

@@ -146,7 +146,9 @@ fn a_cut_takes_what_was_not_synced() {
     let dir = root.path().join("disk");
     let mut disk = match Disk::make(&dir, 32) {
         Ok(disk) => disk,
-        Err(Trouble::Skipped(why)) => return println!("skipped: no disks here: {why}"),
+        Err(Trouble::Skipped(why)) => {
+            return crate::support::skip(&why, "apt-get install e2fsprogs, and run as root");
+        }
         Err(Trouble::Failed(why)) => panic!("{why}"),
     };
     let mut synced = File::create(dir.join("synced")).unwrap();

@@ -53,7 +53,7 @@ const ASKED: &str = "JEPSEN";
 /// As many runs as are asked for; goes on after one that failed.
 #[track_caller]
 fn hold(options: Options) {
-    let _one = support::alone();
+    let _one = alone();
     let seeds = options.seed..options.seed.saturating_add(options.runs);
     let failed = seeds.filter_map(|seed| {
         hold_one(Options {
@@ -158,6 +158,12 @@ fn long() {
 #[test]
 #[ignore = "breaks the product on purpose, and takes an hour"]
 fn seeded_bugs() {
-    let _one = support::alone();
+    let _one = alone();
     bugs::table(&std::env::var(bugs::ASKED).unwrap_or_default());
+}
+
+/// Serializes the tests of this binary: they share the machine's network and the clients' token.
+fn alone() -> std::sync::MutexGuard<'static, ()> {
+    static LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    LOCK.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

@@ -228,7 +228,9 @@ fn said(program: &str, args: &[&str]) -> Result<String, String> {
 fn what_is_cut_does_not_pass() {
     let mut net = match Net::new() {
         Ok(net) => net,
-        Err(Trouble::Skipped(why)) => return println!("skipped: no networks here: {why}"),
+        Err(Trouble::Skipped(why)) => {
+            return crate::support::skip(&why, "apt-get install iproute2, and run as root");
+        }
         Err(Trouble::Failed(why)) => panic!("{why}"),
     };
     net.add(1).unwrap();

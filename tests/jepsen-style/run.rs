@@ -29,7 +29,6 @@ use crate::work::{self, Caller, Crew};
 
 /// A new cluster serves by then.
 const FORMED_WITHIN: Duration = seconds(60);
-const STOPPED_WITHIN: Duration = seconds(30);
 /// Of each kind of operation at least so many must have been answered well.
 const ANSWERED_MIN: u64 = 3;
 /// A short plan can end before that: clients go on for so long at most.
@@ -413,7 +412,7 @@ fn keep(site: &mut Site, dir: &Path) -> Verdict {
     let mut rows = 0;
     for id in site.ids() {
         if site.node(id).runs() {
-            let status = site.node(id).terminate(STOPPED_WITHIN);
+            let status = site.node(id).terminate();
             if !status.success() {
                 wrong.push(format!("node {id} stopped with {status}"));
             }

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::chance::Chance;
-use crate::support::node::free_address;
+use crate::support::ports::free_address;
 
 /// Whoever is no node.
 pub const CLIENTS: u64 = 0;

@@ -9,7 +9,7 @@ use crate::support::receiver::Receiver;
 use crate::support::work::{
     APP, list, metric, read, spread, stages, stages_of, submit_surely, task,
 };
-use crate::support::{alone, beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -33,7 +33,7 @@ fn done(output: &Output) -> String {
 
 #[track_caller]
 fn arrives(receiver: &Receiver, id: &str) {
-    wait_for(id, seconds(15), || receiver.times().get(id).copied());
+    wait_for(id, || receiver.times().get(id).copied());
 }
 
 /// A backup of a cluster with one task, and the folder it is in.
@@ -41,7 +41,7 @@ fn small() -> (Cluster, PathBuf) {
     let cluster = Cluster::new(1).fast().start();
     let mut client = cluster.client(1);
     let one = task("one", now_ms() + 3_600_000, "http://127.0.0.1:9/");
-    submit_surely(&mut client, &one, seconds(10));
+    submit_surely(&mut client, &one);
     let file = cluster.root().join("backup");
     let server = format!("http://{}", cluster.nodes[0].http);
     done(&backup(&[
@@ -55,14 +55,12 @@ fn small() -> (Cluster, PathBuf) {
 
 #[test]
 fn a_backup_begins_a_cluster_in_which_nothing_runs_until_it_may() {
-    let _one = beside_others();
     moves_to_another_cluster(0);
 }
 
 #[test]
 #[ignore = "takes minutes: `just backup`"]
 fn so_does_one_of_a_million_tasks_under_load() {
-    let _one = alone();
     moves_to_another_cluster(1_000_000);
 }
 
@@ -93,7 +91,7 @@ fn load(mut client: Client, acknowledged: &AtomicU64, stop: &AtomicBool) {
             "http://127.0.0.1:9/",
         );
         one["app"] = "load".into();
-        submit_surely(&mut client, &one, seconds(10));
+        submit_surely(&mut client, &one);
         acknowledged.fetch_add(1, SeqCst);
         crate::support::pass_until(begun + n * 5);
     }
@@ -128,11 +126,7 @@ fn moves_to_another_cluster(far: u64) {
     let receiver = Receiver::start();
     let url = &receiver.url;
     let mut old = Cluster::new(3).fast().start();
-    submit_surely(
-        &mut old.client(1),
-        &task("called", now_ms(), url),
-        seconds(10),
-    );
+    submit_surely(&mut old.client(1), &task("called", now_ms(), url));
     arrives(&receiver, "called");
     create(
         &mut old.client(1),
@@ -145,7 +139,7 @@ fn moves_to_another_cluster(far: u64) {
         .collect();
     spread(old.clients(), &tasks);
     let later = task("later", due + 3_600_000, url);
-    submit_surely(&mut old.client(2), &later, seconds(10));
+    submit_surely(&mut old.client(2), &later);
 
     let file = old.root().join("backup");
     let file = file.to_str().unwrap();
@@ -154,9 +148,7 @@ fn moves_to_another_cluster(far: u64) {
     let (acknowledged, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let known = std::thread::scope(|scope| {
         scope.spawn(|| load(old.client(3), &acknowledged, &stop));
-        wait_for("load", seconds(10), || {
-            (acknowledged.load(SeqCst) > 10).then_some(())
-        });
+        wait_for("load", || (acknowledged.load(SeqCst) > 10).then_some(()));
         let known = acknowledged.load(SeqCst);
         let saved = backup(&["save", file, "--server", &server]);
         stop.store(true, SeqCst);
@@ -192,14 +184,12 @@ fn moves_to_another_cluster(far: u64) {
         new.nodes.push(node);
     }
     new.nodes.push(first);
-    wait_for("nodes that have it all", seconds(30 + far / 5_000), || {
-        new.agreed_leader()
-    });
+    wait_for("nodes that have it all", || new.agreed_leader());
     new.wait_ready();
 
     // What is due falls due, and is not called.
     let mut client = new.client(7);
-    wait_for("what is overdue", seconds(20), || {
+    wait_for("what is overdue", || {
         (stages(&mut client).get("triggered") >= Some(&WAITING)).then_some(())
     });
     let after = list(&mut client, "");
@@ -218,7 +208,7 @@ fn moves_to_another_cluster(far: u64) {
     assert!(scheduled(&mut client, "load") >= known);
     let mut other = task("other", now_ms(), url);
     other["app"] = "other".into();
-    submit_surely(&mut client, &other, seconds(10));
+    submit_surely(&mut client, &other);
     arrives(&receiver, "other");
     assert_eq!(
         receiver.arrivals().len(),
@@ -229,7 +219,7 @@ fn moves_to_another_cluster(far: u64) {
     let server = format!("http://{}", slow(&new.nodes[0].http.to_string()));
     let said = done(&backup(&["resume", "--pace", "100/s", "--server", &server]));
     assert!(said.contains("test runs again, with 1 schedules"), "{said}");
-    wait_for("every overdue task", seconds(20), || {
+    wait_for("every overdue task", || {
         let times = receiver.times();
         (0..WAITING)
             .all(|n| times.contains_key(&format!("due-{n}")))
@@ -258,7 +248,7 @@ fn moves_to_another_cluster(far: u64) {
         "the old cluster can be told apart"
     );
     assert_eq!(read(&mut client, "later").json()["stage"], "scheduled");
-    wait_for("its schedule", seconds(20), || {
+    wait_for("its schedule", || {
         let again = receiver.arrivals().into_iter().skip(called);
         again
             .filter(|a| a.id.starts_with("tick"))
@@ -270,15 +260,10 @@ fn moves_to_another_cluster(far: u64) {
 
 #[test]
 fn what_is_overdue_can_be_left_out() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let (mut old, file) = small();
     let due = now_ms() + 500;
-    submit_surely(
-        &mut old.client(1),
-        &task("due", due, "http://127.0.0.1:9/"),
-        seconds(10),
-    );
+    submit_surely(&mut old.client(1), &task("due", due, "http://127.0.0.1:9/"));
     let server = format!("http://{}", old.nodes[0].http);
     let file = file.to_str().unwrap();
     done(&backup(&["save", file, "--server", &server]));
@@ -302,22 +287,17 @@ fn what_is_overdue_can_be_left_out() {
     ]));
     let mut client = new.client(1);
     assert_eq!(read(&mut client, "due").json()["stage"], "cancelled");
-    submit_surely(
-        &mut client,
-        &task("new", now_ms(), &receiver.url),
-        seconds(10),
-    );
+    submit_surely(&mut client, &task("new", now_ms(), &receiver.url));
     arrives(&receiver, "new");
 }
 
 #[test]
 fn a_node_that_is_told_where_makes_them_by_itself() {
-    let _one = beside_others();
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("backups");
     let cluster = Cluster::new(1).set("HOROLOG_BACKUP_DIR", dir.display());
     let cluster = cluster.start();
-    let file = wait_for("a backup", seconds(20), || {
+    let file = wait_for("a backup", || {
         let names = fs::read_dir(&dir).ok()?.map(|entry| entry.unwrap().path());
         names
             .into_iter()
@@ -331,7 +311,6 @@ fn a_node_that_is_told_where_makes_them_by_itself() {
 
 #[test]
 fn half_a_backup_is_none() {
-    let _one = beside_others();
     let (cluster, file) = small();
     let whole = fs::read(&file).unwrap();
     let (root, name) = (cluster.root(), |path: &Path| {
@@ -384,7 +363,6 @@ fn half_a_backup_is_none() {
 
 #[test]
 fn a_restore_that_is_killed_can_be_repeated() {
-    let _one = beside_others();
     let (mut cluster, file) = small();
     let whole = fs::read(&file).unwrap();
     let dir = cluster.root().join("restored");
@@ -395,7 +373,7 @@ fn a_restore_that_is_killed_can_be_repeated() {
     let mut input = half.stdin.take().unwrap();
     input.write_all(&whole[..whole.len() - 8]).unwrap();
     input.flush().unwrap();
-    wait_for("a store that is begun", seconds(10), || {
+    wait_for("a store that is begun", || {
         Path::new(&format!("{dir}.restoring/state/state.redb"))
             .exists()
             .then_some(())

@@ -6,7 +6,7 @@ use crate::support::cluster::Cluster;
 use crate::support::fake_clock::{fake, faketime};
 use crate::support::receiver::Receiver;
 use crate::support::work::{self, APP, spread, task};
-use crate::support::{beside_others, now_ms, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass_until, wait_for};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -31,7 +31,7 @@ fn assert_delays(cluster: &Cluster, prefix: &str, url: &str) -> u64 {
         });
         let sent = now_ms();
         let mut client = cluster.client(id);
-        let answer = work::submit_surely(&mut client, &body, seconds(15));
+        let answer = work::submit_surely(&mut client, &body);
         let due = instant(&answer.json()["due_at"]);
         let (least, most) = (sent + 3_000 - 600, now_ms() + 3_000 + 600);
         assert!(
@@ -50,17 +50,16 @@ fn instant(text: &Value) -> u64 {
 
 #[test]
 fn a_node_that_starts_an_hour_ahead() {
-    let _one = beside_others();
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast();
     // It writes the first membership, and so is the first to stand for election.
     fake(cluster.node(1), &library, &[("FAKETIME", "+3600s")]);
     let cluster = cluster.start();
-    let leader = wait_for("a leader with a right clock", seconds(20), || {
+    let leader = wait_for("a leader with a right clock", || {
         cluster.agreed_leader().filter(|leader| *leader != 1)
     });
-    let skew = wait_for("node 1's clock as it is", seconds(10), || {
+    let skew = wait_for("node 1's clock as it is", || {
         let skew = skew_ms(&cluster, leader, 1);
         (skew.abs() > 3_590_000).then_some(skew)
     });
@@ -70,9 +69,9 @@ fn a_node_that_starts_an_hour_ahead() {
         .collect();
     spread(cluster.clients(), &tasks);
     let far = task("far", now_ms() + 1_800_000, &receiver.url);
-    work::submit_surely(&mut cluster.client(1), &far, seconds(10));
+    work::submit_surely(&mut cluster.client(1), &far);
     let delayed = assert_delays(&cluster, "delayed", &receiver.url);
-    receiver.wait_tasks(600 + delayed as usize, seconds(30));
+    receiver.wait_tasks(600 + delayed as usize);
     assert_eq!(receiver.times().get("far"), None, "I-11");
     let cancelled = cluster.client(1).delete(&format!("/v1/tasks/{APP}/far"));
     assert_eq!(cancelled.unwrap().status, 200);
@@ -88,7 +87,6 @@ fn a_node_that_starts_an_hour_ahead() {
 /// As a machine that starts before its time server has answered.
 #[test]
 fn the_schedules_of_a_node_alone_fire_again_when_its_clock_is_right() {
-    let _one = beside_others();
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(1).fast();
@@ -106,19 +104,19 @@ fn the_schedules_of_a_node_alone_fire_again_when_its_clock_is_right() {
     });
     let created = client.post("/v1/schedules", &schedule).unwrap();
     assert_eq!(created.status, 201, "{}", created.text());
-    receiver.wait_tasks(3, seconds(15));
+    receiver.wait_tasks(3);
 
     fs::write(clock.with_extension("part"), "+0s\n").unwrap();
     fs::rename(clock.with_extension("part"), &clock).unwrap();
     let right = now_ms();
-    wait_for("runs of the right time", seconds(25), || {
+    wait_for("runs of the right time", || {
         let due = receiver.arrivals().into_iter().map(|a| a.due_ms);
         (due.filter(|due| *due < right + 60_000).count() >= 3).then_some(())
     });
     println!("it fired again within {} ms", now_ms() - right);
     assert!(receiver.times().values().all(|times| *times == 1));
     // It leaves out the last few seconds.
-    let audit = wait_for("an audit of the right time", seconds(20), || {
+    let audit = wait_for("an audit of the right time", || {
         let audit = client.get("/v1/audit").unwrap().json();
         (audit["expected"].as_u64() >= Some(2)).then_some(audit)
     });
@@ -127,7 +125,6 @@ fn the_schedules_of_a_node_alone_fire_again_when_its_clock_is_right() {
 
 /// Lets the clock of whoever leads jump by so many seconds, and back.
 fn jump(offset: &str) {
-    let _one = beside_others();
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast();
@@ -154,16 +151,16 @@ fn jump(offset: &str) {
         .collect();
     spread(cluster.clients(), &tasks);
     let far = task("far", now_ms() + 1_800_000, &receiver.url);
-    work::submit_surely(&mut cluster.client(old), &far, seconds(10));
+    work::submit_surely(&mut cluster.client(old), &far);
     pass_until(from + 2_000);
     let jumped = now_ms();
     set(&file(&cluster, old), offset);
-    let new = wait_for("another leader", seconds(20), || {
+    let new = wait_for("another leader", || {
         cluster.agreed_leader().filter(|leader| *leader != old)
     });
     let took = now_ms() - jumped;
     let delayed = assert_delays(&cluster, "delayed", &receiver.url);
-    receiver.wait_tasks(800 + delayed as usize, seconds(30));
+    receiver.wait_tasks(800 + delayed as usize);
     assert_eq!(receiver.times().get("far"), None, "I-11");
     receiver.assert_sound();
     let gap = receiver.longest_gap_ms(jumped, from + 8_000);
@@ -174,26 +171,24 @@ fn jump(offset: &str) {
     );
     // What is right again takes part again.
     set(&file(&cluster, old), "+0s");
-    wait_for("a clock that agrees again", seconds(15), || {
+    wait_for("a clock that agrees again", || {
         (skew_ms(&cluster, new, old).abs() < 500).then_some(())
     });
     // At that very moment it may have to lead, while it still goes by the time it had before.
     cluster.node(new).kill();
-    wait_for(
-        "a leader in place of the one that died",
-        seconds(20),
-        || cluster.agreed_leader().filter(|leader| *leader != new),
-    );
+    wait_for("a leader in place of the one that died", || {
+        cluster.agreed_leader().filter(|leader| *leader != new)
+    });
     let after = assert_delays(&cluster, "after", &receiver.url);
     let done = 800 + delayed + after;
-    receiver.wait_tasks(done as usize, seconds(30));
+    receiver.wait_tasks(done as usize);
     assert_eq!(receiver.times().get("far"), None, "I-11");
     receiver.assert_sound();
     cluster.node(new).start();
     cluster.wait_ready();
     let cancelled = cluster.client(old).delete(&format!("/v1/tasks/{APP}/far"));
     assert_eq!(cancelled.unwrap().status, 200);
-    wait_for("the end of every task", seconds(20), || {
+    wait_for("the end of every task", || {
         let stages = work::stages(&mut cluster.client(old));
         (stages.get("done") == Some(&done)).then_some(())
     });

@@ -9,7 +9,7 @@ use crate::support::explained::assert_explained;
 use crate::support::http::Client;
 use crate::support::receiver::Receiver;
 use crate::support::work::{self, repeated, spread, submit_surely, task, wait_all_done};
-use crate::support::{beside_others, now_ms, pass, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass, pass_until, seconds, wait_for};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +33,6 @@ fn explained(cluster: &Cluster, receiver: &Receiver) -> (usize, usize) {
 #[test]
 fn the_leader_is_killed_in_the_middle_of_ten_thousand() {
     const COUNT: u64 = 10_000;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let from = now_ms() + 9_000;
@@ -50,7 +49,7 @@ fn the_leader_is_killed_in_the_middle_of_ten_thousand() {
     let seen = receiver.count();
     pass_until(killed + 5_000);
     cluster.node(old).start();
-    let first = wait_for("the first delivery by the new leader", seconds(15), || {
+    let first = wait_for("the first delivery by the new leader", || {
         let arrivals = receiver.arrivals();
         let first = arrivals[seen..]
             .iter()
@@ -60,9 +59,9 @@ fn the_leader_is_killed_in_the_middle_of_ten_thousand() {
     println!("first delivery {first} ms after the kill of node {old}, which led");
     assert!(first <= 8_000, "{first} ms");
 
-    receiver.wait_tasks(COUNT as usize, seconds(60));
+    receiver.wait_tasks(COUNT as usize);
     cluster.wait_ready();
-    wait_all_done(cluster.clients(), COUNT, seconds(30));
+    wait_all_done(cluster.clients(), COUNT);
     receiver.assert_sound();
     let (second, open) = explained(&cluster, &receiver);
     let compared = assert_same_state(&cluster);
@@ -117,7 +116,6 @@ fn assert_known(client: &mut Client, acknowledged: &BTreeSet<String>) -> usize {
 
 #[test]
 fn all_three_are_killed_at_once_under_load() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let stop = AtomicBool::new(false);
@@ -138,8 +136,8 @@ fn all_three_are_killed_at_once_under_load() {
     let back = now_ms() - killed;
     let known = assert_known(&mut cluster.client(leader), &acknowledged);
 
-    receiver.wait_tasks(known, seconds(30));
-    wait_all_done(cluster.clients(), known as u64, seconds(20));
+    receiver.wait_tasks(known);
+    wait_all_done(cluster.clients(), known as u64);
     receiver.assert_sound();
     let times = receiver.times();
     let again: Vec<_> = done_before.keys().filter(|id| times[*id] != 1).collect();
@@ -161,7 +159,6 @@ fn all_three_are_killed_at_once_under_load() {
 #[test]
 fn a_leader_that_is_told_to_stop_hands_over() {
     const COUNT: u64 = 3_000;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let from = now_ms() + 4_000;
@@ -178,22 +175,22 @@ fn a_leader_that_is_told_to_stop_hands_over() {
         let told = now_ms();
         let leader = cluster.nodes.iter().find(|node| node.id == old).unwrap();
         leader.signal(rustix::process::Signal::TERM);
-        let took = wait_for("the end of the old leader", seconds(15), || {
+        let took = wait_for("the end of the old leader", || {
             (!leader.is_alive()).then(|| now_ms() - told)
         });
         pass_until(from + 6_000);
         stop.store(true, Ordering::SeqCst);
         (load.join().unwrap(), told, took)
     });
-    let status = cluster.node(old).exits(seconds(1));
+    let status = cluster.node(old).exits();
     assert_eq!(status.code(), Some(0));
     let leader = cluster.wait_ready();
     let known = assert_known(&mut cluster.client(leader), &acknowledged);
-    receiver.wait_tasks(known, seconds(30));
+    receiver.wait_tasks(known);
     let gap = receiver.longest_gap_ms(told, from + 9_900);
     cluster.node(old).start();
     cluster.wait_ready();
-    wait_all_done(cluster.clients(), known as u64, seconds(20));
+    wait_all_done(cluster.clients(), known as u64);
     receiver.assert_sound();
     let (second, open) = explained(&cluster, &receiver);
     assert_same_state(&cluster);
@@ -215,7 +212,6 @@ fn a_leader_that_is_told_to_stop_hands_over() {
 #[test]
 fn a_leader_pauses_for_eight_seconds() {
     const COUNT: u64 = 4_000;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let from = now_ms() + 4_000;
@@ -229,9 +225,9 @@ fn a_leader_pauses_for_eight_seconds() {
     cluster.node(old).pause();
     pass_until(paused + 8_000);
     cluster.node(old).resume();
-    receiver.wait_tasks(COUNT as usize, seconds(30));
+    receiver.wait_tasks(COUNT as usize);
     cluster.wait_ready();
-    wait_all_done(cluster.clients(), COUNT, seconds(20));
+    wait_all_done(cluster.clients(), COUNT);
     receiver.assert_never_early();
     // A call may be on its way out when the pause begins, and come after its successor: that is
     // what the fence is for. Nothing is begun after the pause.
@@ -256,7 +252,6 @@ fn a_leader_pauses_for_eight_seconds() {
 
 #[test]
 fn a_single_node_is_killed_under_load() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(1).fast().start();
     let mut acknowledged = BTreeSet::new();
@@ -270,7 +265,7 @@ fn a_single_node_is_killed_under_load() {
             }
             let id = format!("r{round}-{n}");
             let due = now_ms() + n * 31 % 2_000;
-            submit_surely(&mut client, &task(&id, due, &receiver.url), seconds(10));
+            submit_surely(&mut client, &task(&id, due, &receiver.url));
             acknowledged.insert(id);
         }
         cluster.node(1).kill();
@@ -279,8 +274,8 @@ fn a_single_node_is_killed_under_load() {
         cluster.wait_ready();
     }
     let count = acknowledged.len();
-    receiver.wait_tasks(count, seconds(30));
-    wait_all_done(cluster.clients(), count as u64, seconds(20));
+    receiver.wait_tasks(count);
+    wait_all_done(cluster.clients(), count as u64);
     receiver.assert_sound();
     assert_eq!(
         receiver.times().into_keys().collect::<BTreeSet<_>>(),
@@ -335,7 +330,6 @@ fn idle(span: Duration) -> f64 {
 
 #[test]
 fn idle_nodes_do_nothing() {
-    let _one = beside_others();
     assert!(idle(seconds(20)) < IDLE_SHARE_MAX);
 }
 
@@ -343,6 +337,5 @@ fn idle_nodes_do_nothing() {
 #[test]
 #[ignore = "takes a minute"]
 fn idle_for_a_minute() {
-    let _one = beside_others();
     assert!(idle(seconds(60)) < IDLE_SHARE_MAX);
 }

@@ -7,7 +7,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http::{Answer, Client};
 use crate::support::node::{Node, binary};
 use crate::support::work::{APP, read, submit, task};
-use crate::support::{beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, skip, wait_for};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -38,7 +38,10 @@ impl Disk {
         )
         .and_then(|()| run("mount", &["-o", "loop"], &[&image, &dir]));
         if let Err(why) = made {
-            println!("skipped: no small disk can be had here: {why}");
+            skip(
+                &format!("a loop device ({why})"),
+                "apt-get install e2fsprogs, and run as root",
+            );
             return None;
         }
         Some(Disk { root, dir })
@@ -96,7 +99,7 @@ fn run(program: &str, options: &[&str], paths: &[&Path]) -> Result<(), String> {
 }
 
 fn ready(node: &Node) {
-    wait_for("the node to be ready", seconds(60), || {
+    wait_for("the node to be ready", || {
         let answer = node.client().get("/readyz").ok()?;
         (answer.status == 200).then_some(())
     });
@@ -159,7 +162,6 @@ fn submitted(client: &mut Client, id: &str) -> Option<Answer> {
 /// As an operator does it who has read `docs/operating.md`.
 #[test]
 fn a_full_disk_takes_tasks_again_when_the_old_ones_are_cancelled_and_retired() {
-    let _machine = beside_others();
     let Some(disk) = Disk::make(160) else { return };
     let mut node = disk.node();
     for (name, value) in [
@@ -179,7 +181,7 @@ fn a_full_disk_takes_tasks_again_when_the_old_ones_are_cancelled_and_retired() {
     assert!(taken > 2_000, "room for {taken} tasks only");
 
     assert_eq!(cancel_all(&mut client), taken as u64);
-    wait_for("room", seconds(60), || {
+    wait_for("room", || {
         duty(&node, "retire");
         duty(&node, "checkpoint");
         submitted(&mut client, "again")
@@ -198,7 +200,6 @@ fn a_full_disk_takes_tasks_again_when_the_old_ones_are_cancelled_and_retired() {
 
 #[test]
 fn a_node_starts_on_a_disk_without_a_free_byte_and_has_all_it_acknowledged() {
-    let _machine = beside_others();
     let Some(disk) = Disk::make(64) else { return };
     let mut node = disk.node();
     node.start();
@@ -212,7 +213,7 @@ fn a_node_starts_on_a_disk_without_a_free_byte_and_has_all_it_acknowledged() {
     for _ in 0..2 {
         node.kill();
         node.start();
-        wait_for("an answer", seconds(60), || {
+        wait_for("an answer", || {
             node.client().get("/livez").ok().filter(Answer::is_ok)
         });
     }
@@ -223,7 +224,7 @@ fn a_node_starts_on_a_disk_without_a_free_byte_and_has_all_it_acknowledged() {
         assert_eq!(read(&mut client, id).json()["stage"], "scheduled", "{id}");
     }
     let path = format!("/v1/tasks/{APP}/7");
-    wait_for("a cancel", seconds(30), || {
+    wait_for("a cancel", || {
         client.delete(&path).ok().filter(Answer::is_ok)
     });
     node.kill();
@@ -236,7 +237,6 @@ fn a_node_starts_on_a_disk_without_a_free_byte_and_has_all_it_acknowledged() {
 /// That its disk is nearly full is said by its setting: nothing is ever entirely free.
 #[test]
 fn a_leader_without_room_gives_the_lead_to_a_node_that_has_some() {
-    let _machine = beside_others();
     let mut cluster = Cluster::new(3).fast();
     let full = ("HOROLOG_DISK_REFUSE_BELOW".to_owned(), "100%".to_owned());
     cluster.node(1).env.push(full.clone());
@@ -246,7 +246,7 @@ fn a_leader_without_room_gives_the_lead_to_a_node_that_has_some() {
     client
         .post("/v1/cluster/lead", &json!({ "node": 1 }))
         .unwrap();
-    wait_for("a submit through the full node", seconds(30), || {
+    wait_for("a submit through the full node", || {
         submitted(&mut client, "a")
     });
     assert_ne!(cluster.agreed_leader(), Some(1));
@@ -255,7 +255,7 @@ fn a_leader_without_room_gives_the_lead_to_a_node_that_has_some() {
     cluster.node(2).kill();
     cluster.node(2).env.push(full);
     cluster.node(2).start();
-    let refused = wait_for("a refusal", seconds(30), || {
+    let refused = wait_for("a refusal", || {
         let answer = submit(&mut client, &task("b", now_ms() + DAY_MS, URL)).ok()?;
         let text = answer.text();
         (text.contains("no-room") && text.contains("node 2 at")).then_some(text)

@@ -9,7 +9,7 @@ mod program;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::{Node, without_settings};
-use crate::support::{alone, seconds, wait_for};
+use crate::support::wait_for;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -57,7 +57,7 @@ fn submit(client: &mut Client, id: &str, invoke: &str) {
 /// Waits until a task is in a stage; gives its attempts.
 #[track_caller]
 fn attempts(client: &mut Client, id: &str, stage: &str) -> Vec<Value> {
-    wait_for(&format!("{id} to be {stage}"), seconds(30), || {
+    wait_for(&format!("{id} to be {stage}"), || {
         (get(client, id, "")["stage"] == stage).then_some(())
     });
     let attempts = get(client, id, "/attempts");
@@ -70,13 +70,12 @@ fn story(client: &mut Client, id: &str) -> String {
 
 #[test]
 fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
-    let _one = alone();
     let mut cluster = Cluster::new(3).fast();
     cluster.node(EMBEDDED).embedded = Some(embedded);
     let mut cluster = cluster.start();
     let client = &mut cluster.client(1);
 
-    wait_for("its handlers to be known", seconds(10), || {
+    wait_for("its handlers to be known", || {
         let view = cluster.view(1);
         let nodes = view["nodes"].as_array().unwrap();
         let of = |id: u64| nodes.iter().find(|node| node["id"] == id);
@@ -110,7 +109,7 @@ fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
     let tick = json!({ "id": "shop.tick", "every": "1s", "target": { "invoke": "clock.tick" } });
     let made = client.post("/v1/schedules", &tick).unwrap();
     assert_eq!(made.status, 201, "{}", made.text());
-    let run = wait_for("a run of the schedule", seconds(20), || {
+    let run = wait_for("a run of the schedule", || {
         let fires = client.get("/v1/schedules/shop.tick/fires").unwrap().json();
         let fires = fires["fires"].as_array().unwrap().clone();
         fires.into_iter().find(|fire| fire["stage"] == "done")
@@ -125,7 +124,7 @@ fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
     // Nobody has it: it waits, and says for what.
     cluster.node(EMBEDDED).kill();
     submit(client, "waits", typed);
-    let told = wait_for("the reason", seconds(20), || {
+    let told = wait_for("the reason", || {
         Some(story(client, "waits")).filter(|told| told.contains("No live node has the handler"))
     });
     assert!(told.contains("`demoTask.demoMethod`"), "{told}");
@@ -138,6 +137,6 @@ fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
 
     // A stop in good order ends the program.
     cluster.node(EMBEDDED).signal(Signal::INT);
-    let ended = cluster.node(EMBEDDED).exits(seconds(20));
+    let ended = cluster.node(EMBEDDED).exits();
     assert!(ended.success(), "{ended}");
 }

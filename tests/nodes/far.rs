@@ -10,7 +10,7 @@ use crate::support::http::Client;
 use crate::support::node::Node;
 use crate::support::receiver::Receiver;
 use crate::support::work::{is_purged, submit_all, submit_surely, task, wait_stages};
-use crate::support::{alone, now_ms, pass, seconds, wait_for};
+use crate::support::{now_ms, pass, seconds, wait_for};
 use horolog::model::Time;
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -127,7 +127,7 @@ fn join_and_pause(cluster: &mut Cluster, id: u64, through: u64) {
     node.args = vec!["--join".into(), through];
     node.env = cluster.nodes[0].env.clone();
     node.start();
-    wait_for("a snapshot on its way", seconds(30), || {
+    wait_for("a snapshot on its way", || {
         (!unfinished(&node).is_empty()).then_some(())
     });
     node.pause();
@@ -139,19 +139,16 @@ fn assert_learner(client: &mut Client, id: u64) {
     assert_eq!(role(client, id).as_deref(), Some("learner"), "node {id}");
 }
 
-fn wait_votes(client: &mut Client, id: u64, count: u64) {
-    wait_for(
-        "a voter with the state",
-        seconds(120 + count / 5_000),
-        || (role(client, id).as_deref() == Some("follower")).then_some(()),
-    );
+fn wait_votes(client: &mut Client, id: u64) {
+    wait_for("a voter with the state", || {
+        (role(client, id).as_deref() == Some("follower")).then_some(())
+    });
 }
 
 /// One node becomes three. What a new node lacks takes its time; until it has it, nobody waits for it.
 #[test]
 fn a_node_votes_when_it_has_the_state_and_not_before() {
     let (count, rate) = (asked("FAR_TASKS", 10_000), asked("FAR_RATE", 100));
-    let _one = alone();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(1)
         .set("HOROLOG_RAFT_SNAPSHOT_ENTRIES", 50)
@@ -167,9 +164,7 @@ fn a_node_votes_when_it_has_the_state_and_not_before() {
         let fed = scope.spawn(|| feed(feeder, &url, rate, &stop));
         let ends = Ends(&stop);
         let mut first = cluster.client(1);
-        wait_for("a purged log", seconds(60), || {
-            is_purged(&mut first).then_some(())
-        });
+        wait_for("a purged log", || is_purged(&mut first).then_some(()));
         let began = now_ms();
         join_and_pause(&mut cluster, 2, 1);
         pass(STANDS_STILL);
@@ -178,12 +173,12 @@ fn a_node_votes_when_it_has_the_state_and_not_before() {
         cluster.node(2).kill();
         assert_eq!(unfinished(cluster.node(2)).len(), 1);
         cluster.node(2).start();
-        wait_votes(&mut first, 2, count);
+        wait_votes(&mut first, 2);
         assert!(unfinished(cluster.node(2)).is_empty());
         println!("node 2 votes after {} ms", now_ms() - began);
 
         let began = now_ms();
-        wait_for("a purged log", seconds(60), || {
+        wait_for("a purged log", || {
             is_purged(&mut cluster.client(2)).then_some(())
         });
         join_and_pause(&mut cluster, 3, 2);
@@ -195,12 +190,12 @@ fn a_node_votes_when_it_has_the_state_and_not_before() {
         assert!(moved.is_ok(), "{}", moved.text());
         assert_learner(&mut first, 3);
         cluster.node(3).resume();
-        wait_votes(&mut first, 3, count);
+        wait_votes(&mut first, 3);
         println!("node 3 votes after {} ms", now_ms() - began);
         drop(ends);
         fed.join().unwrap()
     });
-    receiver.wait_tasks(near as usize, seconds(30));
+    receiver.wait_tasks(near as usize);
     let [p50, p99, worst] = receiver.lateness_ms();
     println!(
         "of {near} near tasks, lateness p50 {p50}, p99 {p99}, max {worst} ms; none was taken for {longest} ms"
@@ -215,7 +210,7 @@ fn a_node_votes_when_it_has_the_state_and_not_before() {
     }
     let mut third = cluster.client(3);
     let expected = [("done".to_owned(), near), ("scheduled".to_owned(), count)];
-    wait_stages(&mut third, &expected.into(), seconds(10));
+    wait_stages(&mut third, &expected.into());
     assert_same_state(&cluster);
     assert_sample(&mut third, count, from, 1_000);
 
@@ -226,7 +221,6 @@ fn a_node_votes_when_it_has_the_state_and_not_before() {
     let again = submit_surely(
         &mut cluster.client(3),
         &task("far-0", far_due(0, count, from), &receiver.url),
-        seconds(10),
     );
     assert_eq!(again.status, 200, "known from disk: {}", again.text());
     assert_sample(&mut cluster.client(3), count, from, 100);

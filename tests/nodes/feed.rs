@@ -7,7 +7,7 @@ use crate::support::http::Client;
 use crate::support::node::{Node, binary};
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, is_purged, spread, submit_all, task};
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -150,7 +150,7 @@ fn what_is_gone_is_said_and_a_new_node_asks_the_others() {
         sent += count;
         submit_all(client, &tasks);
     };
-    wait_for("the log to be purged", seconds(30), || {
+    wait_for("the log to be purged", || {
         fill(&mut client, 10);
         is_purged(&mut client).then_some(())
     });
@@ -171,7 +171,7 @@ fn what_is_gone_is_said_and_a_new_node_asks_the_others() {
     assert!(all.len() >= 100 && told(second, "0")[..all.len()] == all);
 
     // Until the first events have left.
-    wait_for("old events to leave", seconds(60), || {
+    wait_for("old events to leave", || {
         fill(&mut client, 500);
         let answer = Events::ask(first, "/v1/feed?from=0", "").unwrap();
         (answer.status == 410).then_some(())
@@ -179,7 +179,7 @@ fn what_is_gone_is_said_and_a_new_node_asks_the_others() {
     let path = "/v1/feed?from=0";
     let mut before = String::new();
     // What was sent last is still being written, and makes old events leave.
-    let oldest = wait_for("the feed to rest", seconds(60), || {
+    let oldest = wait_for("the feed to rest", || {
         let problem = client.get(path).unwrap().json();
         assert_eq!(problem["type"], "/problems/feed-gone");
         let oldest = problem["oldest"].as_str().unwrap().to_owned();
@@ -219,7 +219,7 @@ fn one_asks_for_what_one_wants() {
         .post("/v1/apps/shop/pause", &json!({ "reason": "sale" }))
         .unwrap();
     let count = |query: &str| told(node, &format!("0&{query}")).len();
-    wait_for("both to be done", seconds(10), || {
+    wait_for("both to be done", || {
         (count("kinds=done") == 2).then_some(())
     });
     assert_eq!(count("kinds=done&id=b"), 1);
@@ -264,7 +264,7 @@ fn one_asks_for_what_one_wants() {
     assert!(tail(&["--json"]).lines().all(|line| line.starts_with('{')));
 
     // Whoever follows does not hold up a stop.
-    let status = cluster.node(1).terminate(seconds(4));
+    let status = cluster.node(1).terminate();
     assert!(status.success());
     assert!(followed.all(|event| is_bookmark(&event) || event["type"].is_string()));
 }

@@ -3,10 +3,11 @@
 
 use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, binary, free_address};
+use crate::support::node::{Node, binary};
+use crate::support::ports::free_address;
 use crate::support::receiver::Receiver;
 use crate::support::work::{is_purged, spread, submit_surely, task, wait_all_done};
-use crate::support::{beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, seconds, wait_for};
 use horolog::model::Level;
 use serde_json::Value;
 use std::time::Duration;
@@ -15,19 +16,12 @@ use std::time::Duration;
 #[track_caller]
 fn assert_works(cluster: &Cluster, through: u64, id: &str, receiver: &Receiver) {
     let mut client = cluster.client(through);
-    submit_surely(
-        &mut client,
-        &task(id, now_ms() + 300, &receiver.url),
-        seconds(10),
-    );
-    wait_for("its delivery", seconds(15), || {
-        receiver.times().get(id).copied()
-    });
+    submit_surely(&mut client, &task(id, now_ms() + 300, &receiver.url));
+    wait_for("its delivery", || receiver.times().get(id).copied());
 }
 
 #[test]
 fn a_wiped_and_a_foreign_directory_are_refused() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     assert_works(&cluster, 2, "before", &receiver);
@@ -36,7 +30,7 @@ fn a_wiped_and_a_foreign_directory_are_refused() {
     cluster.node(2).wipe();
     cluster.node(2).start();
     let began = now_ms();
-    let status = cluster.node(2).exits(seconds(10));
+    let status = cluster.node(2).exits();
     println!("the wiped node ended after {} ms", now_ms() - began);
     assert_eq!(status.code(), Some(1));
     let said = cluster.node(2).said();
@@ -52,7 +46,7 @@ fn a_wiped_and_a_foreign_directory_are_refused() {
     let (own, foreign) = (cluster.node(2).dir.clone(), cluster.node(3).dir.clone());
     cluster.node(2).dir = foreign;
     cluster.node(2).start();
-    let status = cluster.node(2).exits(seconds(10));
+    let status = cluster.node(2).exits();
     assert_eq!(status.code(), Some(1));
     let said = cluster.node(2).said();
     assert!(said.contains("belongs to node 3"), "{said}");
@@ -66,12 +60,11 @@ fn a_wiped_and_a_foreign_directory_are_refused() {
 
 #[test]
 fn a_directory_is_used_once_at_a_time() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let cluster = Cluster::new(1).fast().start();
     let mut second = Node::new(cluster.root(), 1);
     second.start();
-    assert_eq!(second.exits(seconds(10)).code(), Some(1));
+    assert_eq!(second.exits().code(), Some(1));
     let said = second.said();
     assert!(
         said.contains("another process uses this directory"),
@@ -83,7 +76,6 @@ fn a_directory_is_used_once_at_a_time() {
 #[test]
 fn nodes_join_while_tasks_go_on() {
     const COUNT: u64 = 600;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let from = now_ms() + 1_500;
@@ -98,7 +90,7 @@ fn nodes_join_while_tasks_go_on() {
     fourth.env = vec![("HOROLOG_RAFT_TIMING".into(), "fast".into())];
     fourth.start();
     cluster.nodes.push(fourth);
-    wait_for("node 4 as a voter", seconds(20), || {
+    wait_for("node 4 as a voter", || {
         let shown = binary()
             .args(["cluster", "status", "--json", "--server"])
             .arg(format!("http://{}", cluster.nodes[2].http))
@@ -126,7 +118,7 @@ fn nodes_join_while_tasks_go_on() {
     cluster.nodes.push(fifth);
     let body = serde_json::json!({ "id": 5, "peer": peer, "promote": false });
     let mut client = cluster.client(3);
-    let view = wait_for("node 5 as a learner", seconds(20), || {
+    let view = wait_for("node 5 as a learner", || {
         let answer = client.post("/v1/cluster/nodes", &body).ok()?;
         answer.is_ok().then(|| answer.json())
     });
@@ -138,11 +130,11 @@ fn nodes_join_while_tasks_go_on() {
         .collect();
     assert_eq!(roles[4], "learner", "{view}");
 
-    receiver.wait_tasks(COUNT as usize, seconds(30));
+    receiver.wait_tasks(COUNT as usize);
     cluster.wait_ready();
     assert_works(&cluster, 4, "through-4", &receiver);
     assert_works(&cluster, 5, "through-5", &receiver);
-    wait_all_done(cluster.clients(), COUNT + 2, seconds(20));
+    wait_all_done(cluster.clients(), COUNT + 2);
     assert_eq!(receiver.count() as u64, COUNT + 2, "nobody was disturbed");
     receiver.assert_sound();
     assert_same_state(&cluster);
@@ -156,7 +148,6 @@ fn nodes_join_while_tasks_go_on() {
 
 #[test]
 fn a_node_that_was_away_catches_up_by_snapshot() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3)
         .fast()
@@ -173,17 +164,13 @@ fn a_node_that_was_away_catches_up_by_snapshot() {
         while now_ms() < until {
             // Half of them fire while the node is away, half later.
             let due = now_ms() + if count % 2 == 0 { 100 } else { 6_000 };
-            submit_surely(
-                client,
-                &task(&format!("t-{count}"), due, &receiver.url),
-                seconds(10),
-            );
+            submit_surely(client, &task(&format!("t-{count}"), due, &receiver.url));
             count += 1;
         }
         count
     };
     submit_for(&mut client, seconds(2));
-    wait_for("a purged log", seconds(60), || {
+    wait_for("a purged log", || {
         submit_for(&mut client, seconds(1));
         is_purged(&mut client).then_some(())
     });
@@ -192,8 +179,8 @@ fn a_node_that_was_away_catches_up_by_snapshot() {
     cluster.wait_ready();
     let view = cluster.view(away);
     println!("{count} tasks; node {away} is back");
-    receiver.wait_tasks(count, seconds(30));
-    wait_all_done(cluster.clients(), count as u64, seconds(20));
+    receiver.wait_tasks(count);
+    wait_all_done(cluster.clients(), count as u64);
     assert_same_state(&cluster);
     assert_eq!(receiver.count(), count, "nobody was disturbed");
     let said = cluster.node(away).said();
@@ -208,7 +195,7 @@ fn a_node_that_was_away_catches_up_by_snapshot() {
     }
     cluster.wait_ready();
     assert_works(&cluster, away, "after", &receiver);
-    wait_all_done(cluster.clients(), count as u64 + 1, seconds(20));
+    wait_all_done(cluster.clients(), count as u64 + 1);
     let compared = assert_same_state(&cluster);
     println!("after a restart from snapshots: equal at {compared} indexes");
     assert_eq!(
@@ -225,7 +212,6 @@ fn a_stopped_follower_does_not_make_the_log_grow() {
     const KEPT: u64 = 50;
     const ROUND: u64 = 150;
     const ROUNDS: u64 = 5;
-    let _one = beside_others();
     let mut cluster = Cluster::new(3)
         .fast()
         .set("HOROLOG_RAFT_KEPT_ENTRIES", KEPT)
@@ -245,14 +231,14 @@ fn a_stopped_follower_does_not_make_the_log_grow() {
     for round in 0..ROUNDS {
         for n in 0..ROUND {
             let task = task(&format!("t-{round}-{n}"), far, "http://127.0.0.1:9/");
-            submit_surely(&mut client, &task, seconds(10));
+            submit_surely(&mut client, &task);
         }
         let ran = client.post("/v1/lifecycle/checkpoint", &serde_json::json!({}));
         let ran = ran.unwrap().json();
         let index = ran["index"].as_u64().unwrap();
         assert!(index >= (round + 1) * ROUND, "{ran}");
         // Twice the margin at most, and what came after the checkpoint.
-        wait_for("a purge of the log", seconds(20), || {
+        wait_for("a purge of the log", || {
             let entries = entries(&mut client)?;
             (entries <= 2 * KEPT + 20).then_some(())
         });
@@ -263,7 +249,7 @@ fn a_stopped_follower_does_not_make_the_log_grow() {
     }
     cluster.node(away).resume();
     cluster.wait_ready();
-    let said = wait_for("a snapshot", seconds(30), || {
+    let said = wait_for("a snapshot", || {
         let said = cluster.node(away).said();
         said.contains("took in a snapshot").then_some(said)
     });
@@ -287,12 +273,11 @@ fn a_stopped_follower_does_not_make_the_log_grow() {
 /// comes back elsewhere, is found there, and works.
 #[test]
 fn a_node_comes_back_at_other_addresses() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     for (round, id) in [leader % 3 + 1, leader].into_iter().enumerate() {
-        cluster.node(id).terminate(seconds(20));
+        cluster.node(id).terminate();
         let node = cluster.node(id);
         (node.http, node.peer) = (free_address(), free_address());
         // What is told of the others is of the past as well.
@@ -300,7 +285,7 @@ fn a_node_comes_back_at_other_addresses() {
         node.start();
         let (http, peer) = (node.http.to_string(), node.peer.to_string());
         for asked in 1..=3 {
-            wait_for("its new address, everywhere", seconds(40), || {
+            wait_for("its new address, everywhere", || {
                 let view = cluster.client(asked).get("/v1/cluster").ok()?.json();
                 let nodes = view["nodes"].as_array()?.clone();
                 let found = nodes.iter().find(|node| node["id"] == id)?;
@@ -313,7 +298,7 @@ fn a_node_comes_back_at_other_addresses() {
             .map(|n| task(&format!("{round}-{n}"), now_ms() + 500, &receiver.url))
             .collect();
         spread(cluster.clients(), &tasks);
-        receiver.wait_tasks(60 * (round + 1), seconds(30));
+        receiver.wait_tasks(60 * (round + 1));
     }
     assert_same_state(&cluster);
 }
@@ -323,7 +308,6 @@ fn a_node_comes_back_at_other_addresses() {
 #[test]
 fn a_rolling_upgrade_waits_for_the_last_node() {
     const LEVEL: &str = "HOROLOG_CLUSTER_FEATURE_LEVEL";
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).set(LEVEL, 1).start();
     let nightly = serde_json::json!({
@@ -343,24 +327,24 @@ fn a_rolling_upgrade_waits_for_the_last_node() {
         assert_eq!(level(&cluster, id), Some(1));
 
         // Its turn.
-        cluster.node(id).terminate(seconds(20));
+        cluster.node(id).terminate();
         cluster.node(id).env.retain(|(name, _)| name != LEVEL);
         cluster.node(id).start();
         cluster.wait_ready();
         assert_works(&cluster, id, &format!("after-{id}"), &receiver);
     }
     for id in 1..=3 {
-        wait_for("the level", seconds(20), || {
+        wait_for("the level", || {
             (level(&cluster, id) == Some(Level::NEWEST.0.into())).then_some(())
         });
     }
     let made = cluster.client(2).post("/v1/schedules", &nightly).unwrap();
     assert_eq!(made.status, 201, "{}", made.text());
 
-    cluster.node(3).terminate(seconds(20));
+    cluster.node(3).terminate();
     cluster.node(3).env.push((LEVEL.into(), "1".into()));
     cluster.node(3).start();
-    assert_eq!(cluster.node(3).exits(seconds(20)).code(), Some(1));
+    assert_eq!(cluster.node(3).exits().code(), Some(1));
     let said = cluster.node(3).said();
     let newest = Level::NEWEST;
     let why = format!("its cluster is at feature level {newest}, and this node knows level 1");

@@ -9,7 +9,7 @@ use crate::support::http::{Answer, Client};
 use crate::support::node::{Node, binary};
 use crate::support::receiver::{Receiver, Reply};
 use crate::support::work::{stages, submit, submit_all, submit_surely, task, wait_all_done};
-use crate::support::{beside_others, now_ms, pass, seconds, wait_for};
+use crate::support::{now_ms, pass, seconds, wait_for};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -129,8 +129,8 @@ impl Load {
 /// Asserts that all that was sent was delivered, nothing early, and on every node the same.
 #[track_caller]
 fn assert_all_delivered(cluster: &Cluster, receiver: &Receiver, sent: &Sent) {
-    receiver.wait_tasks(sent.count as usize, seconds(60));
-    wait_all_done(cluster.clients(), sent.count, seconds(30));
+    receiver.wait_tasks(sent.count as usize);
+    wait_all_done(cluster.clients(), sent.count);
     receiver.assert_sound();
     assert_same_state(cluster);
     assert!(
@@ -142,7 +142,6 @@ fn assert_all_delivered(cluster: &Cluster, receiver: &Receiver, sent: &Sent) {
 
 #[test]
 fn every_machine_is_replaced_by_a_new_one_under_load() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let load = Load::new(&cluster);
@@ -165,7 +164,7 @@ fn every_machine_is_replaced_by_a_new_one_under_load() {
                 .chain(words.iter().map(String::as_str))
                 .collect();
             let through = through.unwrap();
-            let view = wait_for("the change", seconds(60), || {
+            let view = wait_for("the change", || {
                 // While a leader is being elected it is refused, and says to try again.
                 cluster_verb(through, &words)
                     .inspect_err(|why| println!("    {why}"))
@@ -179,7 +178,7 @@ fn every_machine_is_replaced_by_a_new_one_under_load() {
             let mut gone = cluster.nodes.remove(node);
             load.use_nodes_of(&cluster);
             if gone.runs() {
-                assert_eq!(gone.exits(seconds(20)).code(), Some(1));
+                assert_eq!(gone.exits().code(), Some(1));
                 let said = gone.said();
                 assert!(said.contains("no member of its cluster any more"), "{said}");
             }
@@ -199,7 +198,6 @@ fn every_machine_is_replaced_by_a_new_one_under_load() {
 
 #[test]
 fn nodes_are_removed_as_long_as_a_majority_answers() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let leader = cluster.wait_ready();
@@ -208,7 +206,7 @@ fn nodes_are_removed_as_long_as_a_majority_answers() {
     let at = |cluster: &Cluster, id: u64| cluster.nodes.iter().position(|n| n.id == id).unwrap();
 
     let through = at(&cluster, leader);
-    let why = wait_for("a refusal that counts who answers", seconds(10), || {
+    let why = wait_for("a refusal that counts who answers", || {
         // Until it is noticed that a node is silent the removal of another would be granted.
         pass(seconds(1));
         cluster_verb(&cluster.nodes[through], &["remove", &other.to_string()]).err()
@@ -223,7 +221,7 @@ fn nodes_are_removed_as_long_as_a_majority_answers() {
     let status = ("HOROLOG_NODE_REMOVED_STATUS".into(), "3".into());
     cluster.node(away).env.push(status);
     cluster.node(away).start();
-    assert_eq!(cluster.node(away).exits(seconds(20)).code(), Some(3));
+    assert_eq!(cluster.node(away).exits().code(), Some(3));
     let said = cluster.node(away).said();
     assert!(said.contains("no member of its cluster any more"), "{said}");
     assert!(
@@ -236,15 +234,15 @@ fn nodes_are_removed_as_long_as_a_majority_answers() {
     let through = at(&cluster, leader);
     let view = cluster_verb(&cluster.nodes[through], &["remove", &leader.to_string()]).unwrap();
     assert_eq!(ids(&view).len(), 1, "{view}");
-    assert_eq!(cluster.node(leader).exits(seconds(20)).code(), Some(1));
+    assert_eq!(cluster.node(leader).exits().code(), Some(1));
     let last = cluster.wait_ready();
     let through = at(&cluster, last);
     let why = cluster_verb(&cluster.nodes[through], &["remove", &last.to_string()]).unwrap_err();
     assert!(why.contains("the only voter"), "{why}");
     let mut client = cluster.client(last);
     let task = task("after", now_ms() + 200, &receiver.url);
-    submit_surely(&mut client, &task, seconds(10));
-    receiver.wait_tasks(1, seconds(15));
+    submit_surely(&mut client, &task);
+    receiver.wait_tasks(1);
 }
 
 /// I-16: what a node had begun when it was removed ends all the same, and nobody waits for its
@@ -252,16 +250,12 @@ fn nodes_are_removed_as_long_as_a_majority_answers() {
 #[test]
 fn what_a_removed_node_had_begun_is_begun_elsewhere() {
     const COUNT: usize = 24;
-    let _one = beside_others();
     let receiver = Receiver::start();
-    let hangs = Reply {
-        after: seconds(600),
-        ..Reply::status(200)
-    };
+    let hangs = Reply::Status(200).after(seconds(600));
     let tasks: Vec<Value> = (0..COUNT)
         .map(|n| {
             let id = format!("t-{n}");
-            receiver.script(&id, vec![hangs.clone(), Reply::status(200)]);
+            receiver.script(&id, vec![hangs.clone(), Reply::Status(200)]);
             let mut task = task(&id, now_ms(), &receiver.url);
             task["target"]["http"]["timeout"] = "10m".into();
             task
@@ -270,7 +264,7 @@ fn what_a_removed_node_had_begun_is_begun_elsewhere() {
     let cluster = Cluster::new(3).fast().start();
     let leader = cluster.wait_ready();
     submit_all(&mut cluster.client(leader), &tasks);
-    receiver.wait_tasks(COUNT, seconds(10));
+    receiver.wait_tasks(COUNT);
     let arrivals = receiver.arrivals().into_iter();
     let first = arrivals.filter(|a| a.attempt == 1);
     let mut begun: BTreeMap<u64, Vec<String>> = BTreeMap::new();
@@ -280,7 +274,7 @@ fn what_a_removed_node_had_begun_is_begun_elsewhere() {
 
     let through = cluster.nodes.iter().find(|n| n.id == leader).unwrap();
     cluster_verb(through, &["remove", &gone.to_string()]).unwrap();
-    wait_for("their next attempts", seconds(15), || {
+    wait_for("their next attempts", || {
         let times = receiver.times();
         had.iter().all(|id| times[id] == 2).then_some(())
     });
@@ -292,7 +286,6 @@ fn what_a_removed_node_had_begun_is_begun_elsewhere() {
 #[test]
 fn the_lead_is_moved_to_each_node_under_load() {
     const ROUNDS: usize = 6;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).start();
     let load = Load::new(&cluster);
@@ -326,7 +319,6 @@ fn the_lead_is_moved_to_each_node_under_load() {
 /// There is no way back within a term: another one must take it.
 #[test]
 fn a_lead_that_nobody_takes_comes_back() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let leader = cluster.wait_ready();
@@ -338,18 +330,17 @@ fn a_lead_that_nobody_takes_comes_back() {
     println!("{why}");
     let mut client = cluster.client(leader);
     let task = task("meanwhile", now_ms() + 200, &receiver.url);
-    submit_surely(&mut client, &task, seconds(20));
-    receiver.wait_tasks(1, seconds(20));
+    submit_surely(&mut client, &task);
+    receiver.wait_tasks(1);
     cluster.node(to).resume();
     cluster.wait_ready();
-    wait_all_done(cluster.clients(), 1, seconds(20));
+    wait_all_done(cluster.clients(), 1);
     assert_same_state(&cluster);
 }
 
 #[test]
 fn one_survivor_goes_on_alone_and_grows_again() {
     const TASKS: u64 = 200;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let url = &receiver.url;
@@ -366,8 +357,8 @@ fn one_survivor_goes_on_alone_and_grows_again() {
         .collect();
     submit_all(&mut cluster.client(1), &tasks);
     let first = TASKS.div_ceil(3);
-    receiver.wait_tasks(first as usize, seconds(15));
-    wait_for("the outcomes on every node", seconds(15), || {
+    receiver.wait_tasks(first as usize);
+    wait_for("the outcomes on every node", || {
         let done = |mut c: Client| stages(&mut c).get("done") == Some(&first);
         cluster.clients().into_iter().all(done).then_some(())
     });
@@ -401,7 +392,7 @@ fn one_survivor_goes_on_alone_and_grows_again() {
     assert_eq!(ids(&cluster.view(survivor)), [survivor]);
     // One of the lost comes back after all: it cannot speak to the new cluster, nor serve.
     cluster.node(3).start();
-    wait_for("a refusal", seconds(20), || {
+    wait_for("a refusal", || {
         let said = cluster.node(3).said();
         said.contains("belongs to another cluster").then_some(())
     });
@@ -418,7 +409,7 @@ fn one_survivor_goes_on_alone_and_grows_again() {
         node.start();
         cluster.nodes.push(node);
     }
-    wait_for("three voters", seconds(30), || {
+    wait_for("three voters", || {
         let view = cluster.view(survivor);
         let voters = view["nodes"]
             .as_array()?
@@ -426,8 +417,8 @@ fn one_survivor_goes_on_alone_and_grows_again() {
             .filter(|n| n["role"] != "learner");
         (voters.count() == 3).then_some(())
     });
-    receiver.wait_tasks(TASKS as usize, seconds(40));
-    wait_all_done(cluster.clients(), TASKS, seconds(20));
+    receiver.wait_tasks(TASKS as usize);
+    wait_all_done(cluster.clients(), TASKS);
     receiver.assert_sound();
     assert_same_state(&cluster);
     assert_eq!(

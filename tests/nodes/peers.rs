@@ -3,10 +3,11 @@
 
 use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, free_address, without_settings};
+use crate::support::node::{Node, without_settings};
+use crate::support::ports::free_address;
 use crate::support::receiver::Receiver;
 use crate::support::work::{spread, task, wait_all_done};
-use crate::support::{beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use horolog::model::Level;
 use serde_json::json;
 use std::net::{SocketAddr, TcpStream};
@@ -27,7 +28,7 @@ fn move_all(cluster: &mut Cluster, args: impl Fn(u64, &[SocketAddr]) -> Vec<Stri
     }
     cluster.wait_ready();
     for asked in 1..=peers.len() as u64 {
-        wait_for("the new addresses, everywhere", seconds(40), || {
+        wait_for("the new addresses, everywhere", || {
             let view = cluster.client(asked).get("/v1/cluster").ok()?.json();
             let nodes = view["nodes"].as_array()?.clone();
             let is_there = |(node, peer): (&serde_json::Value, &SocketAddr)| {
@@ -43,7 +44,6 @@ fn move_all(cluster: &mut Cluster, args: impl Fn(u64, &[SocketAddr]) -> Vec<Stri
 #[test]
 fn all_nodes_come_back_elsewhere_at_once() {
     const COUNT: u64 = 90;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().set(SECRET, "s").start();
     let later = now_ms() + 3_600_000;
@@ -70,15 +70,14 @@ fn all_nodes_come_back_elsewhere_at_once() {
         let ran = client.post(&path, &json!({})).unwrap();
         assert!(ran.is_ok(), "{path}: {}", ran.text());
     }
-    receiver.wait_tasks(COUNT as usize, seconds(30));
-    wait_all_done(cluster.clients(), COUNT, seconds(20));
+    receiver.wait_tasks(COUNT as usize);
+    wait_all_done(cluster.clients(), COUNT);
     assert_same_state(&cluster);
 }
 
 /// Whoever connects and says nothing takes nobody's place.
 #[test]
 fn silent_connections_keep_no_node_out() {
-    let _one = beside_others();
     let mut cluster = Cluster::new(3).fast().set(SECRET, "s").start();
     let door = cluster.nodes[0].peer;
     let crowd = || -> Vec<TcpStream> {
@@ -92,7 +91,7 @@ fn silent_connections_keep_no_node_out() {
     let _silent = crowd();
     cluster.node(2).start();
     // These two need each other.
-    wait_for("a leader of two", seconds(20), || {
+    wait_for("a leader of two", || {
         let ready = |id| {
             cluster
                 .client(id)
@@ -122,7 +121,6 @@ fn old(node: &Node) -> Command {
 #[test]
 #[ignore = "needs a binary of feature level 2 in OLD_BINARY"]
 fn nodes_that_do_not_sign_are_members_until_the_last_one_does() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().set(SECRET, "s");
     for node in &mut cluster.nodes {
@@ -133,7 +131,7 @@ fn nodes_that_do_not_sign_are_members_until_the_last_one_does() {
     let mut count = 0;
     for id in 1..=3 {
         assert_eq!(level(&cluster, id), Some(2));
-        cluster.node(id).terminate(seconds(20));
+        cluster.node(id).terminate();
         cluster.node(id).embedded = None;
         cluster.node(id).start();
         cluster.wait_ready();
@@ -148,21 +146,21 @@ fn nodes_that_do_not_sign_are_members_until_the_last_one_does() {
                 .collect();
             spread(cluster.clients(), &tasks);
             count += 30;
-            receiver.wait_tasks(count, seconds(30));
+            receiver.wait_tasks(count);
         }
         assert_same_state(&cluster);
     }
     for id in 1..=3 {
-        wait_for("the level", seconds(20), || {
+        wait_for("the level", || {
             (level(&cluster, id) == Some(Level::NEWEST.0.into())).then_some(())
         });
     }
 
     // There is no way back for a member, and none in for a node that does not sign.
-    cluster.node(3).terminate(seconds(20));
+    cluster.node(3).terminate();
     cluster.node(3).embedded = Some(old);
     cluster.node(3).start();
-    assert_eq!(cluster.node(3).exits(seconds(20)).code(), Some(1));
+    assert_eq!(cluster.node(3).exits().code(), Some(1));
     let said = cluster.node(3).said();
     let why = format!("is at feature level {}", Level::NEWEST);
     assert!(said.contains(&why), "{said}");
@@ -171,7 +169,7 @@ fn nodes_that_do_not_sign_are_members_until_the_last_one_does() {
     fourth.env = vec![(SECRET.into(), "s".into())];
     fourth.embedded = Some(old);
     fourth.start();
-    assert_eq!(fourth.exits(seconds(20)).code(), Some(1));
+    assert_eq!(fourth.exits().code(), Some(1));
     let said = fourth.said();
     assert!(said.contains("it needs a newer version"), "{said}");
 }

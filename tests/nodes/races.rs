@@ -4,14 +4,13 @@ use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::receiver::Receiver;
 use crate::support::work::{self, APP, kinds, task};
-use crate::support::{alone, now_ms, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass_until, wait_for};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Barrier;
 
 #[test]
 fn a_hundred_submits_of_one_task() {
-    let _one = alone();
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).fast().start();
     let together = Barrier::new(100);
@@ -32,8 +31,8 @@ fn a_hundred_submits_of_one_task() {
     });
     let count = |status: u16| statuses.iter().filter(|s| **s == status).count();
     assert_eq!((count(201), count(200)), (1, 99), "I-3: {statuses:?}");
-    receiver.wait_tasks(1, seconds(10));
-    work::wait_all_done(cluster.clients(), 1, seconds(10));
+    receiver.wait_tasks(1);
+    work::wait_all_done(cluster.clients(), 1);
     assert_eq!(receiver.count(), 1);
     receiver.assert_sound();
 }
@@ -42,7 +41,7 @@ fn a_hundred_submits_of_one_task() {
 /// of the one before: so both win, on every machine.
 fn race(client: &mut Client, url: &str, id: &str, ahead: &mut u64) -> u16 {
     let due = now_ms() + 100 + *ahead * 2;
-    work::submit_surely(client, &task(id, due, url), seconds(10));
+    work::submit_surely(client, &task(id, due, url));
     pass_until(due.saturating_sub(*ahead));
     let status = client.delete(&format!("/v1/tasks/{APP}/{id}"));
     let status = status.unwrap().status;
@@ -57,7 +56,6 @@ fn race(client: &mut Client, url: &str, id: &str, ahead: &mut u64) -> u16 {
 fn a_thousand_cancels_at_the_due_instant() {
     const COUNT: u64 = 1_000;
     const WORKERS: u64 = 24;
-    let _one = alone();
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).fast().start();
     let id = |n: u64| format!("c-{n:04}");
@@ -84,7 +82,7 @@ fn a_thousand_cancels_at_the_due_instant() {
     assert!(cancelled > 50 && late > 50, "there was no race");
 
     let mut client = cluster.client(1);
-    wait_for("every task in a final stage", seconds(20), || {
+    wait_for("every task in a final stage", || {
         let stages = work::stages(&mut client);
         let is_final = |stage: &String| stage == "done" || stage == "cancelled";
         stages.keys().all(is_final).then_some(())

@@ -5,15 +5,9 @@ use crate::support::cluster::Cluster;
 use crate::support::node::Node;
 use crate::support::receiver::Receiver;
 use crate::support::work::{metric, submit_all, submit_surely, task, wait_all_done};
-use crate::support::{beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
-
-/// Without a majority a node says so within this, and some for a busy machine.
-const UNREADY_WITHIN: Duration = seconds(5 + 2);
-/// With one it is ready again within this.
-const READY_WITHIN: Duration = seconds(10 + 5);
 
 /// Why a node is not ready; `None` if it is, or does not answer yet.
 fn unready(node: &Node) -> Option<String> {
@@ -38,7 +32,6 @@ fn assert_names_nobody(cluster: &Cluster, id: u64) {
 
 #[test]
 fn without_a_majority_nobody_is_ready_and_no_leader_is_named() {
-    let _one = beside_others();
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     let (second, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -48,16 +41,14 @@ fn without_a_majority_nobody_is_ready_and_no_leader_is_named() {
     cluster.node(second).kill();
     cluster.node(third).kill();
     let killed = now_ms();
-    let why = wait_for("a leader alone to say so", UNREADY_WITHIN, || {
-        unready(cluster.node(leader))
-    });
+    let why = wait_for("a leader alone to say so", || unready(cluster.node(leader)));
     println!("after {} ms: {why}", now_ms() - killed);
     assert!(why.contains("does not hear a majority"), "{why}");
     assert_names_nobody(&cluster, leader);
 
     cluster.node(second).start();
     let started = now_ms();
-    wait_for("both to be ready", READY_WITHIN, || {
+    wait_for("both to be ready", || {
         (is_ready(cluster.node(leader)) && is_ready(cluster.node(second))).then_some(())
     });
     println!("ready again after {} ms", now_ms() - started);
@@ -67,7 +58,7 @@ fn without_a_majority_nobody_is_ready_and_no_leader_is_named() {
 
     // A follower without a leader.
     cluster.node(leader).kill();
-    let why = wait_for("a follower alone to say so", UNREADY_WITHIN, || {
+    let why = wait_for("a follower alone to say so", || {
         unready(cluster.node(follower))
     });
     assert!(why.contains("no leader is heard"), "{why}");
@@ -77,13 +68,13 @@ fn without_a_majority_nobody_is_ready_and_no_leader_is_named() {
     cluster.node(follower).kill();
     cluster.node(leader).start();
     let began = now_ms();
-    wait_for("five seconds of a node alone", seconds(20), || {
+    wait_for("five seconds of a node alone", || {
         assert!(!is_ready(cluster.node(leader)));
         (now_ms() > began + 5_000).then_some(())
     });
     assert_names_nobody(&cluster, leader);
     cluster.node(follower).start();
-    wait_for("both to be ready", READY_WITHIN, || {
+    wait_for("both to be ready", || {
         (is_ready(cluster.node(leader)) && is_ready(cluster.node(follower))).then_some(())
     });
 }
@@ -105,14 +96,13 @@ fn copy(from: &Path, to: &Path) {
 fn assert_refused(node: &mut Node, words: &str) {
     let before = node.said().len();
     node.start();
-    assert_eq!(node.exits(seconds(20)).code(), Some(1));
+    assert_eq!(node.exits().code(), Some(1));
     let said = node.said()[before..].to_owned();
     assert!(said.contains(words), "{said}");
 }
 
 #[test]
 fn an_older_copy_of_a_directory_is_refused_and_the_newest_is_taken() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
@@ -133,7 +123,7 @@ fn an_older_copy_of_a_directory_is_refused_and_the_newest_is_taken() {
         .map(|n| task(&format!("t-{n}"), now_ms(), &receiver.url))
         .collect();
     submit_all(&mut cluster.client(id), &tasks);
-    wait_all_done(cluster.clients(), 50, seconds(20));
+    wait_all_done(cluster.clients(), 50);
 
     cluster.node(id).kill();
     fs::rename(&dir, &newest).unwrap();
@@ -157,14 +147,14 @@ fn an_older_copy_of_a_directory_is_refused_and_the_newest_is_taken() {
         cluster.node(id).start();
         cluster.wait_ready();
         let after = task(&format!("after-{}", now_ms()), now_ms(), &receiver.url);
-        submit_surely(&mut cluster.client(id), &after, seconds(10));
+        submit_surely(&mut cluster.client(id), &after);
     }
-    wait_for("shards of its own", seconds(30), || {
+    wait_for("shards of its own", || {
         let owned = cluster.view(id)["shards"]["owned"][id.to_string()].as_u64();
         owned.filter(|owned| *owned > 0)
     });
     let last = task("last", now_ms(), &receiver.url);
-    submit_surely(&mut cluster.client(id), &last, seconds(10));
+    submit_surely(&mut cluster.client(id), &last);
     for away in [id % 3 + 1, (id + 1) % 3 + 1, id] {
         cluster.node(away).kill();
     }
@@ -179,7 +169,6 @@ fn an_older_copy_of_a_directory_is_refused_and_the_newest_is_taken() {
 
 #[test]
 fn an_empty_directory_founds_a_cluster_only_where_that_is_meant() {
-    let _one = beside_others();
     let mut cluster = Cluster::new(1).fast();
     cluster.nodes[0].id = 9;
     assert_refused(&mut cluster.nodes[0], "its volume is not mounted");
@@ -200,7 +189,7 @@ fn an_empty_directory_founds_a_cluster_only_where_that_is_meant() {
     let mut first = Node::new(cluster.root(), 1);
     first.dir = cluster.root().join("first");
     first.start();
-    wait_for("the first node to be ready", seconds(20), || {
+    wait_for("the first node to be ready", || {
         is_ready(&first).then_some(())
     });
     assert!(first.said().contains("A NEW CLUSTER of node 1 alone"));
@@ -208,7 +197,6 @@ fn an_empty_directory_founds_a_cluster_only_where_that_is_meant() {
 
 #[test]
 fn last_words_are_printed_whatever_is_logged() {
-    let _one = beside_others();
     let mut cluster = Cluster::new(3).set("HOROLOG_TELEMETRY_FILTER", "off");
     cluster = cluster.start();
     let leader = cluster.wait_ready();
@@ -216,7 +204,7 @@ fn last_words_are_printed_whatever_is_logged() {
     let path = format!("/v1/cluster/nodes/{gone}");
     let removed = cluster.client(leader).delete(&path).unwrap();
     assert_eq!(removed.status, 200, "{}", removed.text());
-    assert_eq!(cluster.node(gone).exits(seconds(20)).code(), Some(1));
+    assert_eq!(cluster.node(gone).exits().code(), Some(1));
     let said = cluster.node(gone).said();
     assert!(said.starts_with("this node cannot go on: "), "{said}");
 

@@ -11,7 +11,7 @@ use crate::support::ledger::{
 };
 use crate::support::node::binary;
 use crate::support::receiver::{OTHERWISE, Receiver, Reply};
-use crate::support::{beside_others, now_ms, pass, seconds, wait_for};
+use crate::support::{now_ms, pass, seconds, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,7 +30,6 @@ fn said(server: SocketAddr, words: &[&str]) -> Value {
 
 #[test]
 fn a_schedule_from_its_creation_to_its_end() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(1).start();
     let server = cluster.node(1).http;
@@ -65,7 +64,7 @@ fn a_schedule_from_its_creation_to_its_end() {
     );
     assert_eq!(client.get("/v1/schedules/shop.wrong").unwrap().status, 404);
 
-    receiver.wait_tasks(3, seconds(10));
+    receiver.wait_tasks(3);
     receiver.assert_sound();
     let lines = ledger(client, "shop.tick");
     assert!(
@@ -75,7 +74,7 @@ fn a_schedule_from_its_creation_to_its_end() {
         "{lines:?}"
     );
     // The newest ones may have been decided ahead of their time.
-    wait_for("a run with its answer", seconds(10), || {
+    wait_for("a run with its answer", || {
         let runs = ok(client.get("/v1/runs?schedule=shop.tick&limit=10"));
         let mut runs = runs["runs"].as_array().unwrap().iter();
         runs.any(|run| run["attempts"][0]["status"] == 200)
@@ -121,7 +120,7 @@ fn a_schedule_from_its_creation_to_its_end() {
         (&paused["state"], &paused["paused"]["reason"]),
         (&json!("paused"), &json!("holidays"))
     );
-    wait_for("a skipped one", seconds(10), || {
+    wait_for("a skipped one", || {
         ledger(client, "shop.tick")
             .iter()
             .any(|line| line.outcome == "skipped: paused")
@@ -136,7 +135,7 @@ fn a_schedule_from_its_creation_to_its_end() {
     let backfill = json!({ "from": past, "to": past + 5_000, "pace": "1ms" });
     let filled = ok(client.post("/v1/schedules/shop.tick/backfill", &backfill));
     assert_eq!(filled["fires"].as_array().unwrap().len(), 5);
-    wait_for("the backfilled runs", seconds(10), || {
+    wait_for("the backfilled runs", || {
         let arrived = receiver.times();
         (arrived
             .keys()
@@ -210,20 +209,16 @@ fn a_schedule_from_its_creation_to_its_end() {
 
 #[test]
 fn runs_of_a_slow_receiver_never_overlap_and_targets_may_be_invoked() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let cluster = Cluster::new(1).start();
     let client = &mut cluster.client(1);
-    let slow = Reply {
-        after: seconds(2),
-        ..Reply::status(200)
-    };
+    let slow = Reply::Status(200).after(seconds(2));
     receiver.script(OTHERWISE, vec![slow]);
     create(
         client,
         &definition("a.slow", "1s", &receiver.url, json!({ "overlap": "skip" })),
     );
-    receiver.wait_tasks(3, seconds(20));
+    receiver.wait_tasks(3);
     let arrivals = receiver.arrivals();
     for two in arrivals.windows(2) {
         assert!(
@@ -239,7 +234,7 @@ fn runs_of_a_slow_receiver_never_overlap_and_targets_may_be_invoked() {
         client,
         &json!({ "id": "a.call", "crons": ["@every 1s"], "target": invoke }),
     );
-    wait_for("the invocation", seconds(10), || {
+    wait_for("the invocation", || {
         receiver
             .times()
             .keys()
@@ -257,7 +252,6 @@ fn runs_of_a_slow_receiver_never_overlap_and_targets_may_be_invoked() {
 
 #[test]
 fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let client = &mut cluster.client(1);
@@ -277,7 +271,7 @@ fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
             &definition(&format!("down.{id}"), "1s", &receiver.url, more),
         );
     }
-    receiver.wait_tasks(60, seconds(20));
+    receiver.wait_tasks(60);
     let old = cluster.wait_ready();
     let killed = now_ms();
     cluster.node(old).kill();

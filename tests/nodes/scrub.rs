@@ -6,7 +6,7 @@ use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, binary};
 use crate::support::work::{read, submit_all, submit_surely, task};
-use crate::support::{beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use redb::{Database, TableDefinition};
 use serde_json::json;
 use std::fs::{self, File};
@@ -52,7 +52,7 @@ fn own(cluster: &Cluster, id: u64) -> Option<serde_json::Value> {
 /// Has a node write everything submitted so far to its store.
 #[track_caller]
 fn write_checkpoint(cluster: &Cluster, id: u64) {
-    wait_for("a checkpoint", seconds(30), || {
+    wait_for("a checkpoint", || {
         let ran = cluster
             .client(id)
             .post("/v1/lifecycle/checkpoint", &json!({}));
@@ -115,7 +115,7 @@ fn ends(cluster: &mut Cluster, id: u64) -> String {
         before = node.said().len();
         node.start();
     }
-    let status = node.exits(seconds(30));
+    let status = node.exits();
     let said = node.said().split_off(before);
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(
@@ -135,7 +135,7 @@ fn others_go_on(cluster: &Cluster, without: u64, name: &str) {
         let mut client = node.client();
         let due = now_ms() + 86_400_000;
         let new = format!("{name}-{}", node.id);
-        submit_surely(&mut client, &task(&new, due, URL), seconds(10));
+        submit_surely(&mut client, &task(&new, due, URL));
         for n in (0..TASKS).step_by(37) {
             assert_eq!(read(&mut client, &id(n)).status, 200, "{}", id(n));
         }
@@ -157,18 +157,17 @@ fn follower(cluster: &Cluster) -> u64 {
 /// The scrub comes round, finds nothing in a sound cluster at work, and says so.
 #[test]
 fn a_sound_cluster_is_scrubbed_and_has_no_findings() {
-    let _one = beside_others();
     let mut cluster = cluster();
     for round in 1..=5 {
         submit_far(&cluster, round % 3 + 1, round * 1_000..round * 1_000 + 200);
         let rounds = |node: u64| own(&cluster, node)?["scrub"]["passes"].as_u64();
-        let before = wait_for("the node", seconds(5), || rounds(2));
-        wait_for("two more passes", seconds(20), || {
+        let before = wait_for("the node", || rounds(2));
+        wait_for("two more passes", || {
             (rounds(2)? >= before + 2).then_some(())
         });
     }
     for node in 1..=3 {
-        let scrub = wait_for("a whole pass", seconds(20), || {
+        let scrub = wait_for("a whole pass", || {
             let scrub = own(&cluster, node)?["scrub"].clone();
             let is_whole = scrub["finished_at"].is_string();
             (is_whole && scrub["bytes"].as_u64()? > 100_000).then_some(scrub)
@@ -219,7 +218,6 @@ fn export(dir: &Path, more: &[&str]) -> Vec<serde_json::Value> {
 
 #[test]
 fn a_flipped_bit_in_a_stopped_nodes_store_is_found_and_a_new_node_takes_its_place() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = follower(&cluster);
     cluster.node(bad).kill();
@@ -242,11 +240,10 @@ fn a_flipped_bit_in_a_stopped_nodes_store_is_found_and_a_new_node_takes_its_plac
 
 #[test]
 fn a_flipped_bit_in_a_stopped_nodes_log_is_refused() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = follower(&cluster);
     // A clean stop and a kill: the engine opens its file in two different ways.
-    let stopped = cluster.node(bad).terminate(seconds(20));
+    let stopped = cluster.node(bad).terminate();
     assert!(stopped.success());
     let path = log(cluster.node(bad));
     let whole = fs::read(&path).unwrap();
@@ -267,7 +264,6 @@ fn a_flipped_bit_in_a_stopped_nodes_log_is_refused() {
 
 #[test]
 fn cut_files_are_refused() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = follower(&cluster);
     cluster.node(bad).kill();
@@ -292,11 +288,10 @@ fn cut_files_are_refused() {
 /// A block as it was at an earlier stop: a write that the disk acknowledged and lost.
 #[test]
 fn a_stale_block_is_found() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = follower(&cluster);
     for (file, name) in [(store as fn(&Node) -> PathBuf, "store"), (log, "log")] {
-        assert!(cluster.node(bad).terminate(seconds(20)).success());
+        assert!(cluster.node(bad).terminate().success());
         let path = file(cluster.node(bad));
         let earlier = fs::read(&path).unwrap();
         cluster.node(bad).start();
@@ -304,7 +299,7 @@ fn a_stale_block_is_found() {
         let from = if name == "store" { 2_000 } else { 3_000 };
         submit_far(&cluster, bad, from..from + 200);
         write_checkpoint(&cluster, bad);
-        assert!(cluster.node(bad).terminate(seconds(20)).success());
+        assert!(cluster.node(bad).terminate().success());
         let later = fs::read(&path).unwrap();
         let blocks = earlier.len().min(later.len()) / BLOCK;
         let at = |n: usize| n * BLOCK..(n + 1) * BLOCK;
@@ -336,7 +331,6 @@ fn a_stale_block_is_found() {
 /// Everything is in memory, and the disk changes a bit below it.
 #[test]
 fn rot_under_a_running_node_is_found_within_a_pass() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = follower(&cluster);
     let path = store(cluster.node(bad));
@@ -355,7 +349,6 @@ fn rot_under_a_running_node_is_found_within_a_pass() {
 
 #[test]
 fn rot_under_a_running_leaders_log_is_found_within_a_pass() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = cluster.wait_ready();
     let path = log(cluster.node(bad));
@@ -372,10 +365,9 @@ fn rot_under_a_running_leaders_log_is_found_within_a_pass() {
 #[test]
 fn a_record_dropped_by_hand_is_named_and_ends_the_node() {
     const RECORDS: TableDefinition<u64, &[u8]> = TableDefinition::new("tasks");
-    let _one = beside_others();
     let mut cluster = cluster();
     let bad = follower(&cluster);
-    assert!(cluster.node(bad).terminate(seconds(20)).success());
+    assert!(cluster.node(bad).terminate().success());
     assert_eq!(findings(&cluster.node(bad).dir.clone()), "");
     {
         let db = Database::open(store(cluster.node(bad))).unwrap();
@@ -405,7 +397,6 @@ fn a_record_dropped_by_hand_is_named_and_ends_the_node() {
 /// I-27 on real directories: the log from zero, and over each checkpoint, gives the same hash.
 #[test]
 fn the_log_from_zero_and_over_each_checkpoint_gives_the_same_hash() {
-    let _one = beside_others();
     let mut cluster = cluster();
     let node = follower(&cluster);
     let mut hashes = Vec::new();
@@ -413,7 +404,7 @@ fn the_log_from_zero_and_over_each_checkpoint_gives_the_same_hash() {
         let last = round * 1_000 + 150;
         submit_far(&cluster, node, round * 1_000..last + 1);
         // What the other two acknowledged may still be on its way here.
-        wait_for("this node's own view of it", seconds(20), || {
+        wait_for("this node's own view of it", || {
             let read = cluster
                 .client(node)
                 .get(&format!("/v1/tasks/test/{}", id(last)));

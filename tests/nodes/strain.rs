@@ -12,7 +12,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http::{Answer, Client};
 use crate::support::node::{Node, binary, without_settings};
 use crate::support::receiver::Receiver;
-use crate::support::{alone, beside_others, now_ms, pass, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass, pass_until, seconds, wait_for};
 
 const HERD: usize = 20_000;
 /// Tasks that are submitted together.
@@ -86,7 +86,6 @@ fn load(client: &mut Client, url: &str) -> u64 {
 
 #[test]
 fn a_herd_holds_up_nobody_else() {
-    let _machine = alone();
     let cluster = Cluster::new(1).start();
     let receiver = Receiver::start();
     let due_ms = load(&mut cluster.client(1), &receiver.url);
@@ -110,7 +109,7 @@ fn a_herd_holds_up_nobody_else() {
         });
         // Told first, so that a herd that does not arrive leaves nobody behind.
         let arrived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            wait_for("the whole herd", seconds(120), || {
+            wait_for("the whole herd", || {
                 (receiver.count() >= HERD).then_some(())
             });
         }));
@@ -154,7 +153,6 @@ fn crowd(to: SocketAddr) -> Vec<TcpStream> {
 
 #[test]
 fn a_node_without_descriptors_loses_no_try() {
-    let _machine = beside_others();
     let mut cluster = Cluster::new(1);
     cluster.nodes[0].embedded = Some(with_few_files);
     let cluster = cluster.start();
@@ -171,13 +169,13 @@ fn a_node_without_descriptors_loses_no_try() {
     }
     // Peers that say nothing are let go after five seconds: the crowd stands there until then.
     let crowds = (crowd(node.peer), crowd(node.http));
-    wait_for("files are short", seconds(20), || {
+    wait_for("files are short", || {
         node.said().contains("cannot accept a peer").then_some(())
     });
     pass(seconds(3));
     drop(crowds);
-    receiver.wait_tasks(DUE, seconds(60));
-    wait_for("all are done at the first try", seconds(20), || {
+    receiver.wait_tasks(DUE);
+    wait_for("all are done at the first try", || {
         let stats = client.get("/v1/stats?app=few").ok()?.json();
         (stats["tasks"]["done"] == DUE).then_some(())
     });
@@ -190,7 +188,6 @@ fn a_node_without_descriptors_loses_no_try() {
 
 #[test]
 fn a_node_that_is_gone_is_told_once_and_once_when_it_is_back() {
-    let _machine = beside_others();
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     let lost = leader % 3 + 1;
@@ -202,7 +199,7 @@ fn a_node_that_is_gone_is_told_once_and_once_when_it_is_back() {
     assert_eq!(meanwhile.matches(&text).count(), 1, "{meanwhile}");
     assert!(meanwhile.lines().count() <= 6, "{meanwhile}");
     cluster.node(lost).start();
-    wait_for("it is told that it is back", seconds(30), || {
+    wait_for("it is told that it is back", || {
         let said = cluster.node(leader).said();
         said.contains(&format!("{text} answers again"))
             .then_some(())

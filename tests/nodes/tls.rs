@@ -5,7 +5,7 @@ use crate::support::cluster::Cluster;
 use crate::support::node::{Node, binary};
 use crate::support::receiver::Receiver;
 use crate::support::work::{metric, spread, submit_surely, task, wait_all_done};
-use crate::support::{beside_others, now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,6 @@ fn cluster(days: &str) -> (Cluster, PathBuf) {
 #[test]
 fn certificates_are_renewed_while_tasks_fire() {
     const COUNT: u64 = 500;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let (mut cluster, dir) = cluster("10");
     let from = now_ms() + 1_000;
@@ -63,7 +62,7 @@ fn certificates_are_renewed_while_tasks_fire() {
     certs(dir, &["--renew", "--days", "300"]);
     for node in &cluster.nodes {
         node.signal(Signal::HUP);
-        wait_for("the new certificate in use", seconds(10), || {
+        wait_for("the new certificate in use", || {
             let said = node.said();
             said.contains("new connections use the new certificates")
                 .then_some(())
@@ -80,26 +79,25 @@ fn certificates_are_renewed_while_tasks_fire() {
     cluster.node(away).kill();
     cluster.node(away).start();
     cluster.wait_ready();
-    receiver.wait_tasks(COUNT as usize, seconds(30));
-    wait_all_done(cluster.clients(), COUNT, seconds(20));
+    receiver.wait_tasks(COUNT as usize);
+    wait_all_done(cluster.clients(), COUNT);
     assert_same_state(&cluster);
 
     // A file that is spoilt leaves what is in use in use.
     let key = cluster.root().join("certs/node-1-key.pem");
     std::fs::write(key, "nonsense").unwrap();
     cluster.node(1).signal(Signal::HUP);
-    wait_for("a word about the spoilt key", seconds(10), || {
+    wait_for("a word about the spoilt key", || {
         let said = cluster.node(1).said();
         said.contains("cluster.tls.key: ").then_some(())
     });
     let last = task("last", now_ms() + 200, &receiver.url);
-    submit_surely(&mut cluster.client(1), &last, seconds(10));
-    receiver.wait_tasks(COUNT as usize + 1, seconds(15));
+    submit_surely(&mut cluster.client(1), &last);
+    receiver.wait_tasks(COUNT as usize + 1);
 }
 
 #[test]
 fn strangers_are_told_why() {
-    let _one = beside_others();
     let (cluster, dir) = cluster("10");
     certs(dir.clone(), &["--nodes", "4"]);
     let foreign = certs(cluster.root().join("foreign"), &["--nodes", "4"]);
@@ -123,7 +121,7 @@ fn strangers_are_told_why() {
         ),
     ] {
         let mut node = joining(with, name);
-        assert_eq!(node.exits(seconds(20)).code(), Some(1), "{name}");
+        assert_eq!(node.exits().code(), Some(1), "{name}");
         let said = node.said();
         assert!(said.contains(words), "{name}: {said}");
     }
@@ -134,7 +132,7 @@ fn strangers_are_told_why() {
     );
 
     let mut fourth = joining(Some((&dir, 4)), "good");
-    wait_for("node 4 among the others", seconds(20), || {
+    wait_for("node 4 among the others", || {
         let answer = fourth.client().get("/readyz").ok()?;
         (answer.status == 200).then_some(())
     });
@@ -143,7 +141,6 @@ fn strangers_are_told_why() {
 
 #[test]
 fn a_listed_node_without_tls_hears_that_the_others_have_it() {
-    let _one = beside_others();
     let mut cluster = Cluster::new(3).fast();
     let dir = certs(cluster.root().join("certs"), &[]);
     for node in &mut cluster.nodes {
@@ -157,7 +154,7 @@ fn a_listed_node_without_tls_hears_that_the_others_have_it() {
         (3, "this node speaks TLS with its peers"),
         (1, "does not speak TLS: either every node has cluster.tls"),
     ] {
-        wait_for(&format!("node {id}'s word"), seconds(15), || {
+        wait_for(&format!("node {id}'s word"), || {
             cluster.node(id).said().contains(words).then_some(())
         });
     }
@@ -170,7 +167,6 @@ fn a_listed_node_without_tls_hears_that_the_others_have_it() {
 #[test]
 fn the_cluster_secret_is_changed_while_tasks_fire() {
     const COUNT: u64 = 200;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).fast();
     let file = cluster.root().join("secret");
@@ -186,7 +182,7 @@ fn the_cluster_secret_is_changed_while_tasks_fire() {
     let read_by_all = |cluster: &Cluster, times: usize| {
         for node in &cluster.nodes {
             node.signal(Signal::HUP);
-            wait_for("the secret read anew", seconds(10), || {
+            wait_for("the secret read anew", || {
                 let said = node.said();
                 (said.matches("cluster.secret was read again").count() >= times).then_some(())
             });
@@ -207,7 +203,7 @@ fn the_cluster_secret_is_changed_while_tasks_fire() {
         cluster.node(away).start();
         cluster.wait_ready();
     }
-    receiver.wait_tasks(COUNT as usize, seconds(30));
-    wait_all_done(cluster.clients(), COUNT, seconds(20));
+    receiver.wait_tasks(COUNT as usize);
+    wait_all_done(cluster.clients(), COUNT);
     assert_same_state(&cluster);
 }

@@ -12,7 +12,7 @@ use crate::support::ledger::{counts, create, definition, lines, ok, proven};
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
 use crate::support::work::{list, metric, submit, task, wait_all_done};
-use crate::support::{alone, now_ms, pass, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass, pass_until, seconds, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -185,7 +185,7 @@ fn own_level(cluster: &Cluster, id: u64) -> u64 {
 }
 
 fn verb(cluster: &Cluster, words: &[&str]) {
-    wait_for(&words.join(" "), seconds(30), || {
+    wait_for(&words.join(" "), || {
         let server = format!("http://{}", cluster.nodes[0].http);
         let mut command = binary();
         let ran = command
@@ -198,11 +198,11 @@ fn verb(cluster: &Cluster, words: &[&str]) {
 
 /// Stops a node for so long that it needs a snapshot when it is back, which the leader makes.
 fn is_away_for_long(cluster: &mut Cluster, id: u64) {
-    assert!(cluster.node(id).terminate(seconds(30)).success());
+    assert!(cluster.node(id).terminate().success());
     let leader = cluster.wait_ready();
     let client = &mut cluster.client(leader);
     let stopped = metric(client, "horolog_apply_index");
-    wait_for("a log without what it needs", seconds(120), || {
+    wait_for("a log without what it needs", || {
         let folded = metric(client, "horolog_apply_index");
         (folded > stopped + metric(client, "horolog_log_entries")).then_some(())
     });
@@ -212,7 +212,7 @@ fn is_away_for_long(cluster: &mut Cluster, id: u64) {
 fn is_back_by_snapshot(cluster: &mut Cluster, id: u64) {
     cluster.node(id).start();
     let node = cluster.node(id);
-    wait_for("a snapshot taken in", seconds(30), || {
+    wait_for("a snapshot taken in", || {
         node.said().contains("took in a snapshot").then_some(())
     });
 }
@@ -238,7 +238,7 @@ fn upgrade(cluster: &mut Cluster) {
             is_away_for_long(cluster, 3);
             is_back_by_snapshot(cluster, 3);
         } else {
-            assert!(cluster.node(id).terminate(seconds(30)).success());
+            assert!(cluster.node(id).terminate().success());
             cluster.node(id).binary = None;
             cluster.node(id).start();
         }
@@ -255,7 +255,7 @@ fn upgrade(cluster: &mut Cluster) {
         } else {
             own_level(cluster, 1)
         };
-        wait_for(&format!("feature level {wanted}"), seconds(20), || {
+        wait_for(&format!("feature level {wanted}"), || {
             (level(&cluster.view(leader)) == wanted).then_some(())
         });
     }
@@ -266,7 +266,6 @@ fn upgrade(cluster: &mut Cluster) {
 #[ignore = "needs the binary of an earlier version: `just upgrade`"]
 fn nodes_of_an_earlier_version_are_replaced_one_by_one() {
     let earlier = earlier();
-    let _one = alone();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3)
         .set("HOROLOG_RAFT_SNAPSHOT_ENTRIES", 200)
@@ -314,7 +313,7 @@ fn nodes_of_an_earlier_version_are_replaced_one_by_one() {
         .filter(|id| !known.contains_key(*id))
         .collect();
     assert!(lost.is_empty(), "I-1: acknowledged and lost: {lost:?}");
-    wait_all_done(cluster.clients(), known.len() as u64, seconds(60));
+    wait_all_done(cluster.clients(), known.len() as u64);
     receiver.assert_sound();
     let times = receiver.times();
     let missing: Vec<_> = acknowledged
@@ -344,7 +343,6 @@ fn nodes_of_an_earlier_version_are_replaced_one_by_one() {
 #[ignore = "builds a binary with other time-zone data: `just upgrade`"]
 fn new_time_zone_data_say_first_which_schedules_move() {
     let newer = with_other_time_zones();
-    let _one = alone();
     let mut cluster = Cluster::new(3).start();
     for (id, cron, zone) in [
         ("jobs.morning", "0 9 * * *", "Europe/Berlin"),
@@ -371,16 +369,16 @@ fn new_time_zone_data_say_first_which_schedules_move() {
     assert_eq!(moved, ["jobs.morning", "jobs.often"]);
 
     // Nodes with both work side by side, whoever leads.
-    wait_for("occurrences under the old data", seconds(20), || {
+    wait_for("occurrences under the old data", || {
         (!lines(&mut cluster.client(1), "jobs.often").is_empty()).then_some(())
     });
-    assert!(cluster.node(3).terminate(seconds(30)).success());
+    assert!(cluster.node(3).terminate().success());
     cluster.node(3).binary = Some(newer);
     cluster.node(3).start();
     cluster.wait_ready();
     verb(&cluster, &["lead", "3"]);
     let node = cluster.node(3);
-    wait_for("a word about its data", seconds(30), || {
+    wait_for("a word about its data", || {
         node.said().contains("other time-zone data").then_some(())
     });
     assert_same_state(&cluster);

@@ -8,7 +8,7 @@ use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::work::{APP, list, spread, wait_all_done};
-use crate::support::{alone, now_ms, now_us, pass, seconds, wait_for};
+use crate::support::{now_ms, now_us, pass, seconds, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -156,7 +156,6 @@ struct Plan {
     life: u64,
     /// How often a node is killed.
     kills: u64,
-    within: Duration,
 }
 
 fn run(plan: &Plan) {
@@ -167,7 +166,6 @@ fn run(plan: &Plan) {
         foreigners,
         life,
         kills,
-        within,
     } = *plan;
     let mut cluster = Cluster::new(3).fast().start();
     let limits = json!({ "per_key": { "concurrency": LIMIT } });
@@ -179,7 +177,7 @@ fn run(plan: &Plan) {
             .send("PUT", &path, "application/json", body.as_bytes());
         answer.ok().filter(|answer| answer.is_ok())
     };
-    wait_for("the limits to be set", seconds(30), set);
+    wait_for("the limits to be set", set);
     let task = |n: u64| {
         json!({ "app": APP, "id": format!("t-{n}"), "retry": { "attempts": 50, "backoff": { "fixed": "10ms" } },
             "target": { "queue": QUEUE, "key": format!("k{}", n % keys) } })
@@ -218,7 +216,7 @@ fn run(plan: &Plan) {
         cluster.node(node).start();
         cluster.wait_ready();
     }
-    wait_all_done(cluster.clients(), count, within);
+    wait_all_done(cluster.clients(), count);
     let took = now_ms() - begun;
     shared.stop.store(true, Ordering::Relaxed);
     crew.into_iter().for_each(|worker| worker.join().unwrap());
@@ -276,7 +274,6 @@ fn run(plan: &Plan) {
 
 #[test]
 fn workers_and_nodes_come_and_go() {
-    let _alone = alone();
     run(&Plan {
         tasks: 1_500,
         keys: 7,
@@ -284,14 +281,12 @@ fn workers_and_nodes_come_and_go() {
         foreigners: 0,
         life: 40,
         kills: 3,
-        within: seconds(120),
     });
 }
 
 #[test]
 #[ignore = "200,000 tasks, for some minutes"]
 fn workers_and_nodes_come_and_go_for_long() {
-    let _alone = alone();
     run(&Plan {
         tasks: 200_000,
         keys: 60,
@@ -299,6 +294,5 @@ fn workers_and_nodes_come_and_go_for_long() {
         foreigners: 10,
         life: 2_000,
         kills: 60,
-        within: seconds(1_200),
     });
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
 use super::node::Node;
-use super::{seconds, wait_for};
+use super::wait_for;
 
 /// Asserts that all running nodes have folded the same log up to the same index, and that equal
 /// indexes show equal hashes (I-27). Says how many indexes were compared on all of them.
@@ -12,7 +12,7 @@ use super::{seconds, wait_for};
 pub fn assert_same_state(cluster: &Cluster) -> usize {
     let running: Vec<&Node> = cluster.nodes.iter().filter(|node| node.runs()).collect();
     let mut common = 0;
-    wait_for("the same index on every node", seconds(20), || {
+    wait_for("the same index on every node", || {
         let views = running.iter().map(|node| own_hashes(node));
         let views: Vec<BTreeMap<u64, String>> = views.collect::<Option<_>>()?;
         let mut seen: BTreeMap<u64, Vec<(u64, String)>> = BTreeMap::new();

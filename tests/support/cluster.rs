@@ -2,15 +2,11 @@
 
 use serde_json::Value;
 use std::path::Path;
-use std::time::Duration;
 use tempfile::TempDir;
 
 use super::http::Client;
 use super::node::Node;
-use super::{seconds, wait_for};
-
-/// A cluster of this many nodes takes so long at most to have a leader, on a busy machine.
-const READY_WITHIN: Duration = seconds(30);
+use super::wait_for;
 
 /// See the module. Nodes are counted from 1, as on the command line.
 pub struct Cluster {
@@ -81,7 +77,7 @@ impl Cluster {
     /// Waits until every node that runs is ready and names the same leader.
     #[track_caller]
     pub fn wait_ready(&self) -> u64 {
-        wait_for("a leader that all agree on", READY_WITHIN, || {
+        wait_for("a leader that all agree on", || {
             let ready = |node: &&Node| node.client().get("/readyz").is_ok_and(|a| a.status == 200);
             let running = || self.nodes.iter().filter(|node| node.runs());
             running().all(|node| ready(&node)).then_some(())?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::node::Node;
+use super::skip;
 
 /// The library, where it is installed; without it a test says that it is skipped.
 pub fn faketime() -> Option<PathBuf> {
@@ -12,7 +13,7 @@ pub fn faketime() -> Option<PathBuf> {
         path.exists().then_some(path)
     });
     if found.is_none() {
-        println!("skipped: libfaketime is not installed");
+        skip("libfaketime", "apt-get install faketime");
     }
     found
 }

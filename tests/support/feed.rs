@@ -3,10 +3,8 @@
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
-/// The server says something every 5 s.
-const LINE_WITHIN: Duration = Duration::from_secs(20);
+use super::deadline;
 
 /// The events of one connection, in the form of lines or of an event stream. It ends when the
 /// connection does.
@@ -20,7 +18,7 @@ impl Events {
     /// `more` are header lines, each with its end.
     pub fn ask(address: SocketAddr, path: &str, more: &str) -> std::io::Result<Events> {
         let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(LINE_WITHIN))?;
+        stream.set_read_timeout(Some(deadline()))?;
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{more}\r\n"

@@ -8,8 +8,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// An answer may take so long; the server promises to say "unknown" earlier.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+use super::deadline;
+
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 /// What all clients of this process prove themselves with, once it is set.
@@ -35,9 +35,51 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body; null when it is no JSON.
+    /// The body as JSON; null if it neither is JSON nor claims to be.
     pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or(Value::Null)
+        serde_json::from_slice(&self.body).unwrap_or_else(|error| {
+            let is_json = self.header("content-type") == Some("application/json");
+            assert!(!is_json, "{error}: {} {}", self.status, self.text());
+            Value::Null
+        })
+    }
+
+    /// The first value of a header, by its lower-case name.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).map(String::as_str)
+    }
+
+    /// The answer, if it has this status.
+    #[track_caller]
+    pub fn expect(self, status: u16) -> Answer {
+        assert_eq!(self.status, status, "{}", self.text());
+        self
+    }
+
+    /// A problem of this status, whole and consistent; its detail.
+    #[track_caller]
+    pub fn problem(&self, status: u16) -> String {
+        assert_eq!(self.status, status, "{}", self.text());
+        assert_eq!(
+            self.header("content-type"),
+            Some("application/problem+json")
+        );
+        let json = self.json();
+        assert_eq!(json["status"], status, "{json}");
+        for member in ["type", "title", "detail"] {
+            assert!(json[member].is_string(), "{member} in {json}");
+        }
+        let seconds = json["retry_after"].as_u64().map(|s| s.to_string());
+        assert_eq!(self.header("retry-after"), seconds.as_deref());
+        json["detail"].as_str().unwrap_or_default().to_owned()
+    }
+
+    /// The log index of a write.
+    #[track_caller]
+    pub fn index(&self) -> u64 {
+        let index = self.header("horolog-index");
+        let index = index.unwrap_or_else(|| panic!("no Horolog-Index: {self:?}"));
+        index.parse().unwrap()
     }
 
     /// A value for each line.
@@ -56,7 +98,7 @@ impl Answer {
 
 impl Client {
     pub fn new(address: SocketAddr) -> Client {
-        Client::within(address, ANSWER_WITHIN)
+        Client::within(address, deadline())
     }
 
     /// One that gives up when nothing moves for so long.
@@ -96,24 +138,17 @@ impl Client {
     ) -> io::Result<Answer> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => connect(self.address, self.within)?,
+            None => BufReader::new(open(self.address, self.within)?),
         };
-        let mut request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: {}\r\ncontent-length: {}\r\n",
-            self.address,
-            body.len()
-        );
-        if let Some(token) = TOKEN.get() {
-            request.push_str(&format!("authorization: Bearer {token}\r\n"));
-        }
+        let bearer = TOKEN.get().map(|token| format!("Bearer {token}"));
+        let mut headers = Vec::new();
+        headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
         if !media_type.is_empty() {
-            request.push_str(&format!("content-type: {media_type}\r\n"));
+            headers.push(("content-type", media_type));
         }
-        request.push_str("\r\n");
-        let mut bytes = request.into_bytes();
-        bytes.extend_from_slice(body);
-        connection.get_mut().write_all(&bytes)?;
-        let answer = read(&mut connection)?;
+        let request = encode(self.address, method, path, &headers, body);
+        connection.get_mut().write_all(&request)?;
+        let answer = decode(&mut connection)?;
         let closes = answer
             .headers
             .get("connection")
@@ -123,14 +158,64 @@ impl Client {
     }
 }
 
-fn connect(address: SocketAddr, within: Duration) -> io::Result<BufReader<TcpStream>> {
-    let stream = TcpStream::connect_timeout(&address, CONNECT_WITHIN)?;
-    stream.set_read_timeout(Some(within))?;
-    stream.set_nodelay(true)?;
-    Ok(BufReader::new(stream))
+/// Sends one request with exactly these headers on a new connection. Panics without a response.
+pub fn send(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Answer {
+    let headers = [&[("connection", "close")], headers].concat();
+    let mut stream = connect(to);
+    // A server that rejects the request early may close before all of it is sent.
+    let _ = stream.write_all(&encode(to, method, path, &headers, body));
+    read(&mut stream).unwrap_or_else(|| panic!("no response to {method} {path}"))
 }
 
-fn read(connection: &mut BufReader<TcpStream>) -> io::Result<Answer> {
+/// Opens a connection for a hand-written request.
+pub fn connect(to: SocketAddr) -> TcpStream {
+    open(to, deadline()).unwrap()
+}
+
+/// Reads until the connection closes and returns the first response, if there is a complete one.
+pub fn read(stream: &mut impl Read) -> Option<Answer> {
+    let mut bytes = Vec::new();
+    // A reset after the response counts as a close.
+    let _ = stream.read_to_end(&mut bytes);
+    decode(&mut bytes.as_slice()).ok()
+}
+
+fn open(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    // On loopback only a full backlog delays a connection; elsewhere a partition does.
+    let connect_timeout = if address.ip().is_loopback() {
+        timeout
+    } else {
+        CONNECT_WITHIN
+    };
+    let stream = TcpStream::connect_timeout(&address, connect_timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+fn encode(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Vec<u8> {
+    let mut head = format!("{method} {path} HTTP/1.1\r\nhost: {to}\r\n");
+    for (name, value) in headers {
+        head.push_str(&format!("{name}: {value}\r\n"));
+    }
+    head.push_str(&format!("content-length: {}\r\n\r\n", body.len()));
+    [head.as_bytes(), body].concat()
+}
+
+fn decode(connection: &mut impl BufRead) -> io::Result<Answer> {
     let first = line(connection)?;
     let status = first.split(' ').nth(1).and_then(|s| s.parse().ok());
     let status = status.ok_or_else(|| broken("no status line"))?;
@@ -141,7 +226,9 @@ fn read(connection: &mut BufReader<TcpStream>) -> io::Result<Answer> {
             break;
         }
         let (name, value) = text.split_once(':').ok_or_else(|| broken("no header"))?;
-        headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
+        headers
+            .entry(name.to_ascii_lowercase())
+            .or_insert_with(|| value.trim().to_owned());
     }
     let mut body = Vec::new();
     if headers
@@ -171,7 +258,7 @@ fn read(connection: &mut BufReader<TcpStream>) -> io::Result<Answer> {
     })
 }
 
-fn line(connection: &mut BufReader<TcpStream>) -> io::Result<String> {
+fn line(connection: &mut impl BufRead) -> io::Result<String> {
     let mut text = String::new();
     if connection.read_line(&mut text)? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use super::http::{Answer, Client};
 use super::node::binary;
 use super::receiver::Receiver;
-use super::{seconds, wait_for};
+use super::wait_for;
 
 /// A schedule that calls a URL every so often, with whatever else it is to have.
 pub fn definition(id: &str, every: &str, url: &str, more: Value) -> Value {
@@ -100,7 +100,7 @@ pub fn counts(lines: &[Line]) -> BTreeMap<&str, usize> {
 /// Runs `horolog audit` until it covers an instant; it must find nothing.
 #[track_caller]
 pub fn proven(server: SocketAddr, up_to_ms: u64) -> Value {
-    wait_for("an audit that covers it all", seconds(60), || {
+    wait_for("an audit that covers it all", || {
         let mut command = binary();
         command.args(["audit", "--json", "--server", &format!("http://{server}")]);
         let ran = command.output().unwrap();

@@ -14,47 +14,72 @@ pub mod feed;
 pub mod http;
 pub mod ledger;
 pub mod node;
+pub mod ports;
 pub mod receiver;
 pub mod schedules;
 pub mod told;
 pub mod work;
 
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Between two looks at what is waited for.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-static MACHINE: RwLock<()> = RwLock::new(());
-
-/// The machine for this test alone: whoever measures, or loads it, takes this first.
-pub fn alone() -> RwLockWriteGuard<'static, ()> {
-    // A test that failed left nothing behind that the next one could stumble over.
-    MACHINE.write().unwrap_or_else(PoisonError::into_inner)
+/// The only timeout of the tests: 60 s times `TEST_TIMEOUT_SCALE`. It detects a hang, not slowness.
+pub fn deadline() -> Duration {
+    let scale = std::env::var("TEST_TIMEOUT_SCALE").map_or(1.0, |text| {
+        let scale = text.parse().ok().filter(|scale: &f64| *scale > 0.0);
+        scale.expect("TEST_TIMEOUT_SCALE must be a positive number")
+    });
+    seconds(60).mul_f64(scale)
 }
 
-/// Beside others that mostly wait, too: one for each thread that the test binary runs, which is one a core.
-pub fn beside_others() -> RwLockReadGuard<'static, ()> {
-    MACHINE.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Looks until there is something, and returns it.
-///
-/// # Panics
-/// When there is nothing within so long; says what was waited for.
+/// Polls until `poll` returns a value. Panics after [`deadline`].
 #[track_caller]
-pub fn wait_for<T>(what: &str, within: Duration, mut look: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
+pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let (start, timeout) = (Instant::now(), deadline());
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(
-            start.elapsed() < within,
-            "waited {within:?} in vain for: {what}"
+            start.elapsed() < timeout,
+            "timed out after {timeout:?} waiting for: {what}"
         );
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Polls until `count` reaches `target`. Progress restarts the deadline, so any workload size fits.
+#[track_caller]
+pub fn wait_for_count(what: &str, target: u64, mut count: impl FnMut() -> u64) {
+    let mut reached = count();
+    while reached < target {
+        std::thread::sleep(POLL_INTERVAL);
+        reached = wait_for(&format!("{what} ({reached} of {target})"), || {
+            Some(count()).filter(|count| *count > reached)
+        });
+    }
+}
+
+/// Reports that the calling test cannot run here, on stderr and in the file `TEST_SKIPPED`.
+/// With `CI=true` it fails the test instead.
+#[track_caller]
+pub fn skip(missing: &str, how_to_install: &str) {
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("unknown test");
+    let line = format!("{test}: {missing}; {how_to_install}").replace('\n', " ") + "\n";
+    let in_ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
+    assert!(!in_ci, "no test may be skipped in CI: {line}");
+    if let Some(path) = std::env::var_os("TEST_SKIPPED") {
+        let file = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(path);
+        file.unwrap().write_all(line.as_bytes()).unwrap();
+    }
+    // Unlike `eprint!`, this is not captured by the test harness.
+    let _ = write!(std::io::stderr(), "skipped {line}");
 }
 
 /// Lets time pass until an instant of the wall clock: load goes on, or silence is watched.

@@ -1,15 +1,17 @@
 //! One node: a process of the real binary, and what can be done to it.
 
 use rustix::process::{Pid, Signal, kill_process};
-use std::ffi::OsString;
+use serde_json::Value;
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::OnceLock;
 use std::time::Duration;
+use tempfile::TempDir;
 
-use super::http::Client;
+use super::http::{self, Answer, Client};
+use super::ports::free_address;
 use super::wait_for;
 
 /// Another binary to test than the one that was built with the tests: a copy that stays as it is
@@ -21,8 +23,9 @@ pub fn binary() -> Command {
     without_settings(Command::new(program()))
 }
 
-fn program() -> OsString {
-    std::env::var_os(BINARY).unwrap_or_else(|| env!("CARGO_BIN_EXE_horolog").into())
+/// The path of the binary under test.
+pub fn program() -> PathBuf {
+    std::env::var_os(BINARY).map_or_else(|| env!("CARGO_BIN_EXE_horolog").into(), PathBuf::from)
 }
 
 /// A command that no setting of this process's environment reaches.
@@ -36,25 +39,42 @@ pub fn without_settings(mut command: Command) -> Command {
     command
 }
 
-/// A port that nothing listens on, below those that outgoing connections are given: it stays
-/// free while a node is down.
-pub fn free_port() -> u16 {
-    const FIRST: u16 = 10_000;
-    const COUNT: u16 = 20_000;
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let start = (std::process::id() % 331) as u16 * 60;
-    for _ in 0..COUNT {
-        let next = TAKEN.fetch_add(1, Ordering::Relaxed);
-        let port = FIRST + (start.wrapping_add(next)) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no port is free");
+/// How a command ended.
+#[derive(Debug)]
+pub struct Ran {
+    pub code: Option<i32>,
+    pub out: String,
+    pub err: String,
 }
 
-pub fn free_address() -> SocketAddr {
-    ([127, 0, 0, 1], free_port()).into()
+impl Ran {
+    #[track_caller]
+    pub fn json(&self) -> Value {
+        assert_eq!(self.code, Some(0), "{self:?}");
+        serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {self:?}"))
+    }
+}
+
+/// Runs `horolog` to its end.
+pub fn cli(words: &[&str], variables: &[(&str, &str)]) -> Ran {
+    let output = binary()
+        .args(words)
+        .envs(variables.iter().copied())
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    Ran {
+        code: output.status.code(),
+        out: String::from_utf8(output.stdout).unwrap(),
+        err: String::from_utf8(output.stderr).unwrap(),
+    }
+}
+
+/// The node that cases share when they need no settings of their own. They share a receiver, too,
+/// which fails for many of them on purpose: its breaker would make the others wait.
+pub fn shared() -> &'static Node {
+    static SHARED: OnceLock<Node> = OnceLock::new();
+    SHARED.get_or_init(|| Node::single(&[("HOROLOG_CALLBACKS_BREAKER_PERCENT", "0")]))
 }
 
 /// See the module. Dropping it kills the process.
@@ -74,6 +94,10 @@ pub struct Node {
     pub net: Option<PathBuf>,
     log: PathBuf,
     child: Option<Child>,
+    /// The IP that the API binds, if not that of `http`.
+    listen: Option<IpAddr>,
+    /// The directory of a node that belongs to no `Cluster`.
+    root: Option<TempDir>,
 }
 
 impl Node {
@@ -91,7 +115,90 @@ impl Node {
             net: None,
             log: root.join(format!("node-{id}.log")),
             child: None,
+            listen: None,
+            root: None,
         }
+    }
+
+    /// Starts a single-node cluster with these environment variables and waits until it is ready.
+    pub fn single(settings: &[(&str, &str)]) -> Node {
+        Node::listening("127.0.0.1", settings)
+    }
+
+    /// Like [`Node::single`], with the API bound to `ip`.
+    pub fn listening(ip: &str, settings: &[(&str, &str)]) -> Node {
+        let root = TempDir::with_prefix("horolog-test-").unwrap();
+        let mut node = Node::new(root.path(), 1);
+        node.root = Some(root);
+        node.listen = Some(ip.parse().unwrap());
+        // The shared node is never dropped: this stops it when the tests exit.
+        node.args.push("--stop-with-stdin".into());
+        node.env.extend(
+            settings
+                .iter()
+                .map(|&(name, value)| (name.into(), value.into())),
+        );
+        node.start();
+        node.wait_ready();
+        node
+    }
+
+    #[track_caller]
+    pub fn wait_ready(&self) {
+        wait_for(&format!("node {} to be ready", self.id), || {
+            assert!(self.is_alive(), "node {} has exited", self.id);
+            TcpStream::connect(self.http).ok()?;
+            self.is_ready().then_some(())
+        });
+    }
+
+    fn is_ready(&self) -> bool {
+        match self.speaks_tls() {
+            true => self.cli(&["cluster", "status"]).code == Some(0),
+            false => self.get("/readyz").status == 200,
+        }
+    }
+
+    fn speaks_tls(&self) -> bool {
+        let tls = |name: &String| name == "HOROLOG_API_TLS_CERT";
+        self.env.iter().any(|(name, _)| tls(name))
+    }
+
+    pub fn url(&self) -> String {
+        let scheme = if self.speaks_tls() { "https" } else { "http" };
+        format!("{scheme}://{}", self.http)
+    }
+
+    pub fn get(&self, path: &str) -> Answer {
+        http::send(self.http, "GET", path, &[], b"")
+    }
+
+    pub fn delete(&self, path: &str) -> Answer {
+        http::send(self.http, "DELETE", path, &[], b"")
+    }
+
+    pub fn post(&self, path: &str, body: &Value) -> Answer {
+        self.send("POST", path, &[], body)
+    }
+
+    pub fn patch(&self, path: &str, body: &Value) -> Answer {
+        self.send("PATCH", path, &[], body)
+    }
+
+    pub fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Answer {
+        let mut all = vec![("content-type", "application/json")];
+        all.extend_from_slice(headers);
+        http::send(self.http, method, path, &all, body.to_string().as_bytes())
+    }
+
+    /// Runs `horolog` with these words against this node, with what clients are to know.
+    pub fn cli(&self, words: &[&str]) -> Ran {
+        let url = self.url();
+        let mut variables = vec![("HOROLOG_SERVER", url.as_str())];
+        let client = |name: &str| name == "HOROLOG_CA";
+        let told = self.env.iter().filter(|(name, _)| client(name));
+        variables.extend(told.map(|(name, value)| (name.as_str(), value.as_str())));
+        cli(words, &variables)
     }
 
     pub fn client(&self) -> Client {
@@ -107,7 +214,7 @@ impl Node {
             .embedded
             .map_or_else(|| self.serve(), |command| command(self))
             .envs(self.env.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
             .spawn();
@@ -115,19 +222,20 @@ impl Node {
     }
 
     fn serve(&self) -> Command {
+        let http = SocketAddr::new(self.listen.unwrap_or(self.http.ip()), self.http.port());
         let mut command = self.program();
         command
             .args(["serve", "--id", &self.id.to_string()])
             .arg("--dir")
             .arg(&self.dir)
-            .args(["--http", &self.http.to_string()])
+            .args(["--http", &http.to_string()])
             .args(["--peer", &self.peer.to_string()])
             .args(&self.args);
         command
     }
 
     fn program(&self) -> Command {
-        let program = self.binary.clone().map_or_else(program, OsString::from);
+        let program = self.binary.clone().unwrap_or_else(program);
         let Some(net) = &self.net else {
             return without_settings(Command::new(program));
         };
@@ -162,6 +270,19 @@ impl Node {
         self.reap();
     }
 
+    /// Kills the node and returns its data directory.
+    pub fn crash(&mut self) -> PathBuf {
+        self.kill();
+        self.dir.clone()
+    }
+
+    /// Kills the node, restarts it and waits until it is ready.
+    pub fn crash_and_restart(&mut self) {
+        self.kill();
+        self.start();
+        self.wait_ready();
+    }
+
     /// Waits for a process that was killed.
     pub fn reap(&mut self) {
         if let Some(mut child) = self.child.take() {
@@ -181,17 +302,17 @@ impl Node {
 
     /// SIGTERM; returns the exit status.
     #[track_caller]
-    pub fn terminate(&mut self, within: Duration) -> ExitStatus {
+    pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.exits(within)
+        self.exits()
     }
 
     /// Waits until the process ends by itself.
     #[track_caller]
-    pub fn exits(&mut self, within: Duration) -> ExitStatus {
+    pub fn exits(&mut self) -> ExitStatus {
         let id = self.id;
         let child = self.child.as_mut().unwrap();
-        let status = wait_for(&format!("the end of node {id}"), within, || {
+        let status = wait_for(&format!("the end of node {id}"), || {
             child.try_wait().unwrap()
         });
         self.child = None;
@@ -235,6 +356,9 @@ impl Drop for Node {
                 self.id,
                 tail.join("\n")
             );
+            if let Some(root) = self.root.take() {
+                eprintln!("--- its files are kept in {}", root.keep().display());
+            }
         }
     }
 }

@@ -1,18 +1,15 @@
 //! Where callbacks go: it remembers every arrival, and answers as it was told.
 
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper::service::service_fn;
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
+use tokio_util::sync::CancellationToken;
 
-use super::{now_us, wait_for};
+use super::{now_us, wait_for, wait_for_count};
 
 /// A callback as it came in.
 #[derive(Clone, Debug)]
@@ -27,24 +24,51 @@ pub struct Arrival {
     pub due_ms: u64,
     /// The wall clock when its head was read.
     pub at_us: u64,
+    pub at_ms: u64,
     pub at: Instant,
+    pub method: String,
+    pub path: String,
+    /// Names are in lower case.
+    pub headers: Arc<[(String, String)]>,
+    pub body: Vec<u8>,
 }
 
-/// What to answer.
+impl Arrival {
+    pub fn header(&self, name: &str) -> &str {
+        let found = self.headers.iter().find(|(n, _)| n == name);
+        found.map_or("", |(_, value)| value.as_str())
+    }
+
+    pub fn number(&self, name: &str) -> u64 {
+        let text = self.header(name);
+        text.parse()
+            .unwrap_or_else(|_| panic!("{name} is {text:?}"))
+    }
+}
+
+/// What it does with a request.
 #[derive(Clone, Debug)]
-pub struct Reply {
-    pub status: u16,
-    pub headers: Vec<(&'static str, String)>,
-    pub after: Duration,
+pub enum Reply {
+    Status(u16),
+    /// A status with one header.
+    With(u16, &'static str, String),
+    /// A status with a body.
+    Body(u16, Vec<u8>),
+    /// These bytes, and the connection is closed.
+    Raw(&'static str),
+    /// Never an answer: the connection stays until the caller gives it up.
+    Hang,
+    /// Waits for the gate of its path to be opened, then 200.
+    Gate,
+    /// 200 with an answer without end.
+    Endless,
+    /// Another reply, after a delay.
+    After(Duration, Box<Reply>),
 }
 
 impl Reply {
-    pub fn status(status: u16) -> Reply {
-        Reply {
-            status,
-            headers: Vec::new(),
-            after: Duration::ZERO,
-        }
+    pub fn after(self, delay: Duration) -> Reply {
+        Reply::After(delay, Box::new(self))
     }
 }
 
@@ -54,6 +78,7 @@ pub const OTHERWISE: &str = "*";
 /// See the module. It runs on threads of its own until it is dropped.
 pub struct Receiver {
     pub url: String,
+    pub address: SocketAddr,
     shared: Arc<Shared>,
     _runtime: Runtime,
 }
@@ -63,6 +88,21 @@ struct Shared {
     arrivals: Mutex<Vec<Arrival>>,
     /// By task id: the answer to the first arrival, the second, …; the last one stays.
     scripts: Mutex<HashMap<String, Vec<Reply>>>,
+    routes: Mutex<HashMap<String, Route>>,
+}
+
+/// The state of one path.
+#[derive(Default)]
+struct Route {
+    script: Option<Box<dyn Fn(usize) -> Reply + Send>>,
+    requests: usize,
+    gate: CancellationToken,
+}
+
+/// The receiver that all cases share.
+pub fn receiver() -> &'static Receiver {
+    static RECEIVER: OnceLock<Receiver> = OnceLock::new();
+    RECEIVER.get_or_init(Receiver::start)
 }
 
 impl Receiver {
@@ -78,11 +118,12 @@ impl Receiver {
             .build()
             .unwrap();
         let listener = runtime.block_on(TcpListener::bind(address)).unwrap();
-        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let address = listener.local_addr().unwrap();
         let shared = Arc::new(Shared::default());
         runtime.spawn(accept(listener, shared.clone()));
         Receiver {
-            url,
+            url: format!("http://{address}/"),
+            address,
             shared,
             _runtime: runtime,
         }
@@ -96,6 +137,41 @@ impl Receiver {
             .lock()
             .unwrap()
             .insert(id.into(), replies);
+    }
+
+    /// Scripts a path by request number, from 0, and returns its URL. Overrides the tasks' scripts.
+    pub fn on(&self, path: &str, script: impl Fn(usize) -> Reply + Send + 'static) -> String {
+        let mut routes = self.shared.routes.lock().unwrap();
+        routes.entry(path.into()).or_default().script = Some(Box::new(script));
+        self.url(path)
+    }
+
+    pub fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.address)
+    }
+
+    /// Releases all current and future [`Reply::Gate`] requests to a path.
+    pub fn open(&self, path: &str) {
+        let mut routes = self.shared.routes.lock().unwrap();
+        routes.entry(path.into()).or_default().gate.cancel();
+    }
+
+    /// The requests to a path so far.
+    pub fn seen(&self, path: &str) -> Vec<Arrival> {
+        let arrivals = self.shared.arrivals.lock().unwrap();
+        arrivals
+            .iter()
+            .filter(|a| a.path == path)
+            .cloned()
+            .collect()
+    }
+
+    /// Waits for at least `count` requests to a path.
+    #[track_caller]
+    pub fn wait(&self, path: &str, count: usize) -> Vec<Arrival> {
+        wait_for(&format!("{count} requests to {path}"), || {
+            Some(self.seen(path)).filter(|seen| seen.len() >= count)
+        })
     }
 
     /// Everything that came in so far, in order.
@@ -118,9 +194,10 @@ impl Receiver {
 
     /// Waits until so many different tasks have come.
     #[track_caller]
-    pub fn wait_tasks(&self, count: usize, within: Duration) {
-        wait_for(&format!("{count} delivered tasks"), within, || {
-            (self.count() >= count && self.times().len() >= count).then_some(())
+    pub fn wait_tasks(&self, count: usize) {
+        wait_for_count("deliveries", count as u64, || self.count() as u64);
+        wait_for_count("delivered tasks", count as u64, || {
+            self.times().len() as u64
         });
     }
 
@@ -179,57 +256,100 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     while let Ok((stream, _)) = listener.accept().await {
         // Without it an answer may wait for the acknowledgement of an earlier packet.
         let _ = stream.set_nodelay(true);
-        let shared = shared.clone();
-        tokio::spawn(async move {
-            let service = service_fn(move |request| answer(shared.clone(), request));
-            let server = hyper::server::conn::http1::Builder::new();
-            // An error is a node that was killed in the middle.
-            let _ = server.serve_connection(TokioIo::new(stream), service).await;
-        });
+        tokio::spawn(serve(BufReader::new(stream), shared.clone()));
     }
 }
 
-async fn answer(
-    shared: Arc<Shared>,
-    request: Request<Incoming>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+/// Serves one connection until either side closes it.
+async fn serve(mut stream: BufReader<TcpStream>, shared: Arc<Shared>) -> Option<()> {
+    loop {
+        let (mut reply, gate) = shared.record(read_request(&mut stream).await?);
+        let response = loop {
+            match reply {
+                Reply::After(delay, next) => {
+                    tokio::time::sleep(delay).await;
+                    reply = *next;
+                }
+                Reply::Gate => {
+                    gate.cancelled().await;
+                    reply = Reply::Status(200);
+                }
+                Reply::Status(status) => break encode(status, "", b""),
+                Reply::With(status, name, value) => {
+                    break encode(status, &format!("{name}: {value}\r\n"), b"");
+                }
+                Reply::Body(status, body) => break encode(status, "", &body),
+                Reply::Raw(text) => return stream.write_all(text.as_bytes()).await.ok(),
+                Reply::Hang => return stream.read_u8().await.ok().map(drop),
+                Reply::Endless => {
+                    let head = b"HTTP/1.1 200 OK\r\ncontent-length: 1000000000\r\n\r\n";
+                    stream.write_all(head).await.ok()?;
+                    loop {
+                        stream.write_all(&[b'x'; 16 << 10]).await.ok()?;
+                    }
+                }
+            }
+        };
+        stream.write_all(&response).await.ok()?;
+    }
+}
+
+impl Shared {
+    /// Records a request; returns its reply and the gate of its path.
+    fn record(&self, arrival: Arrival) -> (Reply, CancellationToken) {
+        let mut arrivals = self.arrivals.lock().unwrap();
+        let scripts = self.scripts.lock().unwrap();
+        let mut routes = self.routes.lock().unwrap();
+        let route = routes.entry(arrival.path.clone()).or_default();
+        let reply = match (&route.script, scripts.get(&arrival.id)) {
+            (Some(script), _) => Some(script(route.requests)),
+            (None, Some(replies)) => {
+                let earlier = arrivals.iter().filter(|a| a.id == arrival.id).count();
+                replies.get(earlier).or(replies.last()).cloned()
+            }
+            (None, None) => scripts.get(OTHERWISE).and_then(|all| all.first().cloned()),
+        };
+        route.requests += 1;
+        arrivals.push(arrival);
+        (reply.unwrap_or(Reply::Status(200)), route.gate.clone())
+    }
+}
+
+fn encode(status: u16, headers: &str, body: &[u8]) -> Vec<u8> {
+    let length = body.len();
+    let head = format!("HTTP/1.1 {status} X\r\n{headers}content-length: {length}\r\n\r\n");
+    [head.as_bytes(), body].concat()
+}
+
+async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<Arrival> {
+    let mut lines = (&mut *stream).lines();
+    let first = lines.next_line().await.ok()??;
+    let mut words = first.split(' ');
+    let mut headers = Vec::new();
+    while let Some((name, value)) = lines.next_line().await.ok()??.split_once(':') {
+        headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+    }
     let (at_us, at) = (now_us(), Instant::now());
     let header = |name: &str| {
-        let value = request.headers().get(name);
-        value.and_then(|v| v.to_str().ok()).unwrap_or("").to_owned()
+        let found = headers.iter().find(|(known, _)| known == name);
+        found.map_or("", |(_, value)| value.as_str())
     };
+    let mut body = vec![0; header("content-length").parse().unwrap_or(0)];
+    stream.read_exact(&mut body).await.ok()?;
     let due: jiff::Timestamp = header("horolog-due").parse().unwrap_or_default();
-    let arrival = Arrival {
-        app: header("horolog-app"),
-        id: header("horolog-task"),
+    Some(Arrival {
+        app: header("horolog-app").into(),
+        id: header("horolog-task").into(),
         attempt: header("horolog-attempt").parse().unwrap_or(0),
         fence: header("horolog-fence").parse().unwrap_or(0),
         node: header("horolog-node").parse().unwrap_or(0),
         due_ms: due.as_millisecond() as u64,
         at_us,
+        at_ms: at_us / 1_000,
         at,
-    };
-    let nth = {
-        let mut arrivals = shared.arrivals.lock().unwrap();
-        arrivals.push(arrival.clone());
-        let is_scripted = shared.scripts.lock().unwrap().contains_key(&arrival.id);
-        match is_scripted {
-            true => arrivals.iter().filter(|a| a.id == arrival.id).count(),
-            false => 1,
-        }
-    };
-    let reply = {
-        let scripts = shared.scripts.lock().unwrap();
-        let replies = scripts.get(&arrival.id).or(scripts.get(OTHERWISE));
-        let reply = replies.and_then(|list| list.get(nth - 1).or(list.last()));
-        reply.cloned().unwrap_or(Reply::status(200))
-    };
-    // Read to the end, so that the connection can be used again.
-    let _ = request.into_body().collect().await;
-    tokio::time::sleep(reply.after).await;
-    let mut response = Response::builder().status(reply.status);
-    for (name, value) in reply.headers {
-        response = response.header(name, value);
-    }
-    Ok(response.body(Full::default()).unwrap())
+        method: words.next()?.into(),
+        path: words.next()?.into(),
+        headers: headers.into(),
+        body,
+    })
 }

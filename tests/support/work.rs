@@ -2,10 +2,9 @@
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::http::{Answer, Client};
-use super::{seconds, wait_for};
+use super::{wait_for, wait_for_count};
 
 /// The application that tests speak as.
 pub const APP: &str = "test";
@@ -20,7 +19,7 @@ pub fn task(id: &str, due_ms: u64, url: &str) -> Value {
 #[track_caller]
 pub fn submit_all(client: &mut Client, tasks: &[Value]) {
     let mut left: Vec<&Value> = tasks.iter().collect();
-    wait_for("all submits to be taken", seconds(20), || {
+    wait_for("all submits to be taken", || {
         let body: String = left.iter().map(|task| format!("{task}\n")).collect();
         let answer = client.send(
             "POST",
@@ -60,8 +59,8 @@ pub fn submit(client: &mut Client, task: &Value) -> std::io::Result<Answer> {
 
 /// Sends the same submit until it is acknowledged: that is what its id is for.
 #[track_caller]
-pub fn submit_surely(client: &mut Client, task: &Value, within: Duration) -> Answer {
-    wait_for("an acknowledged submit", within, || {
+pub fn submit_surely(client: &mut Client, task: &Value) -> Answer {
+    wait_for("an acknowledged submit", || {
         submit(client, task).ok().filter(Answer::is_ok)
     })
 }
@@ -118,19 +117,22 @@ pub fn stages_of(client: &mut Client, app: &str) -> BTreeMap<String, u64> {
 
 /// Waits until each node says by itself that these many tasks are done and none is anything else.
 #[track_caller]
-pub fn wait_all_done(clients: Vec<Client>, count: u64, within: Duration) {
+pub fn wait_all_done(clients: Vec<Client>, count: u64) {
     let done = [("done".to_owned(), count)].into();
     for mut client in clients {
-        wait_stages(&mut client, &done, within + seconds(1));
+        wait_for_count("completed tasks", count, || {
+            stages(&mut client).get("done").copied().unwrap_or(0)
+        });
+        wait_stages(&mut client, &done);
     }
 }
 
 /// Waits until a node says by itself that so many tasks are in each stage. A call's outcome comes to
 /// the fold a little after the receiver has answered.
 #[track_caller]
-pub fn wait_stages(client: &mut Client, expected: &BTreeMap<String, u64>, within: Duration) {
+pub fn wait_stages(client: &mut Client, expected: &BTreeMap<String, u64>) {
     let mut last = BTreeMap::new();
-    wait_for(&format!("{expected:?} and nothing else"), within, || {
+    wait_for(&format!("{expected:?} and nothing else"), || {
         let now = stages(client);
         if now != last {
             last = now;

@@ -8,7 +8,7 @@ use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
 use crate::support::ledger::{create, definition, lines, ok, proven};
 use crate::support::receiver::Receiver;
-use crate::support::{now_ms, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass_until, wait_for};
 
 const AWAY_MS: u64 = 600_000;
 const EVERY_MS: u64 = 30_000;
@@ -86,7 +86,7 @@ fn after_ten_minutes_without_nodes_the_policy_decides_what_runs() {
         create(client, &more);
     }
     ok(client.post("/v1/schedules/away.paused/pause", &json!({})));
-    receiver.wait_tasks(cases().len() - 1, seconds(40));
+    receiver.wait_tasks(cases().len() - 1);
     let down = now_ms().next_multiple_of(EVERY_MS) + BESIDE_MS;
     pass_until(down);
     cluster.nodes.iter_mut().for_each(|node| node.kill());
@@ -125,7 +125,7 @@ fn after_ten_minutes_without_nodes_the_policy_decides_what_runs() {
         let planned = id.rsplit(':').next().and_then(|ms| ms.parse().ok());
         planned.is_some_and(|planned: u64| (down..back).contains(&planned))
     };
-    wait_for("the runs that were caught up with", seconds(60), || {
+    wait_for("the runs that were caught up with", || {
         let mut came = receiver.times();
         came.retain(|id, _| of_then(id));
         assert!(came.values().all(|times| *times == 1), "{came:?}");

@@ -9,7 +9,7 @@ use crate::support::cluster::Cluster;
 use crate::support::fake_clock::{fake, faketime};
 use crate::support::ledger::{Line, create, lines, proven, with};
 use crate::support::receiver::Receiver;
-use crate::support::{now_ms, pass, seconds, wait_for};
+use crate::support::{now_ms, pass, wait_for};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -93,7 +93,7 @@ fn who_comes_back_after_the_weekend_runs_what_the_tables_say() {
                 .filter(|line| night.span_ms().contains(&line.planned_ms));
             ran.extend(of_then.map(|line| line.task.clone().expect("it ran")));
         }
-        wait_for("each of them at the receiver, once", seconds(60), || {
+        wait_for("each of them at the receiver, once", || {
             let came = receiver.times();
             ran.iter().all(|id| came.get(id) == Some(&1)).then_some(())
         });

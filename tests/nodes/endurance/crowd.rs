@@ -10,7 +10,7 @@ use crate::support::ledger::{
     assert_repeats_explained, create, definition, instant_ms, ok, proven,
 };
 use crate::support::receiver::Receiver;
-use crate::support::{now_ms, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass_until, wait_for};
 
 const EVERY_MS: u64 = 5_000;
 /// A dead leader is back after this.
@@ -69,7 +69,7 @@ fn four_thousand_schedules_lose_nothing_while_two_leaders_die() {
         ledgers += 1;
     }
     assert_eq!(ledgers, count);
-    wait_for("every occurrence at the receiver", seconds(60), || {
+    wait_for("every occurrence at the receiver", || {
         (receiver.count() >= expected.len()).then_some(())?;
         let came = receiver.times();
         expected

@@ -19,10 +19,7 @@ const SCHEDULES: usize = 6;
 #[ignore = "minutes; just endurance"]
 fn runs_that_take_three_periods_never_overlap() {
     let receiver = Receiver::start();
-    let slow = Reply {
-        after: TAKES,
-        ..Reply::status(200)
-    };
+    let slow = Reply::Status(200).after(TAKES);
     receiver.script(OTHERWISE, vec![slow]);
     let mut cluster = Cluster::new(3).start();
     let begin = now_ms();

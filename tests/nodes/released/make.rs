@@ -28,7 +28,7 @@ fn make() {
         .set("HOROLOG_RETENTION_PERIOD", "1s")
         .start();
     retired(&mut cluster.client(1));
-    assert!(cluster.node(1).terminate(seconds(20)).success());
+    assert!(cluster.node(1).terminate().success());
     cluster.node(1).env = keeps_all().node(1).env.clone();
     cluster = cluster.start();
 
@@ -78,27 +78,18 @@ fn make() {
 }
 
 fn script(receiver: &Receiver) {
-    let second = vec![Reply::status(500), Reply::status(200)];
+    let second = vec![Reply::Status(500), Reply::Status(200)];
     receiver.script("second-try", second);
     for id in ["dead", "fails", "whole-2"] {
-        receiver.script(id, vec![Reply::status(410)]);
+        receiver.script(id, vec![Reply::Status(410)]);
     }
     for id in ["dead-tries", "retrying"] {
-        receiver.script(id, vec![Reply::status(500)]);
+        receiver.script(id, vec![Reply::Status(500)]);
     }
     for id in ["accepted", "accepted-done", "accepted-failed"] {
-        receiver.script(id, vec![Reply::status(202)]);
+        receiver.script(id, vec![Reply::Status(202)]);
     }
-    let after = seconds(600);
-    let headers = Vec::new();
-    receiver.script(
-        "running",
-        vec![Reply {
-            status: 200,
-            headers,
-            after,
-        }],
-    );
+    receiver.script("running", vec![Reply::Hang]);
 }
 
 fn target() -> Value {
@@ -113,7 +104,7 @@ fn submit(client: &mut Client, app: &str, id: &str, more: Value) {
 
 #[track_caller]
 fn becomes(client: &mut Client, app: &str, id: &str, stage: &str) {
-    wait_for(&format!("{app}/{id} is {stage}"), seconds(20), || {
+    wait_for(&format!("{app}/{id} is {stage}"), || {
         let task = client.get(&format!("/v1/tasks/{app}/{id}")).unwrap().json();
         (task["stage"] == stage).then_some(())
     });
@@ -127,7 +118,7 @@ fn retired(client: &mut Client) {
     submit(client, "past", "cancelled", json!({ "due_at": FAR }));
     ok(client.delete("/v1/tasks/past/cancelled"));
     for id in ["done", "second-try", "dead", "cancelled"] {
-        wait_for(&format!("{id} is retired"), seconds(40), || {
+        wait_for(&format!("{id} is retired"), || {
             let answer = client.get(&format!("/v1/tasks/past/{id}")).unwrap();
             (answer.status == 404).then_some(())
         });

@@ -9,7 +9,7 @@ use crate::support::http::Client;
 use crate::support::ledger::ok;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
-use crate::support::{seconds, wait_for};
+use crate::support::wait_for;
 use answers::{Answers, differences, told};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -79,14 +79,14 @@ fn what_a_released_version_wrote_opens_whole_and_goes_on() {
     repeats(client);
     goes_on(client, &receiver);
 
-    let status = cluster.node(1).terminate(seconds(20));
+    let status = cluster.node(1).terminate();
     assert!(status.success());
     verified(&cluster.nodes[0].dir);
 }
 
 /// What it stored is known again when it is sent again: as it was then, and as a client of today may say it.
 fn repeats(client: &mut Client) {
-    wait_for("the newest feature level", seconds(40), || {
+    wait_for("the newest feature level", || {
         let cluster = ok(client.get("/v1/cluster"));
         (cluster["feature_level"].as_u64()? >= 4).then_some(())
     });
@@ -112,7 +112,7 @@ fn repeats(client: &mut Client) {
 /// What was open, overdue or waiting in the data takes its course.
 fn goes_on(client: &mut Client, receiver: &Receiver) {
     let came = |id: &str| {
-        wait_for(&format!("a call of {id}"), seconds(40), || {
+        wait_for(&format!("a call of {id}"), || {
             receiver.arrivals().into_iter().find(|a| a.id == id)
         })
     };

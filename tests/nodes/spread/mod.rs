@@ -9,7 +9,7 @@ use crate::support::explained::assert_explained;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
 use crate::support::work::{self, spread, task, wait_all_done};
-use crate::support::{beside_others, now_ms, pass_until, seconds, wait_for};
+use crate::support::{now_ms, pass_until, wait_for};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ fn changes(cluster: &Cluster, asked: u64) -> u64 {
 fn wait_spread(cluster: &Cluster, asked: u64, nodes: &[u64]) -> BTreeMap<u64, u64> {
     let what = format!("shards spread over {nodes:?}");
     let mut last = BTreeMap::new();
-    wait_for(&what, seconds(30), || {
+    wait_for(&what, || {
         let now = owned(cluster, asked);
         if now != last {
             last = now;
@@ -84,7 +84,6 @@ fn assert_shared(cluster: &Cluster, before: u64, shares: &BTreeMap<u64, f64>) {
 #[test]
 fn three_nodes_share_the_work_and_a_lost_share_moves_and_returns() {
     const COUNT: u64 = 1_500;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     println!(
@@ -99,8 +98,8 @@ fn three_nodes_share_the_work_and_a_lost_share_moves_and_returns() {
         cluster.clients(),
         &tasks("all", COUNT, from, 4_000, &receiver.url),
     );
-    receiver.wait_tasks(COUNT as usize, seconds(60));
-    wait_all_done(cluster.clients(), COUNT, seconds(20));
+    receiver.wait_tasks(COUNT as usize);
+    wait_all_done(cluster.clients(), COUNT);
     let all = shares(&cluster, "all");
     println!(
         "shares of work: {all:.1?}, lateness {:?} ms",
@@ -124,7 +123,7 @@ fn three_nodes_share_the_work_and_a_lost_share_moves_and_returns() {
         "the shards of node {lost} moved within {} ms",
         now_ms() - killed
     );
-    receiver.wait_tasks(2 * COUNT as usize, seconds(60));
+    receiver.wait_tasks(2 * COUNT as usize);
     let gap = receiver.longest_gap_ms(killed, from + 12_000);
     let explained = assert_explained(&cluster, &receiver);
     let less = shares(&cluster, "less");
@@ -144,8 +143,8 @@ fn three_nodes_share_the_work_and_a_lost_share_moves_and_returns() {
         cluster.clients(),
         &tasks("back", COUNT, from, 4_000, &receiver.url),
     );
-    receiver.wait_tasks(3 * COUNT as usize, seconds(60));
-    wait_all_done(cluster.clients(), 3 * COUNT, seconds(20));
+    receiver.wait_tasks(3 * COUNT as usize);
+    wait_all_done(cluster.clients(), 3 * COUNT);
     let back = shares(&cluster, "back");
     println!("back again: {back:.1?}");
     assert_shared(&cluster, before, &back);
@@ -157,7 +156,6 @@ fn three_nodes_share_the_work_and_a_lost_share_moves_and_returns() {
 #[test]
 fn an_owner_is_paused_for_twenty_seconds_under_load() {
     const COUNT: u64 = 5_000;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     wait_spread(&cluster, 1, &[1, 2, 3]);
@@ -174,9 +172,9 @@ fn an_owner_is_paused_for_twenty_seconds_under_load() {
     pass_until(since + 20_000);
     cluster.node(paused).resume();
     let woken = now_ms();
-    receiver.wait_tasks(COUNT as usize, seconds(60));
+    receiver.wait_tasks(COUNT as usize);
     wait_spread(&cluster, leader, &[1, 2, 3]);
-    wait_all_done(cluster.clients(), COUNT, seconds(30));
+    wait_all_done(cluster.clients(), COUNT);
     receiver.assert_never_early();
     // A call may be on its way out when the pause begins, and come after its successor: that is
     // what the fence is for. Nothing is begun after the pause under an old one.
@@ -204,7 +202,6 @@ fn an_owner_is_paused_for_twenty_seconds_under_load() {
 #[test]
 fn a_node_that_is_told_to_stop_gives_its_shards_away_first() {
     const COUNT: u64 = 2_000;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     wait_spread(&cluster, 1, &[1, 2, 3]);
@@ -218,14 +215,14 @@ fn a_node_that_is_told_to_stop_gives_its_shards_away_first() {
     pass_until(from + 3_000);
     let told = now_ms();
     cluster.node(leaves).signal(rustix::process::Signal::TERM);
-    let status = cluster.node(leaves).exits(seconds(15));
+    let status = cluster.node(leaves).exits();
     println!("stopped within {} ms", now_ms() - told);
     assert_eq!(status.code(), Some(0));
     let left = owned(&cluster, leader);
     assert!(!left.contains_key(&leaves), "{left:?}");
-    receiver.wait_tasks(COUNT as usize, seconds(60));
+    receiver.wait_tasks(COUNT as usize);
     cluster.wait_ready();
-    wait_all_done(cluster.clients(), COUNT, seconds(20));
+    wait_all_done(cluster.clients(), COUNT);
     receiver.assert_never_early();
     let explained = assert_explained(&cluster, &receiver);
     let gap = receiver.longest_gap_ms(told, from + 8_000);
@@ -265,7 +262,6 @@ fn cluster_cli(cluster: &Cluster, asked: u64, args: &[&str]) -> Value {
 #[test]
 fn operators_drain_a_node_and_move_the_lead() {
     const COUNT: u64 = 1_500;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).start();
     wait_spread(&cluster, 1, &[1, 2, 3]);
@@ -305,8 +301,8 @@ fn operators_drain_a_node_and_move_the_lead() {
     let view = cluster_cli(&cluster, drained, &["lead", &next.to_string()]);
     let moved = now_ms() - asked;
     assert_eq!(view["leader"], next, "{view}");
-    receiver.wait_tasks(2 * COUNT as usize, seconds(60));
-    wait_all_done(cluster.clients(), 2 * COUNT, seconds(20));
+    receiver.wait_tasks(2 * COUNT as usize);
+    wait_all_done(cluster.clients(), 2 * COUNT);
     receiver.assert_never_early();
     let gap = receiver.longest_gap_ms(asked, from + 6_000);
     let explained = assert_explained(&cluster, &receiver);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::support::http::Client;
 use crate::support::receiver::{Arrival, Reply};
+use crate::support::seconds;
 use crate::support::work::{APP, submit_all};
 use serde_json::json;
 
@@ -27,7 +28,7 @@ fn run(cluster: &Cluster, receiver: &Receiver, name: &str, placement: &Value) ->
         .map(|id| placed(id, due, &receiver.url, placement))
         .collect();
     submit_all(&mut cluster.client(1), &tasks);
-    wait_for(&format!("{COUNT} tasks of {name}"), seconds(20), || {
+    wait_for(&format!("{COUNT} tasks of {name}"), || {
         let done = ids
             .iter()
             .all(|id| stage(&mut cluster.client(1), id) == "done");
@@ -76,7 +77,6 @@ fn event_of(client: &mut Client, id: &str, kind: &str) -> Value {
 
 #[test]
 fn each_placement_runs_where_it_says() {
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3);
     cluster
@@ -120,7 +120,7 @@ fn each_placement_runs_where_it_says() {
         );
     }
     assert!(elsewhere > 0, "some were carried out for their owner");
-    wait_for("the same again", seconds(10), || {
+    wait_for("the same again", || {
         let twice = hashed.iter().all(|a| receiver.times()[&a.id] == 2);
         twice.then_some(())
     });
@@ -153,7 +153,7 @@ fn each_placement_runs_where_it_says() {
     // Once on every node; and all again when one has failed.
     let all = run(&cluster, &receiver, "all", &json!("broadcast"));
     assert_eq!(by_node(&all), BTreeMap::from([(1, 24), (2, 24), (3, 24)]));
-    receiver.script("odd", [500, 200].map(Reply::status).to_vec());
+    receiver.script("odd", [500, 200].map(Reply::Status).to_vec());
     submit_all(
         &mut client,
         &[placed(
@@ -163,7 +163,7 @@ fn each_placement_runs_where_it_says() {
             &json!("broadcast"),
         )],
     );
-    wait_for("a broadcast that failed once", seconds(10), || {
+    wait_for("a broadcast that failed once", || {
         (stage(&mut client, "odd") == "done").then_some(())
     });
     assert_eq!(receiver.times()["odd"], 6);
@@ -179,7 +179,7 @@ fn each_placement_runs_where_it_says() {
         &json!({ "label": "gpu=no" }),
     );
     submit_all(&mut client, &[nowhere]);
-    wait_for("its trigger", seconds(5), || {
+    wait_for("its trigger", || {
         (stage(&mut client, "nowhere") == "triggered").then_some(())
     });
     let waited = now_ms() + 1_000;
@@ -195,7 +195,7 @@ fn each_placement_runs_where_it_says() {
             .as_bytes(),
     );
     assert_eq!(changed.unwrap().status, 200);
-    wait_for("its new place", seconds(10), || {
+    wait_for("its new place", || {
         (stage(&mut client, "nowhere") == "done").then_some(())
     });
     assert_eq!(event_of(&mut client, "nowhere", "done")["node"], 2);
@@ -206,7 +206,6 @@ fn each_placement_runs_where_it_says() {
 #[test]
 fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
     const COUNT: u64 = 120;
-    let _one = beside_others();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3);
     // Two calls at once, and it is full.
@@ -219,10 +218,7 @@ fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
     let mut cluster = cluster.start();
     wait_spread(&cluster, full, &[1, 2, 3]);
     let from = now_ms() + 2_000;
-    let slow = Reply {
-        after: std::time::Duration::from_millis(300),
-        ..Reply::status(200)
-    };
+    let slow = Reply::Status(200).after(std::time::Duration::from_millis(300));
     for n in 0..COUNT {
         receiver.script(&format!("load-{n:05}"), vec![slow.clone()]);
     }
@@ -230,8 +226,8 @@ fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
         cluster.clients(),
         &tasks("load", COUNT, from, 1, &receiver.url),
     );
-    receiver.wait_tasks(COUNT as usize, seconds(30));
-    wait_all_done(cluster.clients(), COUNT, seconds(10));
+    receiver.wait_tasks(COUNT as usize);
+    wait_all_done(cluster.clients(), COUNT);
     let mut client = cluster.client(full);
     let (mut own, mut given) = (0, 0);
     for arrival in receiver.arrivals() {
@@ -252,21 +248,18 @@ fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
     receiver.assert_sound();
 
     // The node that carries them out is killed in the middle.
-    let hang = Reply {
-        after: seconds(60),
-        ..Reply::status(200)
-    };
+    let hang = Reply::Status(200).after(seconds(60));
     let ids: Vec<String> = (0..12).map(|n| format!("gone-{n}")).collect();
     let due = now_ms() + 1_000;
     let mut gone: Vec<Value> = Vec::new();
     for id in &ids {
-        receiver.script(id, vec![hang.clone(), Reply::status(200)]);
+        receiver.script(id, vec![hang.clone(), Reply::Status(200)]);
         let mut task = placed(id, due, &receiver.url, &json!({ "label": "gpu=yes" }));
         task["target"]["http"]["timeout"] = json!("90s");
         gone.push(task);
     }
     submit_all(&mut client, &gone);
-    receiver.wait_tasks((COUNT + 12) as usize, seconds(20));
+    receiver.wait_tasks((COUNT + 12) as usize);
     let owners: BTreeMap<String, u64> = ids
         .iter()
         .map(|id| {
@@ -278,7 +271,7 @@ fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
         .collect();
     cluster.node(3).kill();
     cluster.node(3).start();
-    wait_for("all of them again", seconds(40), || {
+    wait_for("all of them again", || {
         let done = ids.iter().all(|id| stage(&mut client, id) == "done");
         done.then_some(())
     });

@@ -1,0 +1,58 @@
+//! TCP ports that no other test uses, in this process or another.
+//!
+//! A process claims a block by binding its first port for UDP until it exits, and hands out each
+//! port once. Blocks lie below the ephemeral range, so a port stays free while its node is down.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::ops::Range;
+use std::sync::Mutex;
+use tokio::net::TcpSocket;
+
+const PORTS: Range<u16> = 10_000..32_000;
+/// Large enough for the ports of `horolog dev`.
+const BLOCK: u16 = 200;
+
+pub fn free_address() -> SocketAddr {
+    loopback(free_port())
+}
+
+pub fn free_port() -> u16 {
+    free_ports(1)
+}
+
+/// Reserves `count` consecutive ports and returns the first.
+pub fn free_ports(count: u16) -> u16 {
+    static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+    assert!(count <= BLOCK);
+    let mut unused = UNUSED.lock().unwrap();
+    loop {
+        if unused.len() < usize::from(count) {
+            *unused = claim_block();
+        }
+        let first = unused.start;
+        unused.start += count;
+        if (first..first + count).all(is_free) {
+            return first;
+        }
+    }
+}
+
+fn claim_block() -> Range<u16> {
+    let claim = |first| {
+        std::mem::forget(UdpSocket::bind(loopback(first)).ok()?);
+        Some(first..first + BLOCK)
+    };
+    let claimed = PORTS.step_by(BLOCK.into()).find_map(claim);
+    claimed.expect("all port blocks are in use")
+}
+
+/// Binds without listening: a child that another thread forks would keep a listener until its exec.
+fn is_free(port: u16) -> bool {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(loopback(port)).is_ok()
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
