@@ -1,9 +1,13 @@
-//! Snapshot format 4 is frozen too, and damage to it is found: I-28.
+//! Golden files for snapshot formats 5 and 6 and backup format 1, and tests that corruption is
+//! detected (I-28).
+//!
+//! `backup-1.bin` was saved from a released node at feature level 7, and `snapshot-6.hex` is the
+//! snapshot in it. Never regenerate them.
 
 use proptest::prelude::*;
 
 use super::tests::*;
-use super::{MemoryStore, Record, State};
+use super::{Backup, MemoryStore, Record, State, Unpacked};
 use crate::model::format::assert_frozen;
 use crate::model::*;
 
@@ -51,6 +55,52 @@ fn restore(mut bytes: &[u8]) -> Result<State, String> {
     State::restore(&mut bytes, Box::new(MemoryStore::default()))
         .map(|(state, _)| state)
         .map_err(|e| e.to_string())
+}
+
+const GOLDEN_BACKUP: &[u8] = include_bytes!("fixtures/backup-1.bin");
+
+/// The state in the golden backup:
+///
+/// * `shop/accepted`, on its last attempt, with a chain through `ops` to `audit`;
+/// * `shop/leased` (on its last attempt), `shop/ready` and `shop/later`, in the queue `mail`;
+/// * a memo with that queue's settings;
+/// * the paused schedule `reports.daily`, with a chain to `pager`, and the paused application `bank`.
+pub(super) fn golden_state() -> State {
+    let mut backup = Unpacked::open(GOLDEN_BACKUP).unwrap();
+    State::restore(&mut backup, Box::new(MemoryStore::default()))
+        .unwrap()
+        .0
+}
+
+#[test]
+fn snapshot_6_matches_golden_file() {
+    let state = golden_state();
+    assert_eq!(state.level(), Level::QUEUES);
+    assert!(state.memo("queue.mail").unwrap().text.contains("unpaid"));
+    let leased = state.task(&key("leased")).unwrap().unwrap();
+    assert_eq!(leased.stage, Stage::Running);
+    let ticket = Ticket::of(&leased.spec).unwrap();
+    assert_eq!((ticket.key, ticket.priority), (Some("customer-1"), 7));
+
+    let (_, attachment, _) = state.image().unwrap().unwrap();
+    let bytes = state.snapshot_now(&attachment);
+    assert!(bytes.starts_with(b"HSNP\x06"));
+    assert_frozen("state/fixtures/snapshot-6.hex", &[("snapshot", bytes)]);
+}
+
+#[test]
+fn backup_1_matches_golden_file() {
+    let contents = Unpacked::open(GOLDEN_BACKUP).unwrap().contents;
+    let state = golden_state();
+    assert_eq!(contents.tasks, 4);
+    assert_eq!(contents.state_hash, state.hash().to_string());
+
+    let (image, ..) = state.image().unwrap().unwrap();
+    let mut backup = Backup::new(image, &contents.version, contents.cluster)
+        .unwrap()
+        .unwrap();
+    let written = std::iter::from_fn(|| backup.piece().unwrap()).flatten();
+    assert!(written.eq(GOLDEN_BACKUP.iter().copied()));
 }
 
 #[test]
