@@ -187,6 +187,17 @@ impl Folder {
         Folder::make(parent.join(name), true)
     }
 
+    /// A new temporary folder with a random name, which only this user can enter.
+    pub(super) fn private(parent: &Path, verb: &str) -> Result<Folder> {
+        use std::os::unix::fs::DirBuilderExt as _;
+        let path = parent.join(format!("horolog-{verb}-{:032x}", crate::node::random()?));
+        std::fs::DirBuilder::new().mode(0o700).create(&path)?;
+        Ok(Folder {
+            path,
+            temporary: true,
+        })
+    }
+
     fn make(path: PathBuf, temporary: bool) -> Result<Folder> {
         std::fs::create_dir_all(&path)
             .with_context(|| format!("cannot create {}", path.display()))?;

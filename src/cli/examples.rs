@@ -77,6 +77,7 @@ const EXAMPLES: &[&str] = &[
     "horolog cluster check",
     "horolog cluster run checkpoint",
     "horolog backup save /backups/today",
+    "horolog backup save /backups/today --dir data/1",
     "horolog backup check /backups/today --deep",
     "horolog backup restore /backups/today --dir data/1",
     "horolog backup resume shop --pace 100/s",

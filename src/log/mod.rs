@@ -39,6 +39,7 @@ mod tail;
 mod tests;
 mod writer;
 
+pub(crate) use disk::fail_when_disk_is_full;
 pub(crate) use disk::files::{publish, remove_if_there};
 pub use disk::{
     BLOCK_BYTES, Blocks, DirLock, Held, Identity, Watched, caught, quiet_hook, sim_disk,

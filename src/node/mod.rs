@@ -74,7 +74,6 @@ pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, Regi
 pub use backups::Backups;
 pub use clock::SystemClock;
 pub use part::Part;
-pub(crate) use private::make as make_folder;
 pub use secrets::SecretFiles;
 pub use settings::{keys as settings_keys, load as settings_load};
 use wires::Wires;
@@ -325,6 +324,7 @@ fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
     private::make(&config.dir)
         .with_context(|| format!("cannot create the data directory {}", config.dir.display()))?;
     let lock = DirLock::acquire(&config.dir)?;
+    backups::Staging::ensure_finished(&config.dir)?;
     let identity = match Identity::load(&config.dir)? {
         Some(identity) => {
             identity.belongs_to(config.id, &config.dir)?;

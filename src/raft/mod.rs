@@ -61,6 +61,7 @@ pub use leader::check::{FINDINGS_MAX, Found, Report};
 pub use leader::retention::Retention;
 pub use leader::watchdog::{CAUSE as WATCHDOG, Watch};
 pub use members::form::Origin;
+pub use members::offline::{Coverage, backup_offline};
 pub use members::recover::{Survivor, go_on_alone, standing};
 pub use members::restore::{Restored, restore};
 pub use nodes::heartbeat::REMOVED;

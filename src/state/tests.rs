@@ -19,6 +19,7 @@ mod memos;
 mod owners;
 mod read;
 mod replace;
+mod restore;
 mod retention;
 mod retry;
 mod rewind;

@@ -7,7 +7,7 @@ use axum::response::Response;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::base::problem::Answer;
+use crate::api::base::problem::{Answer, Kind, Problem};
 use crate::api::request::Api;
 use crate::api::request::write::unasked;
 use crate::model::Clock;
@@ -25,12 +25,28 @@ const READ_WITHIN: Duration = Duration::from_secs(3_600);
     (status = 503, description = "No leader is known"),
 ))]
 pub async fn backup(State(api): State<Arc<Api>>) -> Answer {
-    let backup = api.cluster()?.backup(env!("BUILD_VERSION")).await?;
+    let cluster = api.cluster().map_err(suggest_offline)?;
+    let backup = cluster.backup(env!("BUILD_VERSION")).await;
+    let backup = backup.map_err(|busy| suggest_offline(busy.into()))?;
     let until = api.clock.steady() + READ_WITHIN;
     let next = move |backup: Backup| read(backup, api.clock.clone(), until);
     let body = Body::from_stream(futures::stream::try_unfold(backup, next));
     let answer = Response::builder().header(header::CONTENT_TYPE, "application/octet-stream");
     answer.body(body).map_err(|_| unasked())
+}
+
+/// Adds the alternative to errors that a cluster without a majority returns.
+fn suggest_offline(mut problem: Problem) -> Problem {
+    if matches!(
+        problem.kind,
+        Kind::NoLeader | Kind::Starting | Kind::NotReady | Kind::Outcome
+    ) {
+        problem.detail.push_str(
+            "; if the cluster has no majority, stop a node and run \
+             `horolog backup save --dir DIR FILE` on its data directory",
+        );
+    }
+    problem
 }
 
 /// The next bytes. An error cuts the connection off, so that the file has no end.

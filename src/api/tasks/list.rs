@@ -29,6 +29,9 @@ pub struct BulkFilter {
     due_from: Option<Time>,
     /// Exclusive.
     due_to: Option<Time>,
+    /// Only tasks that wait for an attempt that is due before this time. Unlike `due_to`, this
+    /// judges a retrying task by its next attempt.
+    next_attempt_to: Option<Time>,
     /// Only dead tasks with this mistake: an `id` of `GET /v1/mistakes`.
     mistake: Option<String>,
 }
@@ -159,6 +162,7 @@ impl BulkFilter {
             labels: params.labels(),
             due_from: params.time("due_from")?,
             due_to: params.time("due_to")?,
+            next_attempt_to: None,
             mistake: text("mistake"),
         };
         asked.checked()
@@ -186,6 +190,7 @@ impl BulkFilter {
             labels: self.labels.into_iter().collect(),
             due_from: self.due_from,
             due_to: self.due_to,
+            next_attempt_to: self.next_attempt_to,
             ..Filter::default()
         })
     }

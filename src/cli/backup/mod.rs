@@ -1,41 +1,44 @@
 //! `backup`: saves what a running cluster has, checks that, and begins a new cluster with it.
 
+mod offline;
 mod restore;
 mod resume;
+mod save;
 
 use anyhow::{Context as _, Result, bail};
-use bytes::Bytes;
 use clap::Subcommand;
-use futures::channel::mpsc::{self, Sender};
-use futures::{SinkExt as _, join};
-use std::io::{self, Read, Write as _};
-use std::path::Path;
+use std::env::temp_dir;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
-use super::client::{Asked, Pieces, Server};
-use super::cluster::RUN;
+use super::client::{Asked, Server};
 use super::dev::Folder;
 use super::output::{data, line, say};
-use crate::node::backups::{Place, reader};
+use crate::node::backups::Place;
 use crate::state::{Contents, RedbStore, State, Unpacked};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Saves everything that was acknowledged by now, from a running node.
+    /// Saves everything that was acknowledged by now, from a running node or a stopped one.
     ///
     /// The file has the credentials that stand in tasks; only its owner may read it. A file of that name
     /// is replaced, once the new one is whole.
     Save {
         /// Where to: a file, s3://BUCKET/NAME, or - for standard output.
         file: Place,
+        /// Read this data directory of a stopped node instead of asking a server. Works without a
+        /// majority, leaves the directory unchanged, and needs space for a copy of it in TMPDIR.
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
     },
     /// Checks that a backup is whole, and shows what it has.
     Check {
         /// A file, s3://BUCKET/NAME, or - for standard input.
         file: Place,
-        /// Build the state of it, too, and compare it with its hash; beside the file, this needs room for
-        /// a data directory.
+        /// Also rebuild the state and verify its hash. Needs space for a data directory in TMPDIR.
         #[arg(long)]
         deep: bool,
     },
@@ -49,64 +52,51 @@ pub enum Verb {
 
 /// Does what a `backup` line says.
 pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let Asked { verb, remote } = args;
+    crate::log::fail_when_disk_is_full();
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let received = tokio::select! {
+        result = execute(args) => return result,
+        _ = terminate.recv() => SignalKind::terminate(),
+        _ = interrupt.recv() => SignalKind::interrupt(),
+    };
+    // Dropping the command has removed its temporary files. Returning would wait for its threads,
+    // which may be blocked on a pipe.
+    std::process::exit(128 + received.as_raw_value())
+}
+
+async fn execute(Asked { verb, remote }: Asked<Verb>) -> Result<()> {
     let json = remote.json;
     match verb {
-        Verb::Save { file } => save(&Server::new(&remote)?, &file).await,
-        Verb::Check { file, deep } => {
-            let checked = spawn_blocking(move || match deep {
-                true => check_deep(&file),
-                false => check(open(&file)?),
-            });
-            tell(&checked.await??, json)
+        Verb::Save { file, dir: None } => save::from_server(&Server::new(&remote)?, &file).await,
+        Verb::Save {
+            file,
+            dir: Some(dir),
+        } => save::from_directory(&dir, &file, json).await,
+        Verb::Check { file, deep: false } => {
+            tell(&spawn_blocking(move || check(open(&file)?)).await??, json)
         }
-        Verb::Restore(args) => spawn_blocking(move || restore::run(&args, json)).await?,
+        Verb::Check { file, deep: true } => {
+            let scratch = scratch("check")?;
+            let store = scratch.path().join("state");
+            tell(
+                &spawn_blocking(move || check_deep(&file, &store)).await??,
+                json,
+            )
+        }
+        Verb::Restore(args) => restore::run(&args, json).await,
         Verb::Resume(args) => resume::run(&Server::new(&remote)?, &args).await,
     }
 }
 
-async fn save(server: &Server, file: &Place) -> Result<()> {
-    let mut body = server.get("/v1/backup").wait(RUN).pieces().await?;
-    if is_standard(file) {
-        let mut out = std::io::stdout().lock();
-        while let Some(piece) = body.next().await? {
-            out.write_all(&piece).context("standard output")?;
-        }
-        return out.flush().context("standard output");
-    }
-    let (pass, passed) = mpsc::channel(1);
-    let (checked, written) = join!(pass_checked(body, pass), file.write(passed));
-    let checked = checked?;
-    written.with_context(|| file.to_string())?;
-    tell(
-        &checked.context("it was not read to its end")?,
-        server.as_json,
-    )
+/// A directory for a copy of the state, which contains credentials.
+fn scratch(verb: &str) -> Result<Folder> {
+    Folder::private(&temp_dir(), verb)
+        .with_context(|| format!("cannot create a directory ({})", scratch_hint()))
 }
 
-/// Passes a backup on, and an error at its end unless it is whole. `None`: nobody takes it any more.
-async fn pass_checked(
-    mut body: Pieces,
-    mut pass: Sender<io::Result<Bytes>>,
-) -> Result<Option<Contents>> {
-    let (mut look, looked) = mpsc::channel(1);
-    let check = spawn_blocking(|| check(Unpacked::open(Box::new(reader(looked)) as _)?));
-    let read = async {
-        while let Some(piece) = body.next().await? {
-            // Whoever checks it may have seen enough.
-            let _ = look.send(Ok(piece.clone())).await;
-            if pass.send(Ok(piece)).await.is_err() {
-                return Ok(None);
-            }
-        }
-        drop(look);
-        check.await?.map(Some)
-    };
-    let read = read.await;
-    if let Err(why) = &read {
-        let _ = pass.send(Err(io::Error::other(why.to_string()))).await;
-    }
-    read
+fn scratch_hint() -> String {
+    format!("working in TMPDIR, {}", temp_dir().display())
 }
 
 /// Standard input or output.
@@ -133,17 +123,12 @@ fn check(mut backup: Packed) -> Result<Contents> {
     Ok(backup.contents)
 }
 
-/// Builds its state in a folder that goes again.
-fn check_deep(file: &Place) -> Result<Contents> {
+/// Rebuilds the state in a new store file and verifies its hash.
+fn check_deep(file: &Place, store: &Path) -> Result<Contents> {
     let mut backup = open(file)?;
-    let beside = match file {
-        Place::File(file) => file.parent(),
-        #[cfg(feature = "s3")]
-        Place::Object(_) => None,
-    };
-    let folder = Folder::temporary(beside.unwrap_or(Path::new("")), "check")?;
-    let store = RedbStore::open(&folder.path().join("state"))?;
-    let (state, _) = State::restore(&mut backup, Box::new(store))?;
+    let context = || format!("cannot rebuild the state ({})", scratch_hint());
+    let store = RedbStore::open(store).with_context(context)?;
+    let (state, _) = State::restore(&mut backup, Box::new(store)).with_context(context)?;
     let (found, said) = (state.hash().to_string(), &backup.contents.state_hash);
     if found != *said {
         bail!("its state has the hash {found}, and should have {said}");

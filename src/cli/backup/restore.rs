@@ -1,20 +1,22 @@
 //! `backup restore`: a new cluster, in which nothing runs yet.
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use serde_json::json;
-use std::fs;
 use std::path::PathBuf;
+use tokio::task::spawn_blocking;
 
 use super::{data, line, open, say};
 use crate::cli::output::table;
-use crate::model::{Clock as _, NodeId};
-use crate::node::backups::Place;
+use crate::executor::signing::{self, Seal};
+use crate::model::{Clock as _, NodeId, Time};
+use crate::node::backups::{Place, Staging};
 use crate::node::{self, SystemClock};
 use crate::raft::{self, Restored};
+use crate::state::State;
 
 /// Who pauses what a restored cluster has.
-pub const BY: &str = "restore";
+pub const BY: &str = State::RESTORE_ACTOR;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -28,54 +30,59 @@ pub struct RestoreArgs {
     id: NodeId,
 }
 
-pub fn run(args: &RestoreArgs, json: bool) -> Result<()> {
-    let dir = &args.dir;
-    let at = || dir.display().to_string();
-    if dir.exists() && fs::read_dir(dir).with_context(at)?.next().is_some() {
-        bail!("{} has something in it: name a new directory", at());
-    }
-    let backup = open(&args.file)?;
-    // Beside it, so that the directory is whole or not there.
-    let mut name = dir
-        .file_name()
-        .context("--dir names no directory")?
-        .to_owned();
-    name.push(".restoring");
-    let part = dir.with_file_name(name);
-    if part.exists() {
-        fs::remove_dir_all(&part).with_context(|| part.display().to_string())?;
-    }
-    node::make_folder(&part).with_context(|| part.display().to_string())?;
+pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
+    let context = || format!("cannot restore into {}", args.dir.display());
+    let staging = Staging::begin(&args.dir)?;
+    let (file, id, staged) = (args.file.clone(), args.id, staging.path());
     let now = SystemClock::default().wall();
-    let chance = [node::random()?, node::random()?];
-    let restored = raft::restore(&part, args.id, backup, (&BY.into(), now), chance);
-    let restored = match restored {
-        Ok(restored) => restored,
-        Err(why) => {
-            // It is of no use; what stays is removed by the next try.
-            let _ = fs::remove_dir_all(&part);
-            return Err(anyhow!(why));
-        }
+    let random = [node::random()?, node::random()?];
+    let restore = move || {
+        raft::restore(&staged, id, open(&file)?, (&BY.into(), now), random)
+            .map_err(|error| anyhow!(error))
     };
-    fs::rename(&part, dir).with_context(at)?;
-    let parent = dir.parent().filter(|parent| parent.as_os_str() != "");
-    fs::File::open(parent.unwrap_or(".".as_ref()))?.sync_all()?;
+    let restored = spawn_blocking(restore).await?.with_context(context)?;
+    staging.commit().with_context(context)?;
+    let encrypted = apps_with_encrypted_keys(&restored, now);
     match json {
-        true => data(&report(&restored).to_string()),
+        true => data(&report(&restored, &encrypted).to_string()),
         false => tell(args, &restored),
+    }
+    if !encrypted.is_empty() {
+        say(&format!(
+            "warning: the signing keys of {} are encrypted. Start the nodes with the old cluster's \
+             master key\n(callbacks.master_key), which is not in the backup. Their calls wait without it.",
+            encrypted.join(", ")
+        ));
     }
     Ok(())
 }
 
-fn report(restored: &Restored) -> serde_json::Value {
+/// The applications with an active signing key that cannot be read without a master key.
+fn apps_with_encrypted_keys(restored: &Restored, now: Time) -> Vec<&str> {
+    let (prefix, no_master_key) = (signing::memo_of(""), Seal::default());
+    let apps = restored.memos.iter().filter_map(|(name, text)| {
+        let app = name.strip_prefix(&prefix)?;
+        let keys = signing::read(text).ok()?;
+        keys.iter()
+            .any(|key| key.signs(now) && key.secret(app, &no_master_key).is_none())
+            .then_some(app)
+    });
+    apps.collect()
+}
+
+fn report(restored: &Restored, encrypted: &[&str]) -> serde_json::Value {
     let overdue = restored.overdue.iter().map(
         |(app, overdue)| json!({ "app": app, "tasks": overdue.tasks, "oldest": overdue.oldest }),
     );
     let missed = restored.missed.iter();
     let missed = missed.map(|(schedule, times)| json!({ "schedule": schedule, "times": times }));
+    let in_flight = restored.in_flight.iter();
+    let in_flight = in_flight.map(|(app, tasks)| json!({ "app": app, "tasks": tasks }));
     json!({
         "backup": restored.contents,
         "overdue": overdue.collect::<Vec<_>>(),
+        "in_flight": in_flight.collect::<Vec<_>>(),
+        "needs_master_key": encrypted,
         "missed": missed.collect::<Vec<_>>(),
     })
 }
@@ -96,6 +103,12 @@ fn tell(args: &RestoreArgs, restored: &Restored) {
             ]
         });
         table(&["app", "tasks", "oldest"], rows);
+    }
+    if !restored.in_flight.is_empty() {
+        line("\naccepted or leased; unless completed, these time out after the resume:");
+        let in_flight = restored.in_flight.iter();
+        let rows = in_flight.map(|(app, tasks)| vec![app.to_string(), tasks.to_string()]);
+        table(&["app", "tasks"], rows);
     }
     if !restored.missed.is_empty() {
         line("\nschedules that would have fired since then:");

@@ -3,10 +3,12 @@
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::restore::BY;
 use crate::cli::client::{Server, path};
-use crate::cli::output::{line, text};
+use crate::cli::output::{line, say, text};
+use crate::model::limits::PAGE_MAX;
 use crate::model::{Clock as _, Span, Time};
 use crate::node::SystemClock;
 use crate::queue::Rate;
@@ -15,7 +17,7 @@ use crate::queue::Rate;
 pub struct ResumeArgs {
     /// Applications; by default all that `backup restore` has paused.
     apps: Vec<String>,
-    /// What becomes of tasks that are overdue.
+    /// What becomes of tasks whose next attempt is overdue.
     #[arg(long, value_enum, default_value = "run")]
     overdue: Fate,
     /// So many of them at most, such as 100/s or 30/m.
@@ -31,8 +33,6 @@ enum Fate {
     Skip,
 }
 
-/// Stages of tasks that wait for their call.
-const WAITING: [&str; 3] = ["scheduled", "triggered", "retrying"];
 /// To give a task another instant takes less.
 const CHANGE: Span = Span::millis(2);
 /// To resume a schedule, each by a request of its own, takes less.
@@ -43,115 +43,182 @@ const BEGIN: Span = Span::seconds(2);
 const LOOKS: u64 = 4;
 
 pub async fn run(server: &Server, args: &ResumeArgs) -> Result<()> {
-    let paused = server.get("/v1/apps").await?;
-    let restored = |one: &&Value| one["by"] == BY;
-    let apps = paused.json["apps"].as_array().into_iter().flatten();
-    let apps: Vec<String> = apps.filter(restored).map(|app| text(app, "app")).collect();
-    if let Some(app) = args.apps.iter().find(|app| !apps.contains(app)) {
+    if args.overdue == Fate::Skip && args.pace.is_some() {
+        say("warning: --pace has no effect with --overdue skip");
+    }
+    let paused_by = paused_apps(server).await?;
+    let schedules = restored_schedules(server).await?;
+    let restored = paused_by
+        .iter()
+        .filter(|(_, by)| *by == BY)
+        .map(|(app, _)| app);
+    let pending: BTreeSet<&str> = restored
+        .chain(schedules.keys())
+        .map(String::as_str)
+        .collect();
+    if let Some(app) = args.apps.iter().find(|app| !pending.contains(app.as_str())) {
+        if let Some(by) = paused_by.get(app) {
+            bail!("{app} was paused by {by}, not by a restore: use `horolog app resume {app}`");
+        }
         bail!(
             "{app} is not one of those that `backup restore` has paused: {}",
-            apps.join(", ")
+            Vec::from_iter(pending).join(", ")
         );
     }
-    let chosen = match args.apps.is_empty() {
-        true => &apps,
-        false => &args.apps,
+    let named = !args.apps.is_empty();
+    let mut chosen: Vec<&str> = match named {
+        true => args.apps.iter().map(String::as_str).collect(),
+        false => pending.into_iter().collect(),
     };
+    let mut seen = BTreeSet::new();
+    chosen.retain(|app| seen.insert(*app));
     if chosen.is_empty() {
         line("nothing is paused since a restore");
     }
+    // One cutoff for all: a task that a resumed application starts in another is not overdue.
+    let cutoff = SystemClock::default().wall();
     for app in chosen {
-        let schedules = schedules(server, app).await?;
-        let overdue = overdue(server, args, app, schedules.len() as u64).await?;
+        let schedules = schedules.get(app).map_or(&[][..], Vec::as_slice);
+        let count = schedules.len() as u64;
+        let overdue = OverdueTasks {
+            server,
+            app,
+            cutoff,
+        };
+        let by = paused_by.get(app).map(String::as_str);
+        // Other applications are live already, or paused on purpose: their tasks stay as they are,
+        // unless the operator names a paused one to cancel them.
+        let cancels = named && by.is_some() && args.overdue == Fate::Skip;
+        let outcome = match by == Some(BY) || cancels {
+            true => overdue.handle(args, count).await?,
+            false => "left unchanged".to_owned(),
+        };
         // Not before: while the application is paused, their runs would gather.
-        for id in &schedules {
+        for id in schedules {
             server.post(path(["schedules", id, "resume"])).await?;
         }
-        server.post(path(["apps", app, "resume"])).await?;
-        let done = match (args.overdue, args.pace) {
-            (Fate::Skip, _) => "cancelled",
-            (Fate::Run, Some(_)) => "spread",
-            (Fate::Run, None) => "called now",
+        let status = match by {
+            Some(BY) => {
+                server.post(path(["apps", app, "resume"])).await?;
+                format!("runs again, with {count} schedules")
+            }
+            Some(by) => format!(
+                "stays paused by {by} until `horolog app resume {app}`; {count} schedules resumed"
+            ),
+            None => format!("was running already; {count} schedules resumed"),
         };
-        line(&format!(
-            "{app} runs again, with {} schedules; overdue tasks {done}: {overdue}",
-            schedules.len()
-        ));
+        line(&format!("{app} {status}; overdue tasks {outcome}"));
     }
     Ok(())
 }
 
-/// Sees to what is overdue while nothing of it can begin; how many tasks that are. `schedules`: so many
-/// are resumed after it, and before the application runs.
-async fn overdue(server: &Server, args: &ResumeArgs, app: &str, schedules: u64) -> Result<u64> {
-    let clock = SystemClock::default();
-    let now = clock.wall();
-    let count = each(
-        server,
-        app,
-        now,
-        |_| json!({ "action": "run", "dry_run": true }),
-    )
-    .await?;
-    let pace = args.pace.filter(|_| args.overdue == Fate::Run);
-    if let Some(pace) = pace {
-        // The first is due when all have been given their instants: what has passed by then is called at once.
-        let looked = clock.wall();
-        let slow = looked.since(now).0 * LOOKS;
-        let work = count * CHANGE.0 + schedules * RESUME.0;
-        let begin = looked.plus(Span(BEGIN.0 + work + slow));
+/// The tasks of a paused application whose next attempt was due before `cutoff`.
+struct OverdueTasks<'a> {
+    server: &'a Server,
+    app: &'a str,
+    cutoff: Time,
+}
+
+impl OverdueTasks<'_> {
+    /// Applies `--overdue` and `--pace`, and describes the result. The pace allows time to resume
+    /// `schedules` schedules before the application runs.
+    async fn handle(&self, args: &ResumeArgs, schedules: u64) -> Result<String> {
+        if args.overdue == Fate::Skip {
+            let (cancelled, skipped) = self.bulk(|_| json!({ "action": "cancel" })).await?;
+            if skipped > 0 {
+                bail!(
+                    "{skipped} overdue tasks could not be cancelled, so {} stays paused; try again",
+                    self.app
+                );
+            }
+            return Ok(format!("cancelled: {cancelled}"));
+        }
+        let clock = SystemClock::default();
+        let started = clock.wall();
+        let (count, _) = self
+            .bulk(|_| json!({ "action": "run", "dry_run": true }))
+            .await?;
+        let Some(pace) = args.pace else {
+            return Ok(format!("called now: {count}"));
+        };
+        // The first task is due after all are rescheduled; otherwise some would start in a burst.
+        let counted = clock.wall();
+        let begin = counted.plus(lead_time(count, schedules, counted.since(started)));
         let spread = Span((pace.per.0 / u64::from(pace.count)).max(1));
         let change = |done| {
             let at = begin.plus(Span(spread.0 * done));
             json!({ "action": "change", "change": { "due_at": at }, "spread": spread })
         };
-        return each(server, app, now, change).await;
+        Ok(match self.bulk(change).await? {
+            (changed, 0) => format!("spread: {changed}"),
+            (changed, skipped) => format!("spread: {changed}, not movable and due now: {skipped}"),
+        })
     }
-    match args.overdue {
-        Fate::Run => Ok(count),
-        Fate::Skip => each(server, app, now, |_| json!({ "action": "cancel" })).await,
-    }
-}
 
-/// Does the same with each task that was due before an instant and still waits. `what` is told how many
-/// there were before.
-async fn each(
-    server: &Server,
-    app: &str,
-    due_to: Time,
-    what: impl Fn(u64) -> Value,
-) -> Result<u64> {
-    let mut done = 0;
-    for stage in WAITING {
-        let mut cursor = Value::Null;
+    /// Sends a bulk action page by page, and returns how many tasks it changed and skipped.
+    /// `action` receives the number of tasks on earlier pages.
+    async fn bulk(&self, action: impl Fn(u64) -> Value) -> Result<(u64, u64)> {
+        let (mut matched, mut changed, mut cursor) = (0, 0, Value::Null);
         loop {
-            let mut body = what(done);
-            body["filter"] = json!({ "app": app, "stage": stage, "due_to": due_to });
+            let mut body = action(matched);
+            body["filter"] = json!({ "app": self.app, "next_attempt_to": self.cutoff });
             body["cursor"] = cursor;
-            let answer = server.post("/v1/tasks/bulk").json(&body).await?;
-            done += answer.json["changed"].as_u64().unwrap_or_default();
-            cursor = answer.json["next"].clone();
+            let page = self.server.post("/v1/tasks/bulk").json(&body).await?.json;
+            matched += page["matched"].as_u64().unwrap_or_default();
+            changed += page["changed"].as_u64().unwrap_or_default();
+            cursor = page["next"].clone();
             if cursor.is_null() {
-                break;
+                return Ok((changed, matched - changed));
             }
         }
     }
-    Ok(done)
 }
 
-/// The schedules of an application that fired when the backup was made.
-async fn schedules(server: &Server, app: &str) -> Result<Vec<String>> {
-    let (mut found, mut cursor) = (Vec::new(), None);
+/// The time allowed for rescheduling `tasks` and resuming `schedules`, on a cluster that took
+/// `counting` to count the tasks in `tasks / PAGE_MAX + 1` requests.
+fn lead_time(tasks: u64, schedules: u64, counting: Span) -> Span {
+    let request = counting.0 / (tasks / PAGE_MAX as u64 + 1);
+    Span(BEGIN.0 + tasks * CHANGE.0 + schedules * RESUME.0.max(request) + counting.0 * LOOKS)
+}
+
+/// The paused applications, and who paused each.
+async fn paused_apps(server: &Server) -> Result<BTreeMap<String, String>> {
+    let response = server.get("/v1/apps").await?;
+    let apps = response.json["apps"].as_array().into_iter().flatten();
+    Ok(apps
+        .map(|app| (text(app, "app"), text(app, "by")))
+        .collect())
+}
+
+/// The ids of the schedules that a restore has paused, by application.
+async fn restored_schedules(server: &Server) -> Result<BTreeMap<String, Vec<String>>> {
+    let (mut found, mut cursor) = (BTreeMap::<_, Vec<_>>::new(), None);
     loop {
-        let list = server.get("/v1/schedules").with("group", Some(app));
-        let list = list.with("state", Some("paused")).with("cursor", cursor);
-        let answer = list.await?;
-        let listed = answer.json["schedules"].as_array().into_iter().flatten();
-        let restored = listed.filter(|schedule| schedule["paused"]["by"] == BY);
-        found.extend(restored.map(|schedule| text(schedule, "id")));
-        cursor = answer.json["next"].as_str().map(str::to_owned);
+        let list = server.get("/v1/schedules").with("state", Some("paused"));
+        let page = list.with("cursor", cursor).await?.json;
+        let listed = page["schedules"].as_array().into_iter().flatten();
+        for schedule in listed.filter(|schedule| schedule["paused"]["by"] == BY) {
+            let id = text(schedule, "id");
+            let app = id.split('.').next().unwrap_or_default().to_owned();
+            found.entry(app).or_default().push(id);
+        }
+        cursor = page["next"].as_str().map(str::to_owned);
         if cursor.is_none() {
             return Ok(found);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lead_time_covers_every_request_to_a_slow_cluster() {
+        for (round_trip, schedules) in [(1, 0), (333, 1), (333, 50), (5_000, 3)] {
+            // One bulk change, each schedule, then the application.
+            let needed = Span(round_trip * (1 + schedules + 1));
+            assert!(lead_time(40, schedules, Span(round_trip)) > needed);
         }
     }
 }

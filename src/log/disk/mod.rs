@@ -14,5 +14,6 @@ pub use blocks::{Blocks, Watched};
 pub use caught::{Held, caught, quiet_hook};
 pub use identity::{DirLock, Identity};
 pub use overflow::BLOCK_BYTES;
+pub(crate) use overflow::fail_when_disk_is_full;
 pub(super) use ring::Ring;
 pub(super) use witness::Witness;

@@ -21,6 +21,14 @@ const HELD_BYTES_MAX: usize = 128 << 20;
 /// How often a full disk is tried again.
 const TRY_EVERY: Duration = Duration::from_millis(200);
 
+static FAIL_WHEN_FULL: AtomicBool = AtomicBool::new(false);
+
+/// Makes every log and store of this process fail on a full disk instead of waiting for space.
+/// For one-shot commands. It is process-wide because opening a file already writes to it.
+pub(crate) fn fail_when_disk_is_full() {
+    FAIL_WHEN_FULL.store(true, Ordering::SeqCst);
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Overflow {
     /// Every sync makes something durable, and not only one behind a new header.
@@ -43,6 +51,7 @@ impl Overflow {
     pub(super) fn new(strict: bool) -> Overflow {
         Overflow {
             strict,
+            closing: FAIL_WHEN_FULL.load(Ordering::SeqCst).into(),
             ..Overflow::default()
         }
     }

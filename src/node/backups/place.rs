@@ -5,9 +5,8 @@
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use std::fmt;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::str::FromStr;
@@ -15,9 +14,8 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 #[cfg(feature = "s3")]
 use super::object::Object;
+use super::partial::PartialFile;
 
-/// What the name of a file ends with until it is whole.
-pub(super) const PART: &str = ".part";
 /// What the URL of an object begins with.
 const S3: &str = "s3://";
 
@@ -34,6 +32,9 @@ impl FromStr for Place {
 
     fn from_str(text: &str) -> Result<Place, String> {
         match text.strip_prefix(S3) {
+            None if scheme(text.trim_start()).is_some() => Err(format!(
+                "{text}: unsupported URL; use a file path or s3://BUCKET/NAME"
+            )),
             None => Ok(Place::File(text.into())),
             #[cfg(feature = "s3")]
             Some(object) => {
@@ -61,6 +62,15 @@ impl fmt::Display for Place {
 }
 
 impl Place {
+    /// The path, unless this is in a bucket.
+    pub(super) fn path(&self) -> Option<&Path> {
+        match self {
+            Place::File(path) => Some(path),
+            #[cfg(feature = "s3")]
+            Place::Object(_) => None,
+        }
+    }
+
     /// One in this folder.
     #[must_use]
     pub fn join(&self, name: &str) -> Place {
@@ -79,11 +89,11 @@ impl Place {
         let mut pieces = pin!(pieces);
         match self {
             Place::File(file) => {
-                let mut new = NewFile::begin(file)?;
+                let mut new = PartialFile::create(file)?;
                 while let Some(piece) = pieces.next().await {
-                    new.out.write_all(&piece?)?;
+                    new.write(&piece?)?;
                 }
-                new.end()
+                new.commit()
             }
             #[cfg(feature = "s3")]
             Place::Object(object) => object.write(pieces).await,
@@ -136,51 +146,11 @@ pub(crate) fn reader(
     SyncIoBridge::new(StreamReader::new(Box::pin(pieces)))
 }
 
-/// A file that has its name only when it is whole.
-struct NewFile {
-    file: PathBuf,
-    part: PathBuf,
-    out: File,
-}
-
-impl NewFile {
-    /// Only its owner may read it, and what is in a folder that is made for it.
-    fn begin(file: &Path) -> io::Result<NewFile> {
-        let name = file.file_name();
-        let name = name.ok_or_else(|| io::Error::other("this names no file"))?;
-        let mut part = name.to_owned();
-        part.push(PART);
-        let part = file.with_file_name(part);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder(file))?;
-        let mut options = OpenOptions::new();
-        let options = options.write(true).create(true).truncate(true).mode(0o600);
-        Ok(NewFile {
-            file: file.to_owned(),
-            out: options.open(&part)?,
-            part,
-        })
-    }
-
-    fn end(self) -> io::Result<()> {
-        self.out.sync_all()?;
-        fs::rename(&self.part, &self.file)?;
-        File::open(folder(&self.file))?.sync_all()
-    }
-}
-
-impl Drop for NewFile {
-    fn drop(&mut self) {
-        // It is gone if all went well.
-        let _ = fs::remove_file(&self.part);
-    }
-}
-
-/// The one that a file is in.
-fn folder(file: &Path) -> &Path {
-    let folder = file.parent();
-    let folder = folder.filter(|folder| !folder.as_os_str().is_empty());
-    folder.unwrap_or(Path::new("."))
+/// The scheme of a URL, also if path normalization has reduced its `//` to one slash.
+fn scheme(text: &str) -> Option<&str> {
+    let (scheme, _) = text.split_once(":/")?;
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "+-.".contains(c);
+    let valid =
+        scheme.starts_with(|c: char| c.is_ascii_alphabetic()) && scheme.chars().all(allowed);
+    valid.then_some(scheme)
 }

@@ -6,6 +6,7 @@
 //! drain.rs     a node without work                        recover.rs   one survivor goes on alone
 //! moved.rs     a node that came back elsewhere            seek.rs      looks for those that did
 //! restore.rs   the first node of a cluster that begins with a backup
+//! offline.rs   a backup from a stopped node's files
 //! ```
 
 pub(crate) mod catch_up;
@@ -13,6 +14,7 @@ pub(crate) mod change;
 pub(crate) mod drain;
 pub(crate) mod form;
 pub(crate) mod moved;
+pub(crate) mod offline;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod seek;

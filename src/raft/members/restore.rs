@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::offline::check_level;
 use super::recover::{Failed, begin_term};
 use openraft::{Membership, StoredMembership};
 
@@ -20,13 +21,16 @@ use crate::state::{Contents, Overdue, State, Unpacked};
 const TERM: u64 = 1;
 
 /// What a restored cluster has not done yet.
-#[derive(Debug)]
 pub struct Restored {
     pub contents: Contents,
     /// What is due in each application.
     pub overdue: BTreeMap<Arc<str>, Overdue>,
     /// How often each schedule would have fired since the backup.
     pub missed: BTreeMap<Arc<str>, u64>,
+    /// Accepted and leased tasks by application.
+    pub in_flight: BTreeMap<Arc<str>, u64>,
+    /// The text of every memo by name.
+    pub memos: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 /// Writes a backup into an empty directory, as that of a node which is alone in a cluster of its own.
@@ -43,6 +47,7 @@ pub fn restore(
 ) -> Result<Restored, Failed> {
     let mut backup = backup;
     let contents = backup.contents.clone();
+    check_level(contents.level)?;
     let folder = Directory::open(dir.join("state"))?;
     let store = Box::new(folder.store(STORE)?);
     let (mut state, _) = State::restore(&mut backup, store)?;
@@ -62,6 +67,11 @@ pub fn restore(
         contents,
         overdue: silenced.apps,
         missed: missed.collect(),
+        in_flight: silenced.in_flight,
+        memos: state
+            .memos()
+            .map(|(name, memo)| (name.clone(), memo.text.clone()))
+            .collect(),
     };
     let at = Position {
         term: TERM,
@@ -76,11 +86,7 @@ pub fn restore(
     let alone = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)]))?;
     let alone = StoredMembership::new(Some(log_id(at)), alone);
     let attachment = Attachment::new(Some(&log_id(at)), &alone);
-    let checkpoint = state.begin_checkpoint(encode(&attachment));
-    checkpoint
-        .ok_or("another checkpoint is on its way")?
-        .write()?;
-    state.end_checkpoint()?;
+    state.checkpoint_now(encode(&attachment))?;
     drop(state);
     folder.sync()?;
     // The log goes on where the store ends.

@@ -1,116 +1,229 @@
-//! The state of a cluster that is gone, as the beginning of another one, in which nothing runs yet.
+//! Turns the state in a backup into the initial state of a new cluster, in which nothing runs yet.
 //!
-//! Whoever followed the old cluster must not mistake what the new one says for something it knows: so log
-//! indexes and epochs, and with them positions of the feed and fences, begin far above the old ones.
+//! Log indexes and epochs jump ahead, so that feed positions and fencing tokens are above those of
+//! the old cluster. The jump grows with the age of the backup, so that they are also above those of
+//! an earlier restore of the same backup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{Batch, By, Epoch, Event, PauseSchedule, Paused, Schedule, Stage, Time};
+use crate::model::limits::ASSIGN_MAX;
+use crate::model::{
+    Again, Batch, By, Epoch, Event, Fence, Key, Level, PauseSchedule, Paused, Schedule, Seq, Span,
+    Stage, Task, Time, all_that_follow, is_fetched,
+};
 use crate::state::fold::State;
-use crate::state::read::Filter;
-use crate::state::read::timeline::Timeline;
+use crate::state::fold::hold::RESTORE_MEMO;
+use crate::state::read::{Filter, Listing};
+use crate::state::records::Memo;
+use crate::state::records::layer::has_deadline;
 use crate::state::store::StoreFault;
+use crate::state::table::deadlines::Suspended;
+use crate::state::table::queue::Queue;
 
-/// So much further the old cluster may have come since, and is still below the new one.
+/// How far the old cluster may have advanced since the backup.
 const INDEXES_AHEAD: u64 = 1 << 32;
 const EPOCHS_AHEAD: u64 = 1 << 18;
-/// Tasks that are read at once.
-const PAGE: usize = 1_000;
+/// More log entries per millisecond than an earlier restored cluster can have written.
+const INDEXES_PER_MS: u64 = 64;
+/// Tasks read at once.
+const PAGE: usize = 128;
 
-/// What is due in an application.
+/// The tasks of an application whose next attempt is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overdue {
     pub tasks: u64,
     pub oldest: Time,
 }
 
-/// What would have run meanwhile.
+/// The work that a restore holds back.
 #[derive(Debug, Default)]
 pub struct Silenced {
     pub apps: BTreeMap<Arc<str>, Overdue>,
-    /// Schedules that are paused now and were not.
+    /// Accepted and leased tasks by application.
+    pub in_flight: BTreeMap<Arc<str>, u64>,
+    /// Schedules that the restore paused.
     pub schedules: Vec<Arc<Schedule>>,
 }
 
+/// The result of one pass over all tasks and schedules.
+#[derive(Default)]
+struct Inventory {
+    /// Every application that the backup names, with the deadlines of its tasks.
+    apps: Suspended,
+    /// Attempts that wait in a queue for a worker.
+    queued: Vec<(Seq, Fence)>,
+    report: Silenced,
+}
+
 impl State {
-    /// Begins anew, with every application and every schedule paused, as `by`, for a reason. Returns what
-    /// is due by now.
+    /// Pauses every schedule and holds every application, as `by`. Returns what is due at `now`.
+    ///
+    /// Raises the feature level to [`Level::SAFETY`], which the hold needs. That is safe because
+    /// the new cluster has no other member yet.
     ///
     /// # Errors
-    /// The store cannot be read.
+    /// The store cannot be read or written.
     pub fn begin_anew(
         &mut self,
         by: &By,
         reason: &Arc<str>,
         now: Time,
     ) -> Result<Silenced, StoreFault> {
-        let index = self.core.applied + INDEXES_AHEAD;
-        let epoch = self.core.epoch.0.saturating_add(EPOCHS_AHEAD as _);
-        self.core.epoch = Epoch(epoch);
-        self.hashes.clear();
-        let fires = |s: &&Arc<Schedule>| s.deleted.is_none() && s.paused.is_none();
-        let schedules: Vec<_> = self.schedules().filter(fires).cloned().collect();
-        let paused = Paused {
-            // What falls due from here on waits.
-            at: self.core.stamp,
-            index,
-            reason: Some(reason.clone()),
-            by: by.clone(),
-        };
-        let groups = schedules.iter().filter_map(|s| s.id.split_once('.'));
-        let groups = groups.map(|(group, _)| group.into());
-        let apps: Vec<Arc<str>> = self.table.counts.keys().cloned().chain(groups).collect();
-        // Not by events: those are held to a number.
-        for app in apps {
-            self.core.paused.entry(app).or_insert(paused.clone());
-        }
-        let pause = |s: &Arc<Schedule>| {
+        let inventory = self.inventory(now)?;
+        self.jump_ahead(now.since(self.core.stamp));
+        self.core.level = self.core.level.max(Level::SAFETY);
+        self.hold_apps(inventory.apps, by, reason);
+        let pauses = inventory.report.schedules.iter().map(|schedule| {
             Event::from(PauseSchedule {
-                id: s.id.clone(),
+                id: schedule.id.clone(),
                 paused: true,
                 reason: Some(reason.clone()),
                 by: by.clone(),
             })
-        };
+        });
+        self.apply_unlogged(pauses.collect())?;
+        // Assigning shards renews the fences of calls, but not of queued attempts, which the old
+        // cluster may have leased since.
+        for attempts in inventory.queued.chunks(ASSIGN_MAX) {
+            let again = Again {
+                attempts: attempts.to_vec(),
+                cause: by.clone(),
+            };
+            self.apply_unlogged(vec![again.into()])?;
+            if attempts.len() == ASSIGN_MAX {
+                self.checkpoint_now(Vec::new())?;
+            }
+        }
+        Ok(inventory.report)
+    }
+
+    fn jump_ahead(&mut self, age: Span) {
+        self.core.applied += INDEXES_AHEAD + age.0 * INDEXES_PER_MS;
+        let epoch = u64::from(self.core.epoch.0) + epochs_ahead(age);
+        self.core.epoch = Epoch(u32::try_from(epoch).unwrap_or(u32::MAX));
+        for shard in &mut self.core.shards {
+            shard.epoch = self.core.epoch;
+        }
+        self.hashes.clear();
+    }
+
+    /// Edits the state directly, because the number of pauses made by events is limited.
+    fn hold_apps(&mut self, mut apps: Suspended, by: &By, reason: &Arc<str>) {
+        let index = self.core.applied;
+        for app in apps.keys() {
+            self.core.paused.entry(app.clone()).or_insert(Paused {
+                at: self.core.stamp,
+                index,
+                reason: Some(reason.clone()),
+                by: by.clone(),
+            });
+        }
+        if !self.core.paused.is_empty() {
+            let memo = Memo {
+                version: index,
+                text: reason.clone(),
+            };
+            self.memos.insert(RESTORE_MEMO.into(), memo);
+        }
+        self.load_holds();
+        self.table.suspended.append(&mut apps);
+        self.table.deadlines = Queue::new();
+    }
+
+    /// Applies events as the next entry, at the time of the backup.
+    fn apply_unlogged(&mut self, events: Vec<Event>) -> Result<(), StoreFault> {
         let batch = Batch {
             stamp: self.core.stamp,
             now: self.core.stamp,
-            events: schedules.iter().map(pause).collect(),
+            events,
         };
         self.prepare(&batch)?;
-        self.apply(index, batch, &mut Vec::new());
-        let apps = self.overdue_by_app(now)?;
-        Ok(Silenced { apps, schedules })
+        self.apply(self.core.applied + 1, batch, &mut Vec::new());
+        Ok(())
     }
 
-    /// What was due before an instant and has not ended, by application.
-    fn overdue_by_app(&mut self, until: Time) -> Result<BTreeMap<Arc<str>, Overdue>, StoreFault> {
-        let mut apps: BTreeMap<Arc<str>, Overdue> = BTreeMap::new();
-        for stage in Stage::ALL.into_iter().filter(|stage| !stage.is_final()) {
-            let filter = Filter {
-                stage: Some(stage),
-                ..Filter::default()
-            };
-            let mut behind = None;
-            while let Some(mut page) = Timeline::new(&filter, behind, until, PAGE) {
-                while !self.timeline_slice(&mut page)? {}
-                let page = page.into_page();
-                for task in page.tasks {
-                    let first = Overdue {
-                        tasks: 0,
-                        oldest: task.due,
-                    };
-                    let app = apps.entry(task.key.app).or_insert(first);
-                    app.tasks += 1;
-                    app.oldest = app.oldest.min(task.due);
-                }
-                behind = page.next;
-                if behind.is_none() {
-                    break;
-                }
+    fn inventory(&self, now: Time) -> Result<Inventory, StoreFault> {
+        let mut inventory = Inventory::default();
+        for schedule in self.schedules().filter(|s| s.deleted.is_none()) {
+            inventory.add_schedule(schedule);
+        }
+        let (all, mut after) = (Filter::default(), None);
+        loop {
+            let mut listing = Listing::new(&all, after.as_ref(), PAGE);
+            while !self.list_slice(&mut listing)? {}
+            let page = listing.into_page();
+            for task in &page.tasks {
+                inventory.add_task(task, now);
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(inventory);
             }
         }
-        Ok(apps)
+    }
+}
+
+/// A later restore outranks an earlier one as long as this grows faster than the earlier cluster
+/// reassigns shards: by 100 a minute when the backup is a day old, and by 5 when it is a year old.
+///
+/// Growth is not linear because fences appear as JSON numbers, which many parsers read exactly
+/// only up to 2^53, that is, up to epoch 2^21. The square root stays below that for five weeks.
+fn epochs_ahead(age: Span) -> u64 {
+    EPOCHS_AHEAD + age.0.saturating_mul(1_024).isqrt()
+}
+
+impl Inventory {
+    /// Adds the application of `key` and those of all tasks that may follow it.
+    fn add_chain(&mut self, key: &Key, spec: &[u8]) {
+        self.apps.entry(key.app.clone()).or_default();
+        for successor in all_that_follow(key, spec) {
+            self.apps.entry(successor.app).or_default();
+        }
+    }
+
+    fn add_schedule(&mut self, schedule: &Arc<Schedule>) {
+        if schedule.paused.is_none() {
+            self.report.schedules.push(schedule.clone());
+        }
+        if let Some((app, name)) = schedule.id.split_once('.') {
+            let run = Key {
+                app: app.into(),
+                id: name.into(),
+            };
+            for version in &schedule.versions {
+                self.add_chain(&run, &version.definition.task);
+            }
+        }
+    }
+
+    fn add_task(&mut self, task: &Task, now: Time) {
+        self.add_chain(&task.key, &task.spec);
+        let app = &task.key.app;
+        if has_deadline(task.stage) {
+            let deadlines = self.apps.entry(app.clone()).or_default();
+            deadlines.insert((task.at, task.seq));
+        }
+        match (task.stage, is_fetched(&task.spec)) {
+            (Stage::Triggered, true) => self.queued.push((task.seq, task.fence)),
+            (Stage::Accepted, _) | (Stage::Running, true) => {
+                *self.report.in_flight.entry(app.clone()).or_default() += 1;
+            }
+            // An interrupted call is due again as soon as its shard has an owner.
+            (Stage::Running, false) => self.add_overdue(app, task.due),
+            _ => {}
+        }
+        if Filter::awaits_attempt_before(task, now) {
+            self.add_overdue(app, task.at);
+        }
+    }
+
+    fn add_overdue(&mut self, app: &Arc<str>, since: Time) {
+        let overdue = self.report.apps.entry(app.clone()).or_insert(Overdue {
+            tasks: 0,
+            oldest: since,
+        });
+        overdue.tasks += 1;
+        overdue.oldest = overdue.oldest.min(since);
     }
 }

@@ -69,6 +69,7 @@ impl State {
         };
         state.core = saved.core;
         state.memos = saved.memos;
+        state.load_holds();
         state.hashes = saved.hashes.into();
         if bugs::on(Bug::WheelNotRebuilt) {
             state.table.horizon = Some((Time(u64::MAX), Seq(u64::MAX)));
@@ -102,6 +103,17 @@ impl State {
             writer: Mutex::new(Some(self.table.store.writer())),
             _old: old,
         })
+    }
+
+    /// Writes a checkpoint on this thread, for tools that have the state to themselves.
+    ///
+    /// # Errors
+    /// The store cannot be written, or another checkpoint is in progress.
+    pub fn checkpoint_now(&mut self, attachment: Vec<u8>) -> Result<(), StoreFault> {
+        self.begin_checkpoint(attachment)
+            .ok_or_else(|| StoreFault("another checkpoint is in progress".into()))?
+            .write()?;
+        self.end_checkpoint().map(drop)
     }
 
     pub(crate) fn saved(&self, attachment: Vec<u8>) -> Saved {

@@ -15,9 +15,6 @@ use crate::state::fold::State;
 use crate::state::records::Entry;
 
 impl State {
-    /// The actor recorded on the pauses that a restore creates.
-    pub const RESTORE_ACTOR: &str = "restore";
-
     /// A pause of what is paused already keeps its beginning, under the new reason.
     pub(super) fn pause(&mut self, entry: Entry, e: PauseApp) -> Outcome {
         let held = self.core.paused.get(&e.app);
@@ -74,13 +71,6 @@ impl State {
     /// The pause of an application.
     pub fn paused(&self, app: &str) -> Option<&Paused> {
         self.core.paused.get(app)
-    }
-
-    /// Whether `app` was restored from a backup and has not been resumed yet. Unlike an ordinary
-    /// pause, this hold also suspends timeouts and expiry.
-    pub fn is_held_by_restore(&self, app: &str) -> bool {
-        self.paused(app)
-            .is_some_and(|pause| &*pause.by == State::RESTORE_ACTOR)
     }
 
     /// All that are paused, by name.

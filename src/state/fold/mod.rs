@@ -9,12 +9,14 @@
 //! retention.rs   what leaves                          mend.rs     what a check has found
 //! apps.rs        pause, resume                        sets.rs     named shard sets
 //! memos.rs       texts for those who wrote them        leases.rs   what workers fetch
+//! hold.rs        applications of a restored cluster that are not resumed yet
 //! ```
 
 mod apps;
 mod attempts;
 mod follow;
 mod groups;
+pub(super) mod hold;
 mod leases;
 mod memos;
 mod mend;
@@ -167,6 +169,7 @@ impl State {
             now,
         };
         self.pace.note(now);
+        let resumed = self.holds_ended_by(&batch);
         let outcomes = batch
             .events
             .into_iter()
@@ -176,6 +179,7 @@ impl State {
             self.changes.push(Change::Fetchable);
         }
         changes.append(&mut self.changes);
+        self.release_holds(&resumed);
         self.table.sweep();
         self.advance(index);
         outcomes

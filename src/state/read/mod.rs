@@ -55,6 +55,8 @@ pub struct Filter {
     pub due_from: Option<Time>,
     /// Exclusive.
     pub due_to: Option<Time>,
+    /// Only tasks that wait for an attempt that is due before this time.
+    pub next_attempt_to: Option<Time>,
     /// Only this shard of so many.
     pub part: Option<(Shard, u16)>,
     /// Only what is not final.
@@ -115,12 +117,20 @@ impl Filter {
             && self.due_from.is_none_or(|from| from <= task.due)
             && self.due_to.is_none_or(|to| task.due < to)
             && self
+                .next_attempt_to
+                .is_none_or(|to| Filter::awaits_attempt_before(task, to))
+            && self
                 .part
                 .is_none_or(|(shard, total)| task.shard(total) == shard)
             && !(self.open && task.stage.is_final())
             && (self.mistake)
                 .is_none_or(|id| task.stage == Stage::Dead && Mistake::of(task).id() == id)
             && (self.labels.is_empty() || labelled())
+    }
+
+    /// Whether the task's next attempt is due before `time` and is not known to have started.
+    pub(crate) fn awaits_attempt_before(task: &Task, time: Time) -> bool {
+        (task.stage.is_waiting() || task.stage == Stage::Triggered) && task.at < time
     }
 
     fn has_app(&self, key: &Key) -> bool {

@@ -7,6 +7,7 @@
 //! Records are looked for in the dirty layer, the frozen one, what was read from the store, the
 //! settled one, and, by `prepare` and by readers only, in the store.
 
+pub mod deadlines;
 pub mod merge;
 mod past;
 pub mod queue;
@@ -61,6 +62,7 @@ pub(crate) struct Table {
     pub(crate) horizon: Option<(Time, Seq)>,
     pub(crate) waiting: Queue,
     pub(crate) deadlines: Queue,
+    pub(crate) suspended: deadlines::Suspended,
     /// Finished tasks of the store that `prepare` has found.
     pub(crate) leaving: [BTreeSet<(Time, Seq)>; 2],
     /// How far `prepare` has looked for them.
@@ -99,6 +101,7 @@ impl Table {
             horizon: None,
             waiting: Queue::new(),
             deadlines: Queue::new(),
+            suspended: BTreeMap::new(),
             leaving: [BTreeSet::new(), BTreeSet::new()],
             cursor: [None; 2],
             leaving_marks: BTreeSet::new(),
@@ -357,7 +360,7 @@ impl Table {
     /// The part of [`Table::index`] that memory holds whole.
     pub(crate) fn index_open(&mut self, task: &Task) {
         if has_deadline(task.stage) {
-            self.deadlines.insert(task.at, task.seq);
+            self.index_deadline(task);
         }
         if !task.stage.is_open() {
             return;
@@ -384,7 +387,7 @@ impl Table {
             }
         }
         if has_deadline(stage) {
-            self.deadlines.bury(at, seq);
+            self.unindex_deadline(task);
         }
         if stage.is_open() {
             match Ticket::of(&task.spec) {
@@ -408,16 +411,6 @@ impl Table {
             self.sign(seq, |record| waits(record, at))
         });
         self.waiting = queue;
-        taken
-    }
-
-    /// The same for deadlines that have passed.
-    pub(crate) fn take_deadlines(&mut self, now: Time, max: usize) -> (Vec<Seq>, bool) {
-        let mut queue = std::mem::replace(&mut self.deadlines, Queue::new());
-        let taken = queue.take(now, max, |at, seq| {
-            self.sign(seq, |record| expires(record, at))
-        });
-        self.deadlines = queue;
         taken
     }
 

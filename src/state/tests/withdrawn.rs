@@ -102,3 +102,11 @@ fn below_the_level_it_is_as_it_was() {
         assert_eq!(stages(&desk), [Stage::Triggered; 2]);
     }
 }
+
+#[test]
+fn restore_does_not_cancel_planned_runs() {
+    let mut desk = jittered(Level::DEFAULTS, every(500));
+    desk.restore_after(10_000);
+    desk.trigger(desk.now);
+    assert_eq!(stages(&desk), [Stage::Triggered; 2]);
+}

@@ -194,6 +194,7 @@ impl<'a> Story<'a> {
                 "The node that was to carry it out for its owner did not answer",
             ),
             GIVEN_BACK => (Between::GivenBack, "Its worker did not end it"),
+            crate::state::State::RESTORE_ACTOR => (Between::Moved, "It was restored from a backup"),
             _ => (Between::Moved, "Its shard moved"),
         };
         self.between = between;

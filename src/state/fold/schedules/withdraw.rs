@@ -42,6 +42,15 @@ impl State {
         {
             return false;
         }
+        // A restore's pause cancels nothing: the run waits with the other overdue tasks.
+        let by_restore = s
+            .paused
+            .as_ref()
+            .is_some_and(|pause| &*pause.by == State::RESTORE_ACTOR);
+        let task = self.table.task(seq);
+        if by_restore && task.is_some_and(|task| self.is_held_by_restore(&task.key.app)) {
+            return false;
+        }
         let run = s.running.iter().find(|run| run.seq == seq).copied();
         let Some(run) = run.filter(|run| self.waits_to_begin(s, *run)) else {
             return false;

@@ -1,0 +1,101 @@
+//! `backup save`: from a running node, or from a stopped node's data directory.
+
+use anyhow::{Context as _, Result};
+use bytes::Bytes;
+use futures::channel::mpsc::{self, Sender};
+use futures::{SinkExt as _, Stream, StreamExt as _, join, stream};
+use serde_json::json;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::pin::pin;
+use tokio::task::spawn_blocking;
+
+use super::{check, is_standard, offline, scratch, scratch_hint, tell};
+use crate::cli::client::{Pieces, Server};
+use crate::cli::cluster::RUN;
+use crate::cli::output::data;
+use crate::node::backups::{Place, pieces, reader};
+use crate::state::{Contents, Unpacked};
+
+pub async fn from_server(server: &Server, file: &Place) -> Result<()> {
+    let body = server.get("/v1/backup").wait(RUN).pieces().await?;
+    let chunks = stream::try_unfold(body, |mut body: Pieces| async move {
+        anyhow::Ok(body.next().await?.map(|chunk| (chunk, body)))
+    });
+    let contents = write(chunks, file).await?;
+    match is_standard(file) {
+        true => Ok(()),
+        false => tell(&contents, server.as_json),
+    }
+}
+
+pub async fn from_directory(dir: &Path, file: &Place, json: bool) -> Result<()> {
+    let scratch = scratch("save")?;
+    let (source, copy) = (dir.to_owned(), scratch.path().to_owned());
+    let (backup, coverage) = spawn_blocking(move || offline::open(&source, &copy))
+        .await?
+        .with_context(|| format!("cannot back up {} ({})", dir.display(), scratch_hint()))?;
+    let chunks = pieces(backup).map(|chunk| chunk.map_err(anyhow::Error::from));
+    let contents = write(stream::iter(chunks), file).await?;
+    match (is_standard(file), json) {
+        (true, _) => {}
+        (false, true) => {
+            let mut report = json!(contents);
+            report["source"] = json!(coverage);
+            data(&report.to_string());
+        }
+        (false, false) => tell(&contents, false)?,
+    }
+    offline::describe(&coverage);
+    Ok(())
+}
+
+/// Writes a backup and verifies it on the way. `file` is replaced only if the backup is intact.
+async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Result<Contents> {
+    let (sender, mut received) = mpsc::channel::<io::Result<Bytes>>(1);
+    let written = async move {
+        if !is_standard(file) {
+            return file.write(received).await.with_context(|| file.to_string());
+        }
+        while let Some(chunk) = received.next().await {
+            // On another thread, so that a full pipe does not block signal handling.
+            let print = move || {
+                io::stdout()
+                    .write_all(&chunk?)
+                    .and_then(|()| io::stdout().flush())
+            };
+            spawn_blocking(print).await?.context("standard output")?;
+        }
+        Ok(())
+    };
+    let (contents, written) = join!(forward_verified(chunks, sender), written);
+    let contents = contents?;
+    written?;
+    contents.context("the backup was not read to its end")
+}
+
+/// Forwards a backup, followed by an error unless it is intact. `None`: the writer has failed.
+async fn forward_verified(
+    chunks: impl Stream<Item = Result<Bytes>>,
+    mut writer: Sender<io::Result<Bytes>>,
+) -> Result<Option<Contents>> {
+    let mut chunks = pin!(chunks);
+    let (mut verifier, received) = mpsc::channel(1);
+    let verified = spawn_blocking(|| check(Unpacked::open(Box::new(reader(received)) as _)?));
+    let forward = async {
+        while let Some(chunk) = chunks.next().await.transpose()? {
+            // The verifier stops reading at the first error.
+            let _ = verifier.send(Ok(chunk.clone())).await;
+            if writer.send(Ok(chunk)).await.is_err() {
+                return Ok(None);
+            }
+        }
+        drop(verifier);
+        verified.await?.map(Some)
+    };
+    let result = forward.await;
+    if let Err(error) = &result {
+        let _ = writer.send(Err(io::Error::other(error.to_string()))).await;
+    }
+    result
+}
