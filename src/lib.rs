@@ -2,7 +2,8 @@
 //!
 //! The modules stand on floors; each uses only the floors below its own:
 //! `model` → `wheel`, `calendar`, `log` → `state` → `feed` → `raft` → `executor` → `api` → `bridge` → `node` → `cli`.
-//! Below all of them lies `bugs`: mistakes on purpose, of which a normal build has none.
+//! Below all of them lies `bugs`: mistakes on purpose, of which a normal build has none; and `supervisor`,
+//! which fails the node when an essential task dies.
 //!
 //! Programs use `node`, `model`, `calendar` and `wheel`. The others are the server's inside, may change
 //! with any version, and are left out of the documentation.
@@ -35,6 +36,7 @@ pub mod queue;
 pub mod raft;
 #[doc(hidden)]
 pub mod state;
+mod supervisor;
 pub mod wheel;
 
 #[cfg(test)]

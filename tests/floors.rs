@@ -10,8 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Module, floor.
-const FLOORS: [(&str, u8); 16] = [
+const FLOORS: [(&str, u8); 17] = [
     ("bugs", 0),
+    ("supervisor", 0),
     ("model", 1),
     ("wheel", 2),
     ("calendar", 2),

@@ -19,6 +19,7 @@ use super::{sink, source};
 use crate::api::Compat;
 use crate::model::{Clock, Key, Shard};
 use crate::raft::Cluster;
+use crate::supervisor::essential;
 
 /// Before a bridge that has failed is tried again: at first, and at most.
 const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -61,7 +62,7 @@ impl Bridges {
         let sources = sources.into_iter().map(|(name, s)| (name, Work::Source(s)));
         let sinks = sinks.into_iter().map(|(name, s)| (name, Work::Sink(s)));
         for (name, work) in sources.chain(sinks) {
-            tasks.spawn(attend(context.clone(), name, work));
+            tasks.spawn(essential("a bridge", attend(context.clone(), name, work)));
         }
         tasks.close();
         Bridges {

@@ -252,7 +252,24 @@ fn status(cluster: &Value) {
     };
     let row = |node| columns.iter().map(|name| cell(node, name)).collect();
     let nodes = cluster["nodes"].as_array().into_iter().flatten();
-    output::table(&columns, nodes.map(row));
+    output::table(&columns, nodes.clone().map(row));
+    for node in nodes.clone() {
+        if let Some(reason) = node["stalled"].as_str() {
+            line(&format!(
+                "warning: node {} is stalled: {reason}",
+                node["id"]
+            ));
+        }
+    }
+    let timings = nodes.filter_map(|node| Some((&node["id"], node["timing"].as_str()?)));
+    let timings: Vec<_> = timings.collect();
+    if timings.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+        let each = timings
+            .iter()
+            .map(|(id, timing)| format!("node {id} uses {timing}"));
+        let each = each.collect::<Vec<_>>().join(", ");
+        line(&format!("warning: raft.timing differs: {each}"));
+    }
 }
 
 fn targets(answer: &Value) {

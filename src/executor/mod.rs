@@ -66,6 +66,7 @@ use std::time::Duration;
 
 use crate::model::{Clock, Event, Fence, NodeId, Placement, Seq, Time};
 use crate::state::Open;
+use crate::supervisor::{essential, guarded_blocking};
 
 pub(crate) use client::{Connector, Trust};
 pub use client::{Guard, HttpDelivery, Proxy, Rule};
@@ -191,20 +192,27 @@ impl Executor {
                 #[allow(clippy::expect_used)] // A node that cannot have one thread cannot run.
                 let thread = std::thread::Builder::new()
                     .name("horolog-hold".into())
-                    .spawn(move || holds.hold())
+                    .spawn(guarded_blocking("the executor", move || holds.hold()))
                     .expect("the holding thread starts");
                 keep(&inner.thread, thread);
             }
-            Hold::Task => keep(&inner.holder, inner.runtime.spawn(holds.hold_as_task())),
+            Hold::Task => keep(
+                &inner.holder,
+                inner
+                    .runtime
+                    .spawn(essential("the executor", holds.hold_as_task())),
+            ),
         }
         let reports = inner.clone();
-        let reporter = inner.runtime.spawn(async move {
-            tokio::select! {
-                () = reports.abandon.cancelled() => {}
-                () = reports.report() => {}
-                () = reports.sweep() => {}
-            }
-        });
+        let reporter = inner
+            .runtime
+            .spawn(essential("the attempt reporter", async move {
+                tokio::select! {
+                    () = reports.abandon.cancelled() => {}
+                    () = reports.report() => {}
+                    () = reports.sweep() => {}
+                }
+            }));
         keep(&inner.reporter, reporter);
         Executor { inner }
     }

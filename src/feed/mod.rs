@@ -32,6 +32,7 @@ use tokio::sync::watch;
 
 use crate::log::{Place, Segments};
 use crate::model::{News, Span};
+use crate::supervisor::guarded_blocking;
 use block::Head;
 use writer::Writer;
 
@@ -150,7 +151,9 @@ impl Feed {
         let inner = feed.0.clone();
         std::thread::Builder::new()
             .name("feed-writer".to_owned())
-            .spawn(move || inner.write_until_closed())?;
+            .spawn(guarded_blocking("the feed writer", move || {
+                inner.write_until_closed()
+            }))?;
         Ok(feed)
     }
 

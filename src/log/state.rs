@@ -58,7 +58,9 @@ pub(crate) struct State {
     pub(crate) cuts: u64,
     pub(crate) queue: VecDeque<Request>,
     queued_bytes: usize,
-    last_number: u64,
+    pub(crate) last_number: u64,
+    /// The number of the last request that is durable.
+    pub(crate) durable_number: u64,
     pub(crate) closing: bool,
     pub(crate) poisoned: Option<String>,
     pub(crate) hook: Option<FaultHook>,
@@ -79,6 +81,7 @@ impl State {
             queue: VecDeque::new(),
             queued_bytes: 0,
             last_number: 0,
+            durable_number: 0,
             closing: false,
             poisoned: None,
             hook: None,

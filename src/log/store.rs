@@ -18,6 +18,7 @@ use super::rows::{Bounds, Entry, PAYLOAD_BYTES_MAX, Position, committed_within};
 use super::shared::Shared;
 use super::state::{Done, FaultHook, State, bytes_of};
 use super::writer::Writer;
+use crate::supervisor::guarded_blocking;
 
 /// The engines a log can be kept in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,7 +165,7 @@ impl LogStore {
         let (store, writer) = LogStore::build(engine, witness, true)?;
         let thread = thread::Builder::new()
             .name("log-writer".to_owned())
-            .spawn(move || writer.run())
+            .spawn(guarded_blocking("the log writer", move || writer.run()))
             .map_err(|source| LogFault::io("starting the log's writer thread", source))?;
         *store
             .handle
@@ -217,6 +218,12 @@ impl LogStore {
     /// The same as of the last sync: what a crash leaves.
     pub fn synced(&self) -> Bounds {
         self.shared().lock().synced
+    }
+
+    /// How many changes were accepted since opening, and how many of them are durable.
+    pub fn write_counts(&self) -> (u64, u64) {
+        let state = self.shared().lock();
+        (state.last_number, state.durable_number)
     }
 
     /// Appends entries that continue the log. They are readable when this returns.

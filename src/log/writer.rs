@@ -95,6 +95,7 @@ impl Writer {
                 {
                     let mut state = self.shared.lock();
                     state.syncs += 1;
+                    state.durable_number = state.durable_number.max(durable);
                     state.synced = self.head.bounds;
                     state.tail.trim(durable, TAIL_BYTES_MAX);
                 }

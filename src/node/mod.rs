@@ -54,7 +54,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::api::{self, AccessLog, AccessRotation, Api, ApiSettings, ServerTls, ServerTlsFiles};
 use crate::bridge::{self, Bridges, SinkSettings, SourceSettings, TargetSettings};
@@ -69,6 +69,7 @@ use crate::model::{Clock, Level, NodeId, Placement, Time};
 use crate::raft::{
     self, Cadence, Cluster, Origin, Retention, ScrubPace, Timing, TlsFiles, Watch, Watermark,
 };
+use crate::supervisor::{Supervisor, essential};
 
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
@@ -151,6 +152,8 @@ pub struct Config {
 
 /// A running node.
 pub struct Node {
+    /// Dropped first: from then on, essential tasks may end.
+    running: DropGuard,
     bridges: Bridges,
     part: Part,
     wires: Wires,
@@ -171,14 +174,24 @@ pub struct Node {
 impl Node {
     /// Starts a node; returns when it is a member of its cluster.
     ///
-    /// `fault` is called when the node cannot go on: the process must end and start again.
+    /// `fault` is called when the node cannot go on, for example because its disk has failed or one of
+    /// its essential tasks has died. If `fault` returns, the node stops taking part in its cluster; the
+    /// process should end and start again.
     ///
     /// # Errors
     /// When directory, listeners or membership stand against it; the text says what to do.
     pub async fn start(
-        mut config: Config,
+        config: Config,
         fault: Arc<dyn Fn(String) + Send + Sync>,
     ) -> anyhow::Result<Node> {
+        let supervisor = Supervisor::new(fault);
+        supervisor
+            .scope(Box::pin(Node::assemble(config, &supervisor)))
+            .await
+    }
+
+    async fn assemble(mut config: Config, supervisor: &Arc<Supervisor>) -> anyhow::Result<Node> {
+        let (running, fault) = (supervisor.running(), supervisor.fault_handler());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let handlers = std::mem::take(&mut config.handlers);
         let handlers = bridge::add_targets(&config.targets, handlers);
@@ -215,9 +228,9 @@ impl Node {
         let router = api::router(shown.clone());
         let router = console::beside(router, clock.clone(), names, api_tls.is_some());
         let (limits, stop) = (config.limits, stop_server.clone());
-        let server = tokio::spawn(async move {
+        let server = tokio::spawn(essential("the API listener", async move {
             api::serve::serve(listener, router, limits, stop.cancelled_owned()).await;
-        });
+        }));
 
         let options = raft::Options {
             dir: config.dir.clone(),
@@ -253,7 +266,8 @@ impl Node {
         let _ = cluster.set(part.cluster().clone());
         if let Some(backups) = config.backups {
             let (cluster, clock) = (part.cluster().clone(), clock.clone());
-            tokio::spawn(backups.keep(cluster, clock, stop_server.clone()));
+            let backups = backups.keep(cluster, clock, stop_server.clone());
+            tokio::spawn(essential("the backup loop", backups));
         }
         let context = bridge::Context {
             cluster: part.cluster().clone(),
@@ -263,6 +277,7 @@ impl Node {
             stop: CancellationToken::new(),
         };
         Ok(Node {
+            running,
             bridges: Bridges::start(context, config.sources, config.sinks),
             part,
             wires,
@@ -310,6 +325,7 @@ impl Node {
 
     /// Hands over what it holds and ends; loses nothing.
     pub async fn stop(self) {
+        drop(self.running);
         self.stop_server.cancel();
         if self.server.await.is_err() {
             tracing::warn!("the API server ended with a panic");

@@ -11,6 +11,7 @@ use super::{outcomes, rim};
 use crate::executor::{Delivery, Executor, Settings};
 use crate::queue;
 use crate::raft::{self, Cluster, Options, Running};
+use crate::supervisor::essential;
 
 /// What is in flight at a stop is given so long.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
@@ -51,7 +52,7 @@ impl Part {
         let cluster = running.cluster.clone();
         let stop_reporter = CancellationToken::new();
         let reporter = outcomes::report(cluster.clone(), inbox, stop_reporter.clone());
-        let reporter = tokio::spawn(reporter);
+        let reporter = tokio::spawn(essential("the outcome proposer", reporter));
         let executor = slot.get().cloned();
         let executor = executor.context("the executor was not started")?;
         executor.meet(Arc::new(rim::ClusterOthers(cluster.downgrade())));

@@ -4,6 +4,7 @@ use openraft::async_runtime::WatchReceiver;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::base::own::{Own, Stall};
 use super::base::rim::Errand;
 use super::consensus::chronicle::Happened;
 use super::consensus::replica::Replica;
@@ -27,6 +28,7 @@ use crate::state::{
 
 /// One of each part that it needs.
 pub(super) struct Rooms {
+    pub(super) own: Arc<Own>,
     pub(super) replica: Arc<Replica>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) nodes: Arc<Nodes>,
@@ -205,6 +207,20 @@ impl Cluster {
         let _ = applied.wait_for(|at| *at >= index).await;
     }
 
+    /// Whether this node's log or state machine is stuck, so that its state may be arbitrarily stale.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.0.own.is_blocked()
+    }
+
+    /// Runs `work`, which depends on this node applying the log. `None` if the node is or gets blocked.
+    pub(crate) async fn unless_blocked<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.0.own.blocked() => None,
+            done = work => Some(done),
+        }
+    }
+
     /// Looks at this node's state, and has the log mend what it can. What is wrong with one
     /// schedule or task holds up nothing else.
     ///
@@ -300,11 +316,19 @@ impl Cluster {
             let applied = metrics.last_applied.map_or(0, |id| id.index());
             (metrics.running_state.is_ok(), applied)
         };
-        if !runs {
+        // A core that has panicked leaves its last metrics behind.
+        if !runs || self.0.replica.here.stop.is_cancelled() {
             return Err("Raft has stopped".into());
         }
-        self.0.nodes.led_by()?;
-        self.0.nodes.caught_up(applied)?;
+        let stall = self.0.own.stall();
+        // A missing leader or a snapshot explains unapplied entries; a disk problem explains those.
+        if matches!(stall, None | Some(Stall::Apply)) {
+            self.0.nodes.led_by()?;
+            self.0.nodes.caught_up(applied)?;
+        }
+        if let Some(stall) = stall {
+            return Err(format!("this node is stalled: {stall}"));
+        }
         if self.0.replica.folded.levels.reached() == Level::default() {
             return Err("the cluster is being formed: it has no feature level yet".into());
         }

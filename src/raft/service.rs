@@ -111,6 +111,7 @@ impl Service {
             // Entries, or a heartbeat, of whoever leads.
             kinds::APPEND => {
                 let request = wire::read_append_request(body).map_err(text)?;
+                replica.record_append(request.vote.leader_id().term);
                 let response = raft.append_entries(request).await.map_err(text)?;
                 let is_followed = !matches!(response, AppendEntriesResponse::HigherVote(_));
                 if is_followed && caller == Caller::Member {
@@ -120,8 +121,12 @@ impl Service {
             }
             kinds::VOTE => {
                 let request = wire::read_vote_request(body).map_err(text)?;
-                nodes.may_vote(request.leadership_transfer)?;
-                Ok(wire::vote_response(&raft.vote(request).await.map_err(text)?).to_vec())
+                let transfer = request.leadership_transfer;
+                nodes.may_vote(transfer)?;
+                let response = raft.vote(request).await.map_err(text)?;
+                // An append may have overtaken the request.
+                nodes.may_vote(transfer)?;
+                Ok(wire::vote_response(&response).to_vec())
             }
             kinds::PRE_VOTE => {
                 let request = wire::read_vote_request(body).map_err(text)?;
@@ -137,6 +142,8 @@ impl Service {
             }
             kinds::SNAPSHOT => said(&self.receiving.take(read(body)?).await),
             kinds::VIEW => said(&nodes.facts(true)),
+            kinds::PROFILE => said(&nodes.own_profile()),
+            kinds::OWNERS => said(&nodes.applied_owners()),
             kinds::PROPOSE => said(&forward.proposed(read(body)?).await?),
             kinds::BARRIER => said(&forward.read_index().await),
             kinds::WITHDRAW => said(&forward.withdrawn(read(body)?).await?),
@@ -182,6 +189,7 @@ pub(crate) fn read_anything(bytes: &[u8]) {
     let _ = decode::<entry::result::ProposalResult>(bytes);
     let _ = decode::<forward::withdraw::Withdraw>(bytes);
     let _ = decode::<forward::errand::ErrandRequest>(bytes);
+    let _ = decode::<nodes::profile::Profile>(bytes);
     let _ = decode::<Release>(bytes);
     let _ = decode::<forward::feed::Followed>(bytes);
     let _ = decode::<members::form::Join>(bytes);

@@ -42,6 +42,7 @@ use crate::feed::Feed;
 use crate::log::{Identity, LogFault, LogStore};
 use crate::model::{Clock, Level};
 use crate::state::Shared;
+use crate::supervisor::{self, essential, guarded};
 
 /// Tasks that do not end by then are left behind.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
@@ -153,10 +154,8 @@ pub async fn start(
     let cluster = service.cluster.clone();
     let Rooms {
         replica,
-        proposer,
         nodes,
         disk,
-        leader,
         members,
         ..
     } = &*cluster.0;
@@ -167,12 +166,8 @@ pub async fn start(
     if matches!(origin, Origin::Join(_)) {
         members.wants_to_vote();
     }
-    tasks.spawn(peer::serve(
-        listener,
-        Arc::new(service),
-        secret,
-        stop.clone(),
-    ));
+    let peers = peer::serve(listener, Arc::new(service), secret, stop.clone());
+    tasks.spawn(essential("the peer listener", peers));
 
     // Before the log is folded: it goes to the store in pieces that fit.
     disk.look();
@@ -194,23 +189,52 @@ pub async fn start(
             .await
             .map_err(|e| StartError::Raft(e.to_string()))?;
     }
-    let entries = proposer.clone();
-    tasks.spawn(entries.run(raft, replica.state.clone(), stop.clone()));
-    tasks.spawn(nodes.clone().run());
-    tasks.spawn(leader.clone().run());
-    tasks.spawn(nodes.clone().keep_leases());
-    tasks.spawn(disk.clone().keep_window());
-    tasks.spawn(disk.clone().keep_log());
-    tasks.spawn(disk.clone().keep_room());
-    tasks.spawn(disk.clone().keep_scrubbing());
-    tasks.spawn(members.clone().tell_address());
-    tasks.spawn(members.clone().ask_to_vote());
-    tasks.spawn(members.clone().seek(origin));
+    spawn_loops(&tasks, &cluster.0, raft, origin);
     Ok(Running {
         cluster: cluster.clone(),
         handover,
         tasks,
     })
+}
+
+/// Starts the background tasks that need Raft.
+fn spawn_loops(tasks: &TaskTracker, rooms: &Rooms, raft: Raft, origin: Origin) {
+    let (nodes, disk, members) = (&rooms.nodes, &rooms.disk, &rooms.members);
+    let (state, stop) = (rooms.replica.state.clone(), rooms.replica.here.stop.clone());
+    let proposer = rooms
+        .proposer
+        .clone()
+        .run(raft.clone(), state, stop.clone());
+    tasks.spawn(essential("the proposer", proposer));
+    tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
+    tasks.spawn(essential("the leader loop", rooms.leader.clone().run()));
+    tasks.spawn(essential("the lease loop", nodes.clone().keep_leases()));
+    tasks.spawn(essential("the task loader", disk.clone().keep_window()));
+    tasks.spawn(essential("the checkpoint loop", disk.clone().keep_log()));
+    tasks.spawn(essential("the disk monitor", disk.clone().keep_room()));
+    tasks.spawn(essential(
+        "the stall monitor",
+        disk.clone().monitor_stalls(),
+    ));
+    tasks.spawn(essential("the scrubber", disk.clone().keep_scrubbing()));
+    tasks.spawn(guarded(
+        "the address update",
+        members.clone().tell_address(),
+    ));
+    tasks.spawn(guarded("voter promotion", members.clone().ask_to_vote()));
+    tasks.spawn(guarded("peer discovery", members.clone().seek(origin)));
+    // A failed node whose host process lives on must fall silent, so that its peers take over.
+    let failure = supervisor::failure();
+    tasks.spawn(async move {
+        if stop
+            .run_until_cancelled(failure.cancelled())
+            .await
+            .is_some()
+        {
+            stop.cancel();
+            let _ = raft.shutdown().await;
+        }
+    });
 }
 
 /// Puts the rooms upon each other.
@@ -295,8 +319,9 @@ fn build(
         handover.clone(),
         me,
     );
-    let receiving = Receiving::new(replica.clone(), own, snapshots);
+    let receiving = Receiving::new(replica.clone(), own.clone(), snapshots);
     let rooms = Rooms {
+        own,
         replica,
         proposer,
         nodes,
@@ -329,6 +354,8 @@ async fn run_raft(replica: &Replica, machine: Machine) -> Result<Raft, StartErro
             peers: replica.peers.clone(),
             sending: replica.sending.clone(),
             runner: here.runner.clone(),
+            vote_hold: replica.vote_hold.clone(),
+            clock: here.clock.clone(),
         },
         Storage(replica.log.clone()),
         machine,

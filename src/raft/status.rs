@@ -31,7 +31,7 @@ pub struct NodeView {
     pub load: f64,
     /// For how long what has waited longest at a target has been due.
     pub queue_age_ms: u64,
-    /// It is to own nothing: it was drained, is about to stop, or its clock is off.
+    /// It is to own nothing: it was drained, is about to stop, is stalled, or its clock is off.
     pub resigns: bool,
     pub last_applied: u64,
     pub checkpoint: u64,
@@ -76,6 +76,16 @@ impl Cluster {
     /// Bytes free on this node's disk, and whether that is less than it should be.
     pub fn disk(&self) -> (u64, bool) {
         self.0.disk.free()
+    }
+
+    /// Why a node cannot keep up with the log, as it last reported.
+    pub(crate) fn stall_of(&self, node: NodeId) -> Option<String> {
+        Some(self.0.nodes.profile(node)?.stall?.to_string())
+    }
+
+    /// A node's `raft.timing`, if it has reported it.
+    pub(crate) fn timing_of(&self, node: NodeId) -> Option<&'static str> {
+        Some(self.0.nodes.profile(node)?.timing?.name())
     }
 
     /// Members that were not heard of for so long that they are listed as dead.
@@ -146,22 +156,22 @@ impl Cluster {
             self.node_view(*id, member, role, facts)
         });
         let nodes = nodes.collect();
-        let (shards_owned, shards) = replica.state.read(|state| {
-            let mut owned: BTreeMap<NodeId, u64> = BTreeMap::new();
-            for (_, held) in state.shards().filter(|(_, held)| held.node != 0) {
-                *owned.entry(held.node).or_default() += 1;
-            }
-            let progress = state.shards().zip(state.progress());
-            let shards: Vec<ShardView> = progress
-                .map(|((shard, held), (_, committed))| ShardView {
+        let owners = self.0.nodes.current_owners().await;
+        let mut shards_owned: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for (owner, _) in owners.iter().filter(|(owner, _)| *owner != 0) {
+            *shards_owned.entry(*owner).or_default() += 1;
+        }
+        let shards: Vec<ShardView> = replica.state.read(|state| {
+            let progress = owners.into_iter().zip(state.progress());
+            progress
+                .map(|((owner, epoch), (shard, committed))| ShardView {
                     shard: shard.0,
-                    owner: (held.node != 0).then_some(held.node),
-                    epoch: held.epoch.0.into(),
+                    owner: (owner != 0).then_some(owner),
+                    epoch,
                     open: committed.open,
                     committed: committed.position,
                 })
-                .collect();
-            (owned, shards)
+                .collect()
         });
         ClusterView {
             level: replica.folded.levels.reached(),

@@ -19,14 +19,14 @@ const URL: &str = "http://127.0.0.1:9/";
 const DAY_MS: u64 = 86_400_000;
 
 /// See the module. It is unmounted when this goes.
-struct Disk {
+pub struct Disk {
     root: tempfile::TempDir,
     dir: PathBuf,
 }
 
 impl Disk {
     /// An empty one of so many MiB, or `None` where there can be none.
-    fn make(mib: u64) -> Option<Disk> {
+    pub fn make(mib: u64) -> Option<Disk> {
         let root = tempfile::tempdir().unwrap();
         let (image, dir) = (root.path().join("disk.img"), root.path().join("disk"));
         File::create(&image).unwrap().set_len(mib << 20).unwrap();
@@ -48,10 +48,16 @@ impl Disk {
     }
 
     /// A node that lives there, not started yet; its log is elsewhere.
-    fn node(&self) -> Node {
+    pub fn node(&self) -> Node {
         let mut node = Node::new(self.root.path(), 1);
         node.dir = self.dir.join("node");
         node
+    }
+
+    /// Blocks all writes until the guard is dropped.
+    pub fn freeze(&self) -> Frozen<'_> {
+        run("fsfreeze", &["--freeze"], &[&self.dir]).unwrap();
+        Frozen(self)
     }
 
     /// Takes every byte that is left, but so many.
@@ -66,7 +72,7 @@ impl Disk {
     }
 
     /// Takes every byte that is left.
-    fn fill(&self) -> PathBuf {
+    pub fn fill(&self) -> PathBuf {
         let path = self.dir.join("somebody-elses");
         let mut file = File::create(&path).unwrap();
         for size in [1 << 20, 4_096, 1] {
@@ -79,6 +85,14 @@ impl Disk {
             assert_eq!(full.kind(), ErrorKind::StorageFull);
         }
         path
+    }
+}
+
+pub struct Frozen<'a>(&'a Disk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        let _ = run("fsfreeze", &["--unfreeze"], &[&self.0.dir]);
     }
 }
 

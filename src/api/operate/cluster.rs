@@ -10,7 +10,7 @@ use crate::api::base::problem::Answer;
 use crate::api::request::Api;
 use crate::api::request::write::json;
 use crate::model::{NodeId, Time};
-use crate::raft::{ClusterView, NodeView, ShardView};
+use crate::raft::{Cluster, NodeView, ShardView};
 
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Cluster)]
@@ -37,8 +37,12 @@ struct NodeDto {
     load: f64,
     /// For how long what has waited longest at a target has been due.
     queue_age_ms: u64,
-    /// It is to own no shards: it was drained, is about to stop, or its clock is off.
+    /// It is to own no shards: it was drained, is about to stop, is or just was stalled, or its clock is off.
     resigns: bool,
+    /// Why the node cannot append or apply the log; null if it can.
+    stalled: Option<String>,
+    /// The node's `raft.timing`; null if it has not reported it.
+    timing: Option<&'static str>,
     last_applied: u64,
     checkpoint: u64,
     clock_skew_ms: i64,
@@ -102,18 +106,22 @@ struct Progress {
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, description = "The cluster", body = ClusterDto)))]
 pub async fn status(State(api): State<Arc<Api>>) -> Answer {
-    let view = api.cluster()?.view();
-    Ok(json(&ClusterDto::from(view.await)))
+    Ok(json(&ClusterDto::of(api.cluster()?).await))
 }
 
-impl From<ClusterView> for ClusterDto {
-    fn from(view: ClusterView) -> ClusterDto {
+impl ClusterDto {
+    pub(super) async fn of(cluster: &Cluster) -> ClusterDto {
+        let view = cluster.view().await;
         let owned = view.shards_owned.into_iter();
         ClusterDto {
             feature_level: view.level.0,
             leader: view.leader,
             term: view.term,
-            nodes: view.nodes.into_iter().map(NodeDto::from).collect(),
+            nodes: view
+                .nodes
+                .into_iter()
+                .map(|node| NodeDto::new(node, cluster))
+                .collect(),
             shards: Shards {
                 total: view.shards_total,
                 owned: owned
@@ -137,8 +145,8 @@ impl From<ShardView> for Progress {
     }
 }
 
-impl From<NodeView> for NodeDto {
-    fn from(node: NodeView) -> NodeDto {
+impl NodeDto {
+    fn new(node: NodeView, cluster: &Cluster) -> NodeDto {
         let hashes = node.state_hashes.into_iter();
         NodeDto {
             id: node.id,
@@ -149,6 +157,8 @@ impl From<NodeView> for NodeDto {
             load: node.load.clamp(0.0, 1.0),
             queue_age_ms: node.queue_age_ms,
             resigns: node.resigns,
+            stalled: cluster.stall_of(node.id),
+            timing: cluster.timing_of(node.id),
             last_applied: node.last_applied,
             checkpoint: node.checkpoint,
             clock_skew_ms: node.clock_skew_ms,

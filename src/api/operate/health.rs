@@ -15,7 +15,7 @@ pub async fn livez() -> Response {
     json(&serde_json::json!({ "live": true }))
 }
 
-/// Says whether a leader is known and this node has caught up.
+/// Says whether a leader is known, and this node has caught up and can write to its disk.
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "The node is ready; `warning` says what it cannot do for lack of room"),
     (status = 503, description = "The node is not ready, and why"),

@@ -125,7 +125,7 @@ pub async fn drain(State(api): State<Arc<Api>>, Json(asked): Json<Drain>) -> Ans
 /// The cluster as it is after a change, or why it was not changed.
 async fn shown(cluster: &Cluster, changed: Result<(), String>) -> Answer {
     changed.map_err(|reason| Problem::new(Kind::Membership, reason))?;
-    Ok(json(&ClusterDto::from(cluster.view().await)))
+    Ok(json(&ClusterDto::of(cluster).await))
 }
 
 fn number(id: &str) -> Result<NodeId, Problem> {

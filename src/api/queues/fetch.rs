@@ -15,6 +15,7 @@ use crate::api::base::schema::AnyJson;
 use crate::api::base::view::{GroupView, raw};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::request::read::stalled;
 use crate::api::request::write::json;
 use crate::model::limits::{FETCH_MAX, WORKER_BYTES_MAX};
 use crate::model::{Argument, Invoke, RunOf, Span, Spec, Time, check_queue};
@@ -164,11 +165,18 @@ pub async fn fetch(
         }
     });
     let settled = Box::pin(api.settle(asked.settle, &apps));
+    // A node that cannot apply the log does not know who owns the queues.
+    let fetched = async {
+        cluster
+            .unless_blocked(fetched)
+            .await
+            .ok_or_else(|| stalled(cluster))
+    };
     let (settled, fetched) = match wait {
         // It may have the place of what it has just ended.
-        Span::ZERO => (settled.await?, fetched.await),
+        Span::ZERO => (settled.await?, fetched.await?),
         // That wakes whoever waits; so both go to the log together. What is wrong with it is said at once.
-        _ => tokio::try_join!(settled, async { Ok(fetched.await) })?,
+        _ => tokio::try_join!(settled, fetched)?,
     };
     let given = fetched.map_err(|Gone| {
         let detail = "this worker has said goodbye; begin again under another name";

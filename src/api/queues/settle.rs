@@ -234,7 +234,8 @@ impl Api {
         if unsure.is_empty() {
             return Ok(settled);
         }
-        cluster.folded(last).await;
+        let applied = cluster.unless_blocked(cluster.folded(last)).await;
+        applied.ok_or(Busy::Unknown)?;
         let asked: Vec<_> = unsure.iter().map(|(.., lease)| Some(*lease)).collect();
         for ((place, counts, lease), task) in unsure.into_iter().zip(self.leased(&asked).await?) {
             let answer = &mut settled[place];

@@ -17,6 +17,7 @@ use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use super::Api;
 use super::auth::Principal;
 use crate::api::serve::Remote;
+use crate::supervisor::guarded_blocking;
 
 /// Lines gather for so long.
 const GATHER: Duration = Duration::from_millis(100);
@@ -117,7 +118,9 @@ impl AccessLog {
         let writes = queue.clone();
         let thread = std::thread::Builder::new()
             .name("access-log".into())
-            .spawn(move || writes.write(files))?;
+            .spawn(guarded_blocking("the access log writer", move || {
+                writes.write(files)
+            }))?;
         Ok(AccessLog(Arc::new(Writer {
             queue,
             thread: Some(thread),

@@ -13,6 +13,7 @@ impl Api {
         let cluster = self.cluster()?;
         if !local {
             cluster.barrier().await.map_err(|busy| match busy {
+                _ if cluster.is_blocked() => stalled(cluster),
                 // A read has no outcome that could be unknown: it may simply be asked again.
                 Busy::Unknown => Problem::from(Busy::NoLeader),
                 busy => Problem::from(busy),
@@ -36,6 +37,19 @@ impl Api {
             .state()
             .read(|state| state.schedule(id));
         found.ok_or_else(|| Problem::new(Kind::UnknownSchedule, Refusal::NoSchedule.to_string()))
+    }
+}
+
+/// The response to a request that needs this node to apply the log while it cannot.
+pub(crate) fn stalled(cluster: &Cluster) -> Problem {
+    let reason = cluster.stall_of(cluster.node());
+    let reason = reason.as_deref().unwrap_or("it is recovering");
+    Problem {
+        retry_after: Some(1),
+        ..Problem::new(
+            Kind::NotReady,
+            format!("this node is stalled: {reason}; try another node"),
+        )
     }
 }
 

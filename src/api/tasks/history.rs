@@ -189,11 +189,33 @@ pub async fn explanation(
         past: past.iter().map(told).collect(),
         ..told(&now)
     };
+    if let Some(stall) = api.stalled_on(&now)? {
+        // Replaces the last sentence, which guesses what the task waits for.
+        answer.sentences.pop();
+        answer.sentences.push(stall);
+    }
     answer.sentences.extend(api.held_up(&now)?);
     Ok(json(&answer))
 }
 
 impl Api {
+    /// Names the stalled node that a due task is waiting for, if there is one.
+    fn stalled_on(&self, history: &History) -> Result<Option<String>, Problem> {
+        let (cluster, task) = (self.cluster()?, &history.task);
+        let node = match task.stage {
+            _ if history.retired || task.at > self.clock.wall() => None,
+            Stage::Triggered => Some(task.owner),
+            Stage::Scheduled | Stage::Retrying => cluster.leader(),
+            _ => None,
+        };
+        Ok(node.and_then(|node| {
+            let (at, reason) = (task.at, cluster.stall_of(node)?);
+            Some(format!(
+                "It has been due since {at}, but node {node} is stalled: {reason}."
+            ))
+        }))
+    }
+
     /// What a due task waits for at this moment, as far as this node knows.
     fn held_up(&self, history: &History) -> Result<Option<String>, Problem> {
         let task = &history.task;

@@ -117,12 +117,13 @@ fn nodes(cluster: &Value, visitor: &Visitor) -> Markup {
             html! {
                 (state(if node["alive"] == true { "alive" } else { "gone" }))
                 @if node["resigns"] == true { div.soft { "takes no work" } }
+                @if let Some(reason) = node["stalled"].as_str() { div.soft { "stalled: " (reason) } }
             },
             html! { (text(node, "role")) },
             html! { (bar(part, "busy")) span.soft { (says) " shards" } },
             html! { (bar(load, if load > 0.8 { "warn" } else { "good" })) span.soft { (format!("{:.0} %", load * 100.0)) @if waits.0 > 0 { ", due for " (span(waits)) } } },
             html! { (text(node, "http")) div.soft { "peers: " (text(node, "peer")) } },
-            html! { (text(node, "version")) },
+            html! { (text(node, "version")) @if let Some(timing) = node["timing"].as_str() { div.soft { "timing: " (timing) } } },
             count(&node["last_applied"]),
             buttons(visitor, node, &id),
         ]

@@ -20,6 +20,7 @@ use super::look_up::target_of;
 use super::taken;
 use crate::model::{Key, NodeId, Spec, TRACEPARENT, Target, TraceParent};
 use crate::state::Dispatch;
+use crate::supervisor::guarded;
 
 pub use collector::Collector;
 
@@ -73,7 +74,7 @@ impl Spans {
             share,
             counts,
             stop,
-            sending: Mutex::new(Some(tokio::spawn(sending))),
+            sending: Mutex::new(Some(tokio::spawn(guarded("the span exporter", sending)))),
         })
     }
 

@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::log::sim_disk::Dice;
+use crate::supervisor::guarded;
 
 thread_local! {
     static SEEDED: RefCell<Option<Dice>> = const { RefCell::new(None) };
@@ -79,7 +80,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Of::spawn(future)
+        Of::spawn(guarded("a Raft task", future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

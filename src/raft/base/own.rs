@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use tokio::sync::watch;
 
 use crate::model::Time;
 
@@ -19,6 +20,25 @@ pub struct Scrubbed {
     pub bytes: u64,
 }
 
+/// Why a node cannot keep up with the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub(crate) enum Stall {
+    /// No write is stuck yet, but the next one may be.
+    #[error("its disk is full")]
+    DiskFull,
+    #[error("it cannot write its log, because its disk is full or does not respond")]
+    Append,
+    #[error("it has not applied the committed log entries")]
+    Apply,
+}
+
+impl Stall {
+    /// Whether waiting for this node's log or state machine is futile.
+    fn blocks(self) -> bool {
+        self != Stall::DiskFull
+    }
+}
+
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Own {
@@ -26,6 +46,8 @@ pub(crate) struct Own {
     drained: AtomicBool,
     clock_off: AtomicBool,
     low: AtomicBool,
+    stall: watch::Sender<Option<Stall>>,
+    probation: AtomicBool,
     scrubbed: Mutex<Scrubbed>,
 }
 
@@ -40,9 +62,45 @@ impl Own {
         self.drained.store(drain, Ordering::SeqCst);
     }
 
-    /// It wants to own nothing: it is about to stop, or was drained.
+    /// It wants to own nothing: it is about to stop, was drained, or is stalled.
     pub(crate) fn resigns(&self) -> bool {
-        self.leaving.load(Ordering::SeqCst) || self.drained.load(Ordering::SeqCst)
+        self.leaving.load(Ordering::SeqCst)
+            || self.drained.load(Ordering::SeqCst)
+            || self.stall().is_some()
+    }
+
+    pub(crate) fn set_stall(&self, stall: Option<Stall>) {
+        self.stall.send_replace(stall);
+    }
+
+    pub(crate) fn stall(&self) -> Option<Stall> {
+        *self.stall.borrow()
+    }
+
+    /// Whether the log or the state machine is stuck.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.stall().is_some_and(Stall::blocks)
+    }
+
+    /// Waits until [`Own::is_blocked`].
+    pub(crate) async fn blocked(&self) {
+        self.wait_for_stall(|stall| stall.is_some_and(Stall::blocks))
+            .await;
+    }
+
+    /// Waits until the stall state meets a condition.
+    pub(crate) async fn wait_for_stall(&self, condition: fn(&Option<Stall>) -> bool) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.stall.subscribe().wait_for(condition).await;
+    }
+
+    pub(crate) fn set_probation(&self, probation: bool) {
+        self.probation.store(probation, Ordering::SeqCst);
+    }
+
+    /// Whether the node has recovered from a stall too recently to ask for shards.
+    pub(crate) fn is_on_probation(&self) -> bool {
+        self.probation.load(Ordering::SeqCst)
     }
 
     /// Its clock is off the others', or right again; says whether that is news.

@@ -2,6 +2,8 @@
 
 use tokio::sync::oneshot;
 
+use crate::supervisor::guarded_blocking;
+
 /// Does work that may block, beside the tasks of the runtime.
 pub trait Runner: Send + Sync + 'static {
     /// Begins the work; `what` it is, for people.
@@ -12,8 +14,8 @@ pub trait Runner: Send + Sync + 'static {
 pub struct Threads;
 
 impl Runner for Threads {
-    fn run(&self, _: &'static str, work: Box<dyn FnOnce() + Send>) {
-        drop(tokio::task::spawn_blocking(work));
+    fn run(&self, what: &'static str, work: Box<dyn FnOnce() + Send>) {
+        drop(tokio::task::spawn_blocking(guarded_blocking(what, work)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The two timing profiles, and what follows from them.
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use std::time::Duration;
 /// plus a random time-out between the shortest and the longest: `Steady` 4.5–6 s, `Fast`
 /// 0.45–0.6 s. The dispatch lease is shorter than either, so that a former owner has stopped
 /// starting attempts before anybody can take its shards.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 pub enum Timing {
     #[default]
@@ -18,6 +19,19 @@ pub enum Timing {
 }
 
 impl Timing {
+    /// The profile with the longest lease.
+    pub(crate) const SLOWEST: Timing = Timing::Steady;
+    /// The profile with the shortest lease.
+    pub(crate) const FASTEST: Timing = Timing::Fast;
+
+    /// The value of `raft.timing`.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Timing::Steady => "steady",
+            Timing::Fast => "fast",
+        }
+    }
+
     /// The inverse of its name in the settings.
     pub fn parse(name: &str) -> Option<Timing> {
         match name {
@@ -56,6 +70,11 @@ impl Timing {
             Timing::Steady => Duration::from_millis(250),
             Timing::Fast => Duration::from_millis(50),
         }
+    }
+
+    /// After this long, a lease has expired on every node's clock.
+    pub(crate) fn lease_with_margin(self) -> Duration {
+        self.owner_lease() + self.lease_margin()
     }
 
     /// An owner is given up so long after the contact on which its last lease rests: the lease and

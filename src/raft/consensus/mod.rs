@@ -15,4 +15,5 @@ pub(crate) mod storage;
 #[cfg(test)]
 mod suite;
 pub(crate) mod types;
+pub(crate) mod vote_hold;
 pub(crate) mod wire;

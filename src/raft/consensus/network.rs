@@ -16,8 +16,9 @@ use tokio::time::Instant;
 use super::sending::Sending;
 use super::snapshots::SnapshotData;
 use super::types::{LeaderId, Member, Types, Vote};
+use super::vote_hold::VoteHold;
 use super::wire::{self, Chunk, Chunked};
-use crate::model::{CodecError, NodeId, decode, encode};
+use crate::model::{Clock, CodecError, NodeId, decode, encode};
 use crate::raft::base::runner::{Runner, blocking};
 use crate::raft::peer::{CallError, Lane, Peers, kinds};
 use crate::state::{Outgoing, SnapshotError};
@@ -43,6 +44,8 @@ pub(crate) struct Factory {
     pub(crate) peers: Arc<Peers>,
     pub(crate) sending: Arc<Sending>,
     pub(crate) runner: Arc<dyn Runner>,
+    pub(crate) vote_hold: Arc<VoteHold>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl RaftNetworkFactory<Types> for Factory {
@@ -53,6 +56,8 @@ impl RaftNetworkFactory<Types> for Factory {
             peers: self.peers.clone(),
             sending: self.sending.clone(),
             runner: self.runner.clone(),
+            vote_hold: self.vote_hold.clone(),
+            clock: self.clock.clone(),
             node: target,
             address: node.peer.clone(),
         }
@@ -64,6 +69,8 @@ pub(crate) struct Peer {
     peers: Arc<Peers>,
     sending: Arc<Sending>,
     runner: Arc<dyn Runner>,
+    vote_hold: Arc<VoteHold>,
+    clock: Arc<dyn Clock>,
     node: NodeId,
     address: String,
 }
@@ -99,6 +106,23 @@ impl Peer {
             .call(to, lane, kind, body, within)
             .await
             .map_err(failure)
+    }
+
+    /// A candidate votes for itself, so the vote hold applies to its requests too.
+    async fn request_vote(
+        &self,
+        kind: u8,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, Failure> {
+        if !request.leadership_transfer && self.vote_hold.is_active(self.clock.steady()) {
+            return Err(failed("a lease of the previous leader may still be valid"));
+        }
+        let body = wire::vote_request(&request);
+        let response = self
+            .call(Lane::Urgent, kind, body, option.soft_ttl())
+            .await?;
+        wire::read_vote_response(&response).map_err(malformed)
     }
 
     async fn send_snapshot(
@@ -196,11 +220,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, Failure> {
-        let body = wire::vote_request(&request);
-        let answer = self
-            .call(Lane::Urgent, kinds::VOTE, body, option.soft_ttl())
-            .await?;
-        wire::read_vote_response(&answer).map_err(malformed)
+        self.request_vote(kinds::VOTE, request, option).await
     }
 
     async fn pre_vote(
@@ -208,11 +228,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, Failure> {
-        let body = wire::vote_request(&request);
-        let answer = self
-            .call(Lane::Urgent, kinds::PRE_VOTE, body, option.soft_ttl())
-            .await?;
-        wire::read_vote_response(&answer).map_err(malformed)
+        self.request_vote(kinds::PRE_VOTE, request, option).await
     }
 
     async fn full_snapshot(

@@ -111,6 +111,8 @@ impl Receiving {
         let under_way = self.transfer.lock();
         let mut under_way = under_way.unwrap_or_else(PoisonError::into_inner);
         let from: Vote = chunk.vote.into();
+        // A leader may count an acknowledged snapshot towards its lease.
+        self.replica.record_append(from.leader_id().term);
         if chunk.offset == 0 {
             // A leader that is none any more does not push another one's snapshot aside.
             if under_way.as_ref().is_some_and(|before| before.from > from) {

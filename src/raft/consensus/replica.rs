@@ -12,6 +12,7 @@ use bincode::{Decode, Encode};
 use super::machine::Folded;
 use super::sending::Sending;
 use super::types::{Member, Raft, Types};
+use super::vote_hold::VoteHold;
 use crate::log::LogStore;
 use crate::model::NodeId;
 use crate::raft::base::here::Here;
@@ -27,6 +28,9 @@ pub(crate) struct Replica {
     pub(crate) peers: Arc<Peers>,
     /// Snapshots on their way to other nodes.
     pub(crate) sending: Arc<Sending>,
+    pub(crate) vote_hold: Arc<VoteHold>,
+    /// See [`Replica::override_leader`]; 0 for none.
+    leader_override: AtomicU64,
     raft: OnceLock<Raft>,
     /// The log's last index when this process opened it.
     opened_at: u64,
@@ -46,6 +50,8 @@ impl Replica {
     ) -> Replica {
         Replica {
             sending: Sending::new(here.clock.clone()),
+            vote_hold: Arc::default(),
+            leader_override: AtomicU64::new(0),
             raft: OnceLock::new(),
             opened_at: log.bounds().last.map_or(0, |at| at.index),
             checkpoint: AtomicU64::new(0),
@@ -107,7 +113,30 @@ impl Replica {
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let raft = self.raft()?;
         let metrics = raft.server_metrics();
-        metrics.borrow_watched().current_leader
+        match self.leader_override.load(Ordering::SeqCst) {
+            0 => metrics.borrow_watched().current_leader,
+            leader => Some(leader),
+        }
+    }
+
+    /// Routes requests to a leader known from heartbeats. Raft on a stalled node cannot learn of a
+    /// new leader, because it has to persist the vote first.
+    pub(crate) fn override_leader(&self, leader: Option<NodeId>) {
+        self.leader_override
+            .store(leader.unwrap_or(0), Ordering::SeqCst);
+    }
+
+    /// Holds votes for the lease that a leader may base on this node's acknowledgement.
+    pub(crate) fn record_append(&self, term: u64) {
+        if term >= self.term() {
+            self.vote_hold.record_append(term, self.here.now());
+        }
+    }
+
+    /// Whether a node owns a shard according to this node's state machine.
+    pub(crate) fn owns_shards(&self, node: NodeId) -> bool {
+        self.state
+            .read(|state| state.shards().any(|(_, held)| held.node == node))
     }
 
     /// The term of the last vote.

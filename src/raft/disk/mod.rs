@@ -6,6 +6,7 @@ mod damage;
 mod margin;
 pub(crate) mod room;
 pub(crate) mod scrub;
+mod stall;
 mod window;
 
 use std::sync::Arc;

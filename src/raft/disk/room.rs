@@ -124,6 +124,11 @@ impl Room {
         self.free.load(Ordering::Relaxed)
     }
 
+    /// Free bytes, unless the file system has not reported its size.
+    pub(super) fn measured_free(&self) -> Option<u64> {
+        (self.total.load(Ordering::Relaxed) > 0).then(|| self.free())
+    }
+
     /// Bytes that the store can write without the file system, after so many bytes of events; 0 while
     /// that has room enough. No more of them than the log has room for.
     fn reusable(&self, folded: u64) -> u64 {

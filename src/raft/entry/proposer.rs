@@ -73,6 +73,7 @@ impl Proposer {
     /// Lets proposals of a term through, or none (0).
     pub(crate) fn open(&self, term: u64) {
         self.open_term.store(term, Ordering::SeqCst);
+        self.work.notify_one();
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -106,7 +107,16 @@ impl Proposer {
             let reached = levels.reached();
             return vec![ProposalResult::Level { needs, reached }; events.len()];
         }
-        self.propose(class, events).await
+        let count = events.len();
+        // A submit without room is refused below, with the more specific error.
+        if self.own.is_blocked() && !(class == Class::Submit && lock(&self.waiting).shut) {
+            return vec![ProposalResult::NotLeader; count];
+        }
+        tokio::select! {
+            biased;
+            results = self.propose(class, events) => results,
+            () = self.own.blocked() => vec![ProposalResult::Unknown; count],
+        }
     }
 
     /// Queues events for the next entry and waits for what becomes of them. Those of several
@@ -191,7 +201,9 @@ impl Proposer {
     /// The next entry's requests.
     fn take(&self) -> Vec<Request> {
         let gathered = &self.folded.gathered;
-        lock(&self.waiting).take(gathered.holds_back(), gathered.piece())
+        // A former leader must reject submits that were held back: its checkpoint may never finish.
+        let holds_back = gathered.holds_back() && self.is_open();
+        lock(&self.waiting).take(holds_back, gathered.piece())
     }
 
     async fn append(

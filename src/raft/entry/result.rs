@@ -43,7 +43,7 @@ pub struct Decided {
 /// Why there is no answer. All but the last two surely had no effect.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Busy {
-    #[error("no leader is known at the moment")]
+    #[error("no leader is known at the moment, or it is stalled; GET /readyz gives the reason")]
     NoLeader,
     #[error("too much is waiting already")]
     Overloaded { retry_after: Span },

@@ -54,7 +54,8 @@ impl Forward {
         let Some(raft) = self.replica.raft().filter(|_| self.proposer.is_open()) else {
             return 0;
         };
-        let leased = (self.nodes.leases).holds(self.here.now(), self.here.timing);
+        let leased = (self.nodes.leases).holds(self.here.now(), self.here.timing)
+            && !self.nodes.has_legacy_member();
         let by_lease = leased.then_some(ReadPolicy::LeaseRead);
         for policy in by_lease.into_iter().chain([ReadPolicy::ReadIndex]) {
             let asked = raft.get_read_log_id(policy);

@@ -14,6 +14,8 @@ use crate::raft::shards::owners::Owners;
 /// How often a leader looks whether another node has the room that it lacks: nodes tell each other with
 /// their heartbeats.
 const ROOM_EVERY: Duration = Duration::from_secs(2);
+/// A stalled leader waits this long to learn whether its peers are stalled too.
+const STEP_DOWN_DELAY: Duration = Duration::from_millis(500);
 
 impl Leader {
     /// Leads whenever this node is the leader, until told to stop.
@@ -24,7 +26,12 @@ impl Leader {
         let mut metrics = raft.server_metrics();
         loop {
             if let Some(term) = Term::present(&self.replica, &self.proposer) {
-                stop.run_until_cancelled(self.lead(&term)).await;
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => {}
+                    () = self.step_down_if_stalled(&term) => {}
+                    () = self.lead(&term) => {}
+                }
                 self.proposer.open(0);
                 self.nodes.leases.clear();
                 if term.lasts() && !stop.is_cancelled() {
@@ -34,8 +41,27 @@ impl Leader {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                changed = metrics.changed() => if changed.is_err() { return },
+                // If Raft has stopped, the checkpoint loop reports why.
+                Ok(()) = metrics.changed() => {}
             }
+        }
+    }
+
+    /// Transfers leadership once this node is stalled and another voter is not.
+    async fn step_down_if_stalled(&self, term: &Term) {
+        loop {
+            self.own.wait_for_stall(Option::is_some).await;
+            #[allow(clippy::disallowed_methods)] // Peers report their own stalls with heartbeats.
+            tokio::time::sleep(STEP_DOWN_DELAY).await;
+            if self.own.stall().is_some() && self.handover.successor().is_some() {
+                break;
+            }
+        }
+        self.handover.abdicate(term).await;
+        // Raft cannot end the term here before the disk has taken the successor's vote.
+        tokio::select! {
+            () = term.over() => {}
+            () = self.own.wait_for_stall(Option::is_none) => {}
         }
     }
 

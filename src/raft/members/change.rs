@@ -388,7 +388,7 @@ impl Roster {
                 return Err(format!("node {to} does not answer at the moment"));
             }
             Some(to) if self.nodes.resigns(to) => {
-                return Err(format!("node {to} is drained, or about to stop"));
+                return Err(format!("node {to} is drained, stalled or about to stop"));
             }
             _ => {}
         }

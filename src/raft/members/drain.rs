@@ -29,7 +29,8 @@ impl Roster {
         let drained: Result<(), String> = asked.await.map_err(|e| e.to_string())?;
         drained?;
         if drain {
-            self.sees(|members| !members.owns(node)).await;
+            self.sees(|members| !members.replica.owns_shards(node))
+                .await;
         }
         Ok(())
     }
@@ -79,12 +80,6 @@ impl Roster {
         others.into_iter().any(takes)
     }
 
-    /// Whether a node owns a shard, as far as this one knows.
-    fn owns(&self, node: NodeId) -> bool {
-        let state = &self.replica.state;
-        state.read(|state| state.shards().any(|(_, held)| held.node == node))
-    }
-
     /// Whether a node that owns no shards any more has ended what it had begun, as far as this one
     /// knows.
     pub(super) fn has_nothing_open(&self, node: NodeId) -> bool {
@@ -95,10 +90,10 @@ impl Roster {
     /// Returns when this node owns no shard, as far as it knows.
     async fn owns_nothing(&self) {
         let mut applied = self.replica.folded.applied.subscribe();
-        while self.owns(self.here.node) {
-            if applied.changed().await.is_err() {
-                return;
-            }
+        let is_own = |(owner, _): &(NodeId, u64)| *owner == self.here.node;
+        while self.nodes.current_owners().await.iter().any(is_own) {
+            // A stalled node applies nothing, and has to poll.
+            let _ = tokio::time::timeout(self.here.timing.heartbeat(), applied.changed()).await;
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Facts {
     pub(crate) scrub: Scrubbed,
     /// Its disk is nearly full.
     pub(crate) low: bool,
-    /// It wants to own nothing: it is about to stop, or its clock is off.
+    /// It wants to own nothing: it is drained, stopping or stalled, or its clock is off.
     pub(crate) resigns: bool,
     /// For how long what has waited longest at a target has been due.
     pub(crate) queue_age_ms: u64,

@@ -40,12 +40,17 @@ pub(crate) struct Ping {
     pub(crate) lease_age_us: Option<u64>,
 }
 
+fn ticker(period: Duration) -> tokio::time::Interval {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    ticks
+}
+
 impl Nodes {
     /// Pings every peer, judges clock and hashes, until told to stop.
     pub(crate) async fn run(self: Arc<Self>) {
         let every = self.here.timing.heartbeat();
-        let mut ticks = tokio::time::interval(every);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = ticker(every);
         let mut stands = true;
         let mut voices = Voices::default();
         let (mut pings, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
@@ -72,6 +77,10 @@ impl Nodes {
                 if let Some(raft) = self.replica.raft() {
                     raft.runtime_config().elect(stands);
                 }
+            }
+            let interval = self.heartbeat_interval();
+            if interval != ticks.period() {
+                ticks = ticker(interval);
             }
             self.judge_hashes();
             voices.judge(&self);
@@ -137,7 +146,7 @@ impl Nodes {
         {
             // As of when it was asked for: the leader counts from when it answered.
             let contact = sent.saturating_sub(Duration::from_micros(age));
-            self.rim.renew_lease(contact);
+            self.accept_lease((id, theirs.facts.boot), contact);
         }
         let now = self.here.now();
         if theirs.asks || theirs.lease_age_us.is_some() {
@@ -149,6 +158,7 @@ impl Nodes {
         self.registry
             .heard(theirs.facts.clone(), now, theirs.wall_us as i64 - middle_us);
         self.remind(&member, &theirs.facts).await;
+        self.refresh_profile(id, &theirs).await;
     }
 
     /// Answers a peer, which may ask for its lease.

@@ -78,7 +78,7 @@ impl Nodes {
     pub(crate) fn led_by(&self) -> Result<NodeId, String> {
         self.replica.raft().ok_or("the cluster is being formed")?;
         let (now, timing) = (self.here.now(), self.here.timing);
-        if self.replica.led().is_some() {
+        if self.replica.led().is_some() && self.replica.leader() == Some(self.here.node) {
             return match self.proposer.is_open() {
                 false => Err("this node has just become the leader".into()),
                 true if self.has_majority(now, timing.unready_after()) => Ok(self.here.node),
@@ -95,6 +95,15 @@ impl Nodes {
                 None => "no leader is heard".into(),
             }),
         }
+    }
+
+    /// Another node that leads a majority according to recent heartbeats, whatever Raft knows here.
+    pub(crate) fn remote_leader(&self) -> Option<NodeId> {
+        let (now, timing) = (self.here.now(), self.here.timing);
+        let (leader, at) = self.lead.lock().leader?;
+        let fresh = now.saturating_sub(at) < timing.unready_after();
+        let leads_here = leader == self.here.node || self.has_majority(now, timing.owner_lease());
+        (fresh && !leads_here).then_some(leader)
     }
 
     /// Whether this node, as leader, knew of a majority so lately.

@@ -8,9 +8,8 @@
 //!
 //! What an earlier leader granted, a new one does not know. Every quorum that the earlier one knew
 //! of came before the votes of the new one, so whatever it granted is over a lease after these. And
-//! ordinary votes are refused until the leader was silent for longer than the lease lasts (by Raft's
-//! own rule, and by [`Nodes::refuse_votes`] after a restart and after a hand-over, which that rule
-//! does not cover): a lead that was won by them begins with every lease over.
+//! ordinary votes are refused until the leader was silent for longer than its lease lasts
+//! (`consensus/vote_hold.rs` has the argument): a term that was won by them begins with every lease over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -141,10 +140,7 @@ impl Nodes {
     /// Refuses ordinary votes until every lease has run out that a leader may have granted with
     /// this node in its quorum.
     pub(crate) fn refuse_votes(&self) {
-        let timing = self.here.timing;
-        let until = self.here.now() + timing.owner_lease() + timing.lease_margin();
-        let us = until.as_micros() as u64;
-        self.votes_from_us.fetch_max(us, Ordering::SeqCst);
+        self.replica.vote_hold.hold_longest(self.here.now());
     }
 
     /// A vote must not bring about a leader that believes leases to be over that are not.
@@ -153,16 +149,14 @@ impl Nodes {
     /// Not now: why.
     pub(crate) fn may_vote(&self, transfer: bool) -> Result<(), String> {
         match !transfer && self.refuses_votes(self.here.now()) {
-            true => {
-                Err("this node has just started, or seen the lead handed over: no vote yet".into())
-            }
+            true => Err("no vote yet: a lease of the previous leader may still be valid".into()),
             false => Ok(()),
         }
     }
 
     /// Whether ordinary votes are refused at an instant.
     pub(crate) fn refuses_votes(&self, now: Duration) -> bool {
-        (now.as_micros() as u64) < self.votes_from_us.load(Ordering::SeqCst)
+        self.replica.vote_hold.is_active(now)
     }
 }
 

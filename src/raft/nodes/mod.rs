@@ -6,6 +6,7 @@
 //! lead.rs       who leads                     lease.rs    who may begin attempts; quorum.rs  until when
 //! hearing.rs    who is answered, and to what  rewound.rs  who is an older copy of itself
 //! picture.rs    who could carry something out
+//! profile.rs    timing and stall state         ownership.rs  shard owners, also on a stalled node
 //! ```
 
 pub(crate) mod clock;
@@ -14,7 +15,9 @@ pub(crate) mod hearing;
 pub(crate) mod heartbeat;
 pub(crate) mod lead;
 pub(crate) mod lease;
+mod ownership;
 pub(crate) mod picture;
+pub(crate) mod profile;
 pub(crate) mod quorum;
 pub(crate) mod rewound;
 pub(crate) mod voices;
@@ -36,6 +39,7 @@ use crate::raft::entry::proposer::Proposer;
 use facts::{Facts, Registry};
 use lead::Lead;
 use lease::Leases;
+use profile::Profiles;
 use rewound::Memory;
 
 /// The other nodes, as this one knows them.
@@ -52,8 +56,7 @@ pub(crate) struct Nodes {
     pub(crate) leases: Leases,
     lead: Lead,
     memory: Memory,
-    /// Ordinary votes are refused before this instant: µs of the steady clock.
-    votes_from_us: AtomicU64,
+    profiles: Profiles,
     /// When a member last led this node: µs of the steady clock.
     led_us: AtomicU64,
     /// When this node was first told that it is no member any more, on the steady clock.
@@ -87,7 +90,7 @@ impl Nodes {
             leases: Leases::default(),
             lead: Lead::default(),
             memory: Memory::default(),
-            votes_from_us: AtomicU64::new(0),
+            profiles: Profiles::default(),
             led_us: AtomicU64::new(0),
             removed: OnceLock::new(),
             skew_us: AtomicI64::new(0),
@@ -123,7 +126,7 @@ impl Nodes {
             hashes,
             scrub: self.own.scrubbed(),
             low: self.own.is_low(),
-            resigns: self.own.resigns() || self.own.is_clock_off(),
+            resigns: self.own.resigns() || self.own.is_clock_off() || self.own.is_on_probation(),
             queue_age_ms: self.rim.queue_age().as_millis() as u64,
             steady_us: self.here.now().as_micros() as u64,
             level: self.replica.folded.levels.own(),

@@ -28,6 +28,8 @@ kinds! {
     PING = 10 Urgent,
     VIEW = 11 Urgent,
     REACHED = 12 Urgent,
+    PROFILE = 14 Urgent,
+    OWNERS = 15 Urgent,
     PROPOSE = 20 Forward,
     BARRIER = 21 Forward,
     WITHDRAW = 22 Forward,

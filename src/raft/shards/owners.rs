@@ -4,6 +4,7 @@
 //! started again ─► the same node, at once          its earlier run is over
 //! lease ran out ─► other nodes, at once            it begins nothing any more
 //! resigns       ─► other nodes, after it let go    it ends what it has begun
+//! stalled       ─► likewise: it resigns            see disk/stall.rs
 //! uneven, hot   ─► gently (balance.rs), likewise
 //! ```
 //!

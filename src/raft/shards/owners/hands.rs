@@ -17,7 +17,10 @@ impl Owners<'_> {
             return self.assign(to, shards, cause::START, &[]).await;
         }
         // From here on it gets no lease until it has heard of this: it may be back any moment.
-        if !nodes.leases.deny(from, here.now(), here.timing) {
+        if !nodes
+            .leases
+            .deny(from, here.now(), nodes.lease_bound(here.timing))
+        {
             return;
         }
         tracing::warn!(from, to = to.0, count = shards.len(), "an owner is lost");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Owners;
 use crate::model::{Boot, NodeId};
+use crate::raft::base::timing::Timing;
 use crate::raft::nodes::lease::Asked;
 use crate::raft::shards::balance::{self, Candidate};
 use crate::state::Ownership;
@@ -41,7 +42,7 @@ impl Owners<'_> {
 
     fn standing(&self, node: NodeId, voter: bool) -> Standing {
         let (with, here) = (self.with, &self.with.here);
-        let (now, timing) = (here.now(), here.timing);
+        let (now, timing) = (here.now(), with.nodes.lease_bound(here.timing));
         if node == here.node {
             let resigns = with.own.resigns();
             return Standing {
@@ -60,6 +61,8 @@ impl Owners<'_> {
             Some(at) => now >= at + timing.lost_after(),
             None => now >= self.given_up_at(node),
         };
+        // After a transfer, an owner may still hold a longer lease from the previous leader.
+        let over = over && (self.clean || now >= self.became + Timing::SLOWEST.lease_with_margin());
         let fresh = |asked: &&Asked| now.saturating_sub(asked.at) < timing.lost_after();
         let facts = asked.as_ref().filter(fresh).map(|asked| &asked.facts);
         let resigns = facts.is_some_and(|facts| facts.resigns);
@@ -77,7 +80,7 @@ impl Owners<'_> {
 
     /// When a node that was granted nothing in this term has surely no lease.
     fn given_up_at(&self, node: NodeId) -> Duration {
-        let timing = self.with.here.timing;
+        let timing = self.with.nodes.lease_bound(self.with.here.timing);
         match self.clean && self.was_silent(node) {
             true => self.became + timing.lease_margin(),
             false => self.became + timing.lost_after(),

@@ -1,0 +1,35 @@
+//! Shard ownership as operators should see it. A stalled node does not apply the assignments that
+//! move its shards, so it asks the leader.
+
+use super::Nodes;
+use super::heartbeat::ANSWER_WITHIN;
+use crate::model::NodeId;
+use crate::raft::peer::kinds;
+
+/// Owner (0 for none) and epoch, by shard number. The response to [`kinds::OWNERS`].
+pub(crate) type ShardOwners = Vec<(NodeId, u64)>;
+
+impl Nodes {
+    /// The owners according to this node's state machine.
+    pub(crate) fn applied_owners(&self) -> ShardOwners {
+        self.replica.state.read(|state| {
+            let shards = state.shards();
+            shards
+                .map(|(_, held)| (held.node, held.epoch.0.into()))
+                .collect()
+        })
+    }
+
+    /// The most recent owners that this node can find out.
+    pub(crate) async fn current_owners(&self) -> ShardOwners {
+        if let Some(leader) = self.own.stall().and_then(|_| self.remote_leader())
+            && let Ok(owners) = self
+                .replica
+                .ask(leader, kinds::OWNERS, &(), ANSWER_WITHIN)
+                .await
+        {
+            return owners;
+        }
+        self.applied_owners()
+    }
+}

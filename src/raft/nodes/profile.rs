@@ -1,0 +1,140 @@
+//! A peer's timing and stall state.
+//!
+//! The heartbeat format is frozen, so these travel in a separate request, which is sent only when a
+//! heartbeat suggests that they have changed. `consensus/vote_hold.rs` explains how the timing is used.
+
+use bincode::{Decode, Encode};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::Nodes;
+use super::heartbeat::{ANSWER_WITHIN, Ping};
+use crate::model::{Boot, Level, NodeId};
+use crate::raft::base::own::Stall;
+use crate::raft::base::timing::Timing;
+use crate::raft::peer::{CallError, kinds};
+
+/// How every released version ends its response to a request kind that it does not implement.
+const UNKNOWN_KIND: &str = "is unknown here";
+
+/// The response to [`kinds::PROFILE`].
+#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
+pub(crate) struct Profile {
+    boot: Boot,
+    /// `None` for a legacy node, which does not implement the request.
+    pub(crate) timing: Option<Timing>,
+    /// The term that the node leads.
+    leads: Option<u64>,
+    pub(crate) stall: Option<Stall>,
+}
+
+/// The latest profile of each peer.
+#[derive(Default)]
+pub(super) struct Profiles(Mutex<BTreeMap<NodeId, Profile>>);
+
+impl Profiles {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Profile>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Nodes {
+    pub(crate) fn own_profile(&self) -> Profile {
+        Profile {
+            boot: self.here.boot,
+            timing: Some(self.here.timing),
+            leads: self.replica.led(),
+            stall: self.own.stall(),
+        }
+    }
+
+    /// The latest known profile of any node, including this one.
+    pub(crate) fn profile(&self, id: NodeId) -> Option<Profile> {
+        match id == self.here.node {
+            true => Some(self.own_profile()),
+            false => self.profiles.lock().get(&id).copied(),
+        }
+    }
+
+    /// Brings a peer's profile up to date after its heartbeat response.
+    pub(super) async fn refresh_profile(&self, id: NodeId, response: &Ping) {
+        let boot = response.facts.boot;
+        let known = self.profile(id).filter(|known| known.boot == boot);
+        let outdated = known.is_none_or(|known| {
+            let new_term = response.asks && known.leads != Some(self.replica.term());
+            known.timing.is_some() && (new_term || response.facts.resigns || known.stall.is_some())
+        });
+        let profile = match outdated {
+            true => self.fetch_profile(id, boot).await,
+            false => known,
+        };
+        let Some(profile) = profile else { return };
+        self.profiles.lock().insert(id, profile);
+        let Some(timing) = profile.timing else { return };
+        if known.is_none() && timing != self.here.timing {
+            tracing::warn!(
+                "raft.timing differs: node {id} uses {}, this node uses {}; leases follow the \
+                 leader's setting until all nodes agree",
+                timing.name(),
+                self.here.timing.name()
+            );
+        }
+        if let Some(term) = profile.leads {
+            self.replica
+                .vote_hold
+                .set_timing(term, self.lease_bound(timing));
+        }
+    }
+
+    async fn fetch_profile(&self, id: NodeId, boot: Boot) -> Option<Profile> {
+        match self
+            .replica
+            .ask(id, kinds::PROFILE, &(), ANSWER_WITHIN)
+            .await
+        {
+            Ok(profile) => Some(profile),
+            Err(CallError::Failed { why, .. }) if why.ends_with(UNKNOWN_KIND) => Some(Profile {
+                boot,
+                ..Profile::default()
+            }),
+            Err(_) => None,
+        }
+    }
+
+    /// Whether a member may run a version that ignores the leader's timing.
+    pub(crate) fn has_legacy_member(&self) -> bool {
+        let unreported = |id| self.profile(id).is_none_or(|known| known.timing.is_none());
+        !self.replica.folded.levels.allows(Level::SAFETY)
+            && self.replica.members().into_keys().any(unreported)
+    }
+
+    /// The timing of the longest lease that any owner may hold under a leader with this timing.
+    pub(crate) fn lease_bound(&self, leader: Timing) -> Timing {
+        match leader != Timing::SLOWEST && self.has_legacy_member() {
+            true => Timing::SLOWEST,
+            false => leader,
+        }
+    }
+
+    /// Accepts a dispatch lease that starts at `contact` and has the length that its grantor uses.
+    pub(super) fn accept_lease(&self, (leader, boot): (NodeId, Boot), contact: Duration) {
+        let own = self.here.timing;
+        let known = self.profile(leader).filter(|known| known.boot == boot);
+        let granted = known.map_or(Timing::FASTEST, |known| known.timing.unwrap_or(own));
+        // The executor adds this node's lease length.
+        if let Some(start) = (contact + granted.owner_lease()).checked_sub(own.owner_lease()) {
+            self.rim.renew_lease(start);
+        }
+    }
+
+    /// Short enough to renew the leases of the current leader in time.
+    pub(super) fn heartbeat_interval(&self) -> Duration {
+        let own = self.here.timing.heartbeat();
+        let leader = self
+            .replica
+            .leader()
+            .and_then(|id| self.profile(id)?.timing);
+        leader.map_or(own, |timing| own.min(timing.heartbeat()))
+    }
+}
