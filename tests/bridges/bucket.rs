@@ -8,12 +8,12 @@ use std::process::{Command, Output, Stdio};
 use super::server::{self, Server};
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
-use crate::support::node::binary;
+use crate::support::node::{Node, binary};
 use crate::support::work::{metric, read, submit_surely, task};
 use crate::support::{now_ms, wait_for};
 
 /// Larger than one part of an upload.
-const LARGE: usize = 40 << 20;
+const LARGE: usize = 18 << 20;
 const PAYLOAD: usize = 900_000;
 
 /// What a store wants to be told, as any other program tells it.
@@ -162,4 +162,38 @@ fn an_upload_that_is_cut_off_leaves_what_was_there() {
     let told: Value = serde_json::from_str(&told).unwrap();
     assert_eq!(told["tasks"], json!(LARGE.div_ceil(PAYLOAD)));
     done(&mut backup(&store, &["check", today, "--deep"]));
+}
+
+#[test]
+fn retention_in_a_shared_bucket_deletes_only_its_own_backups() {
+    let Some((store, mut objects)) = bucket() else {
+        return;
+    };
+    let mut nodes = [Node::single(&[]), Node::single(&[])];
+    // Named as earlier versions did, without the cluster.
+    let legacy = [1, 2].map(|day| format!("2020-01-0{day}T00-00-00.000Z.backup"));
+    for (node, name) in nodes.iter().zip(&legacy) {
+        let target = format!("s3://backups/shared/{name}");
+        done(&mut backup(
+            &store,
+            &["save", &target, "--server", &node.url()],
+        ));
+    }
+    for (node, legacy_left) in nodes.iter_mut().zip([[false, true], [false, false]]) {
+        node.env
+            .extend(settings(&store).map(|(name, value)| (name.into(), value)));
+        node.env
+            .push(("HOROLOG_BACKUP_DIR".into(), "s3://backups/shared".into()));
+        node.env.push(("HOROLOG_BACKUP_KEEP".into(), "1".into()));
+        node.crash_and_restart();
+        wait_for("a backup", || {
+            node.said().contains("made a backup").then_some(())
+        });
+        let list = objects.get("/backups?prefix=shared/").unwrap().text();
+        assert_eq!(list.matches(".backup</Key>").count(), 2, "{list}");
+        assert_eq!(
+            legacy.each_ref().map(|name| list.contains(name)),
+            legacy_left
+        );
+    }
 }
