@@ -6,6 +6,7 @@ use axum::http::Uri;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Router};
+use std::pin::pin;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -20,6 +21,7 @@ use super::operate::{
 };
 use super::queues::{fetch, queue, settle, workers};
 use super::request::auth::Principal;
+use super::request::grant::Barrier;
 use super::request::query::{self, Queries};
 use super::request::{Api, access, auth};
 use super::schedules::{self, calendars, coming, fires, next, run, schedule};
@@ -48,8 +50,13 @@ async fn around(
     let asked = access::begin(&api, &request);
     let old = paths::is_old(request.uri().path());
     let mut response = match auth::authenticate(&api, &mut request) {
-        Ok(principal) => {
-            let mut response = query::read(&queries, &mut request, next).await;
+        Ok((principal, grant)) => {
+            let barrier = Barrier::for_route(request.method(), request.uri().path());
+            let handler = pin!(query::read(&queries, &mut request, next));
+            let mut response = match grant {
+                Some(grant) => grant.guard(barrier, handler).await.into_response(),
+                None => handler.await,
+            };
             response.extensions_mut().insert(principal);
             response
         }

@@ -16,7 +16,8 @@ pub enum Verb {
         /// What it is for.
         #[arg(long, value_enum)]
         role: Role,
-        /// Applications whose tasks and schedules it may change; several with commas. Default: all.
+        /// Applications whose tasks and schedules it may change; several with commas. Omit it for an
+        /// unrestricted token.
         #[arg(long, value_name = "APP", value_delimiter = ',')]
         apps: Vec<String>,
     },

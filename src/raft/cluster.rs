@@ -200,6 +200,11 @@ impl Cluster {
         self.0.replica.folded.fetchable.notified().await;
     }
 
+    /// Notifies all waiters after a memo may have been removed from this node's state.
+    pub(crate) fn memo_removals(&self) -> &tokio::sync::Notify {
+        &self.0.replica.folded.memo_removals
+    }
+
     /// Returns when this node has folded a log index.
     pub async fn folded(&self, index: u64) {
         let mut applied = self.0.replica.folded.applied.subscribe();

@@ -104,6 +104,10 @@ impl Follower {
             let before = self.after;
             match self.cluster.follow(before).await {
                 Ok(page) => {
+                    // A page from another node may extend past the removal of the reader's token.
+                    if let Some((last, _)) = page.events.last() {
+                        self.cluster.folded(last.index()).await;
+                    }
                     let shards = self.payload.then(|| {
                         let shards = |state: &crate::state::State| state.shard_total();
                         self.cluster.state().read(shards)

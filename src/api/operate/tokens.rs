@@ -17,6 +17,7 @@ use crate::api::request::auth::Principal;
 use crate::api::request::rights::{Role, Token, memo_of};
 use crate::api::request::write::{json, keep_memo};
 use crate::model::Key;
+use crate::raft::Busy;
 
 /// What every token begins with, so that scanners for secrets find one that got lost.
 const MARK: &str = "horolog_";
@@ -107,16 +108,8 @@ pub async fn make(
         return Err(Problem::invalid(detail));
     }
     let cluster = api.reading(false).await?;
-    if api
-        .tokens()?
-        .iter()
-        .any(|(.., token)| token.name == asked.name)
-    {
-        let detail = format!(
-            "there is a token {:?}; remove it, or choose another name",
-            asked.name
-        );
-        return Err(Problem::new(Kind::TokenExists, detail));
+    if !api.tokens_named(&asked.name)?.is_empty() {
+        return Err(name_taken(&asked.name));
     }
     let mut secret = [0; SECRET_BYTES];
     getrandom::fill(&mut secret).map_err(|error| Problem::new(Kind::Fault, error.to_string()))?;
@@ -129,21 +122,35 @@ pub async fn make(
         by: by.to_string(),
     };
     let text = serde_json::to_string(&about).unwrap_or_default();
-    keep_memo(cluster, memo_of(&token), 0, Some(text)).await?;
+    let memo = memo_of(&token);
+    let version = keep_memo(cluster, memo.clone(), 0, Some(text)).await?;
+    // Scopes are looked up by name, so only one of several concurrent requests may hand out its secret.
+    cluster.barrier().await.map_err(|_| Busy::Unknown)?;
+    let named = api.tokens_named(&about.name)?;
+    if named.first().is_some_and(|(oldest, ..)| *oldest != memo) {
+        keep_memo(cluster, memo, version, None).await?;
+        return Err(name_taken(&about.name));
+    }
     Ok((StatusCode::CREATED, json(&MadeToken { about, token })).into_response())
 }
 
-/// Removes a token: whoever has it is refused from now on.
+fn name_taken(name: &str) -> Problem {
+    let detail = format!("there is a token {name:?}; remove it, or choose another name");
+    Problem::new(Kind::TokenExists, detail)
+}
+
+/// Removes a token, and ends its sessions, running requests and open streams.
 #[utoipa::path(delete, path = "/v1/tokens/{name}", operation_id = "remove_token", tag = "tokens",
     responses((status = 200, description = "The token as it was", body = Token)))]
 pub async fn remove(State(api): State<Arc<Api>>, Path(name): Path<String>) -> Answer {
     let cluster = api.reading(false).await?;
-    let mut tokens = api.tokens()?.into_iter();
-    let found = tokens.find(|(.., token)| token.name == name);
-    let (memo, version, token) = found.ok_or_else(|| {
+    let named = api.tokens_named(&name)?;
+    let (.., token) = named.first().ok_or_else(|| {
         let detail = format!("there is no token {name:?}; GET /v1/tokens has those that are there");
         Problem::new(Kind::NoToken, detail)
     })?;
-    keep_memo(cluster, memo, version, None).await?;
-    Ok(json(&token))
+    for (memo, version, _) in named.iter().rev() {
+        keep_memo(cluster, memo.clone(), *version, None).await?;
+    }
+    Ok(json(token))
 }

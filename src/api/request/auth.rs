@@ -9,13 +9,15 @@ use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use std::net::IpAddr;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 
-use super::rights::Token;
+use super::credential::Credential;
+use super::grant::{Grant, Source};
+use super::rights::{Token, memo_of};
 use super::settings::ApiSettings;
 use super::{Api, site};
 use crate::api::base::problem::{Kind, Problem};
-use crate::model::By;
+use crate::model::{By, Time};
 
 /// Who asks: `token`, `cluster`, `metrics` or `loopback`. Stands in the log as `by`.
 #[derive(Clone, Debug)]
@@ -52,37 +54,63 @@ fn access(path: &str) -> Access {
     }
 }
 
-/// Names the principal, to the handler as well, or refuses.
-pub fn authenticate(api: &Api, request: &mut Request) -> Result<Principal, Problem> {
+/// Identifies the caller and checks its role. The grant is `None` if there is no credential to revoke. Both
+/// results are also added to the request's extensions.
+pub fn authenticate(
+    api: &Arc<Api>,
+    request: &mut Request,
+) -> Result<(Principal, Option<Arc<Grant>>), Problem> {
     let access = access(request.uri().path());
-    // What a session was made of takes its place.
-    if let Some(token) = bearer(request.headers()).and_then(|offered| api.unseal(offered)) {
-        let token = HeaderValue::from_str(&format!("Bearer {}", token?));
-        let token = token.map_err(|_| Problem::new(Kind::Unauthorized, "this is no session"))?;
-        request.headers_mut().insert(header::AUTHORIZATION, token);
-    }
-    let (settings, path) = (&api.settings, request.uri().path());
-    let by = match principal(settings, access, request.headers()) {
-        Ok(name) if name != LOOPBACK => {
-            fits(settings, access, name, request)?;
-            name.into()
-        }
-        other => match of_the_cluster(api, access, request.headers()) {
-            Some(token) => {
-                token.allows(request.method(), path)?;
-                site::check_proven(request)?;
-                token.principal()
-            }
-            None => {
-                let name = other?;
-                fits(settings, access, name, request)?;
-                name.into()
-            }
-        },
+    let expires = open_session(api, request.headers_mut())?;
+    let (settings, headers) = (&api.settings, request.headers());
+    let offered = bearer(headers).unwrap_or_default();
+    let configured = principal(settings, access, headers);
+    let token = match configured {
+        Ok((name, _)) if name != LOOPBACK => None,
+        _ => of_the_cluster(api, access, headers),
     };
+    let (by, source) = match token {
+        Some(token) => {
+            token.allows(request.method(), request.uri().path())?;
+            site::check_proven(request)?;
+            let (cluster, memo) = (api.cluster()?.clone(), memo_of(offered));
+            (token.principal(), Some(Source::Token { cluster, memo }))
+        }
+        None => {
+            let (name, credential) = configured?;
+            fits(settings, access, name, request)?;
+            let source = credential.map(|credential| Source::Setting {
+                credential: credential.clone(),
+                offered: blake3::hash(offered.as_bytes()),
+            });
+            (name.into(), source.or(expires.map(|_| Source::Anonymous)))
+        }
+    };
+    let grant = source.map(|source| {
+        Arc::new(Grant {
+            api: Arc::clone(api),
+            source,
+            expires,
+        })
+    });
+    if let Some(grant) = &grant {
+        request.extensions_mut().insert(Arc::clone(grant));
+    }
     let principal = Principal(by);
     request.extensions_mut().insert(principal.clone());
-    Ok(principal)
+    Ok((principal, grant))
+}
+
+/// Replaces a session in the `Authorization` header with its token, and returns when the session expires.
+fn open_session(api: &Api, headers: &mut HeaderMap) -> Result<Option<Time>, Problem> {
+    let Some(session) = bearer(headers).and_then(|offered| api.unseal(offered)) else {
+        return Ok(None);
+    };
+    let (token, expires) = session?;
+    let token = HeaderValue::from_str(&format!("Bearer {token}"));
+    let token = token.map_err(|_| Problem::new(Kind::Unauthorized, "this is no session"))?;
+    headers.insert(header::AUTHORIZATION, token);
+    Ok(Some(expires))
 }
 
 /// The token of the cluster that a request comes with. It does not open the internal paths.
@@ -91,32 +119,31 @@ fn of_the_cluster(api: &Api, access: Access, headers: &HeaderMap) -> Option<Toke
     api.token(bearer(headers).filter(|_| opens)?)
 }
 
-/// Names who asks, by what it proves itself with.
-fn principal(
-    settings: &ApiSettings,
+/// The caller's name according to the settings, and the credential that matched.
+fn principal<'a>(
+    settings: &'a ApiSettings,
     access: Access,
     headers: &HeaderMap,
-) -> Result<&'static str, Problem> {
+) -> Result<(&'static str, Option<&'a Credential>), Problem> {
     let (internal, secret, token) = (&settings.internal_token, &settings.secret, &settings.token);
     let (wanted, name, what) = match (access, internal, secret, token) {
-        (Access::Open, ..) => return Ok("anyone"),
+        (Access::Open, ..) => return Ok(("anyone", None)),
         (Access::Internal, Some(internal), ..) => (internal, "cluster", "the internal token"),
         (Access::Internal, _, Some(secret), _) => (secret, "cluster", "the cluster secret"),
         // A token that is set must not be got round by the internal paths.
         (_, _, _, Some(token)) => (token, "token", "the client token"),
-        (_, _, _, None) => return Ok(LOOPBACK),
+        (_, _, _, None) => return Ok((LOOPBACK, None)),
     };
     let offered = bearer(headers);
-    let proves =
-        |credential: &super::credential::Credential| offered.is_some_and(|o| credential.matches(o));
+    let proves = |credential: &Credential| offered.is_some_and(|o| credential.matches(o));
     if proves(wanted) {
         if access == Access::Internal && internal.is_none() && secret.is_some() {
             warn_of_the_secret();
         }
-        return Ok(name);
+        return Ok((name, Some(wanted)));
     }
     if access == Access::Metrics && settings.metrics_token.as_ref().is_some_and(proves) {
-        return Ok("metrics");
+        return Ok(("metrics", settings.metrics_token.as_ref()));
     }
     let given = if offered.is_some() {
         "another one was given"
@@ -177,7 +204,6 @@ pub fn is_loopback(address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::request::credential::Credential;
 
     fn settings(token: Option<&str>, secret: Option<&str>) -> ApiSettings {
         ApiSettings {
@@ -193,7 +219,9 @@ mod tests {
             let value = format!("Bearer {bearer}");
             headers.insert(header::AUTHORIZATION, value.parse().unwrap());
         }
-        principal(settings, access(path), &headers).map_err(|p| p.status().as_u16())
+        principal(settings, access(path), &headers)
+            .map(|(name, _)| name)
+            .map_err(|p| p.status().as_u16())
     }
 
     #[test]

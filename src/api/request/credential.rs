@@ -2,18 +2,27 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 use subtle::ConstantTimeEq;
+use tokio::sync::Notify;
 
 /// A token or secret, as a hash; it cannot be shown by accident.
 ///
 /// It may have several values side by side, so that it can be changed without a gap: the new one is
 /// added on every node, callers switch, the old one is taken out. Clones share the values.
 #[derive(Clone)]
-pub struct Credential(Arc<RwLock<Vec<blake3::Hash>>>);
+pub struct Credential(Arc<Shared>);
+
+struct Shared {
+    values: RwLock<Vec<blake3::Hash>>,
+    renewals: Notify,
+}
 
 impl Credential {
     /// Values are separated by white space.
     pub fn new(text: &str) -> Credential {
-        Credential(Arc::new(RwLock::new(hashes(text))))
+        Credential(Arc::new(Shared {
+            values: RwLock::new(hashes(text)),
+            renewals: Notify::new(),
+        }))
     }
 
     /// Puts other values in place of these. A text without any changes nothing: what was closed
@@ -21,14 +30,28 @@ impl Credential {
     pub fn renew(&self, text: &str) {
         let hashes = hashes(text);
         if !hashes.is_empty() {
-            *self.0.write().unwrap_or_else(PoisonError::into_inner) = hashes;
+            *self
+                .0
+                .values
+                .write()
+                .unwrap_or_else(PoisonError::into_inner) = hashes;
+            self.0.renewals.notify_waiters();
         }
     }
 
     /// Takes the same time whatever is offered.
     pub fn matches(&self, offered: &str) -> bool {
-        let offered = blake3::hash(offered.as_bytes());
-        let values = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        self.contains(&blake3::hash(offered.as_bytes()))
+    }
+
+    /// Notified whenever the values are replaced.
+    pub(super) fn renewals(&self) -> &Notify {
+        &self.0.renewals
+    }
+
+    /// Whether a hash is that of a current value, in constant time.
+    pub(super) fn contains(&self, offered: &blake3::Hash) -> bool {
+        let values = self.0.values.read().unwrap_or_else(PoisonError::into_inner);
         let fits = values.iter().fold(subtle::Choice::from(0), |fits, value| {
             fits | value.as_bytes().ct_eq(offered.as_bytes())
         });

@@ -5,6 +5,7 @@ pub(crate) mod access;
 pub(crate) mod auth;
 pub(crate) mod compat;
 pub(crate) mod credential;
+pub(crate) mod grant;
 pub(crate) mod if_match;
 pub(crate) mod query;
 pub(crate) mod read;

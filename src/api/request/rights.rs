@@ -125,6 +125,14 @@ impl Api {
         Ok(state.read(|state| state.memos().filter_map(read).collect()))
     }
 
+    /// The tokens with a name, oldest first. Concurrent creations can briefly leave several; the oldest wins.
+    pub(crate) fn tokens_named(&self, name: &str) -> Result<Vec<(String, u64, Token)>, Problem> {
+        let mut tokens = self.tokens()?;
+        tokens.retain(|(.., token)| token.name == name);
+        tokens.sort_by_key(|(_, version, _)| *version);
+        Ok(tokens)
+    }
+
     /// The token that a name in the log stands for; `None`: whoever has it needs none.
     ///
     /// # Errors
@@ -133,8 +141,11 @@ impl Api {
         let Some(name) = by.strip_prefix(BY) else {
             return Ok(None);
         };
-        let mut tokens = self.tokens()?.into_iter().map(|(.., token)| token);
-        let token = tokens.find(|token| token.name == name);
+        let token = self
+            .tokens_named(name)?
+            .into_iter()
+            .next()
+            .map(|(.., token)| token);
         let gone = || Problem::new(Kind::Unauthorized, "this token has been removed");
         token.ok_or_else(gone).map(Some)
     }

@@ -35,8 +35,12 @@ impl Api {
         URL_SAFE_NO_PAD.decode(&*memo.text).ok()?.try_into().ok()
     }
 
-    /// Seals a token. The first time the cluster makes a key.
-    pub(crate) async fn seal(&self, token: &str) -> Result<(String, Time), Problem> {
+    /// Seals a token until `expires`, by default for [`LASTS`]. The first call creates the cluster's key.
+    pub(crate) async fn seal(
+        &self,
+        token: &str,
+        expires: Option<Time>,
+    ) -> Result<(String, Time), Problem> {
         if self.session_key().is_none() {
             let cluster = self.reading(false).await?;
             let mut key = Key::default();
@@ -54,17 +58,17 @@ impl Api {
                 "the key for sessions is being made; try again",
             )
         })?;
-        let until = self.clock.wall().plus(LASTS);
+        let until = expires.unwrap_or_else(|| self.clock.wall().plus(LASTS));
         let mut nonce = [0; NONCE_LEN];
         getrandom::fill(&mut nonce).map_err(broken)?;
         Ok((sealed(&key, nonce, token, until).map_err(broken)?, until))
     }
 
-    /// The token in what somebody offers; `None`: it is no session.
+    /// The token and expiry of a session, or `None` if `offered` is not a session.
     ///
     /// # Errors
     /// 401: it is over, or none of this cluster's.
-    pub(crate) fn unseal(&self, offered: &str) -> Option<Result<String, Problem>> {
+    pub(crate) fn unseal(&self, offered: &str) -> Option<Result<(String, Time), Problem>> {
         let sealed = offered.strip_prefix(MARK)?;
         let key = self.session_key();
         let token = key.and_then(|key| opened(&key, sealed, self.clock.wall()));
@@ -89,7 +93,7 @@ fn sealed(
     Ok(format!("{MARK}{}", URL_SAFE_NO_PAD.encode(whole)))
 }
 
-fn opened(key: &Key, sealed: &str, now: Time) -> Option<String> {
+fn opened(key: &Key, sealed: &str, now: Time) -> Option<(String, Time)> {
     let whole = URL_SAFE_NO_PAD.decode(sealed).ok()?;
     let (nonce, rest) = whole.split_first_chunk::<NONCE_LEN>()?;
     let (until, text) = rest.split_first_chunk::<UNTIL_BYTES>()?;
@@ -99,9 +103,9 @@ fn opened(key: &Key, sealed: &str, now: Time) -> Option<String> {
     let token = key
         .open_in_place(unique, Aad::from(*until), &mut text)
         .ok()?;
-    let is_over = Time(u64::from_be_bytes(*until)) <= now;
+    let until = Time(u64::from_be_bytes(*until));
     let token = String::from_utf8(token.to_vec()).ok()?;
-    (!is_over).then_some(token)
+    (now < until).then_some((token, until))
 }
 
 #[cfg(test)]
@@ -114,7 +118,7 @@ mod tests {
         let session = sealed(&key, [1; NONCE_LEN], "t0ken", until).unwrap();
         let text = session.strip_prefix(MARK).unwrap();
         assert!(!session.contains("t0ken") && !session.contains(&URL_SAFE_NO_PAD.encode("t0ken")));
-        assert_eq!(opened(&key, text, Time(999)).as_deref(), Some("t0ken"));
+        assert_eq!(opened(&key, text, Time(999)), Some(("t0ken".into(), until)));
         assert_eq!(opened(&key, text, until), None, "it is over");
         assert_eq!(
             opened(&[8; KEY_BYTES], text, Time(0)),

@@ -4,6 +4,7 @@
 //! one client fills the pipeline. Answers are kept aside up to a bound: a client that sends all
 //! before it reads anything must not wait for itself.
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
@@ -24,6 +25,7 @@ use crate::api::base::body;
 use crate::api::base::dto::Submission;
 use crate::api::base::problem::{Answer, Kind, Problem};
 use crate::api::request::Api;
+use crate::api::request::grant::Grant;
 use crate::api::request::sender::Sender;
 use crate::api::request::write::{Submittal, Written, accepted, written};
 use crate::model::limits::BATCH_BODY_BYTES_MAX;
@@ -58,6 +60,7 @@ type Checked = Result<Submittal, Problem>;
 pub async fn batch(
     State(api): State<Arc<Api>>,
     from: Sender,
+    grant: Option<Extension<Arc<Grant>>>,
     headers: HeaderMap,
     mut body: Body,
 ) -> Answer {
@@ -70,7 +73,8 @@ pub async fn batch(
         return Err(too_large());
     }
     let (sender, receiver) = mpsc::channel(CHUNKS_KEPT);
-    let work = AbortOnDropHandle::new(tokio::spawn(work(api, from, body, sender)));
+    let grant = grant.map(|Extension(grant)| grant);
+    let work = AbortOnDropHandle::new(tokio::spawn(work(api, from, grant, body, sender)));
     let answers = futures::stream::unfold((receiver, work), |(mut receiver, work)| async move {
         let answer = receiver.recv().await?;
         Some((Ok::<_, Infallible>(answer), (receiver, work)))
@@ -85,8 +89,14 @@ pub fn too_large() -> Problem {
 }
 
 /// Reads, decides and answers until the body ends or the client is gone.
-async fn work(api: Arc<Api>, from: Sender, body: Body, sender: mpsc::Sender<Bytes>) {
-    let chunks = chunks(&api, from, body);
+async fn work(
+    api: Arc<Api>,
+    from: Sender,
+    grant: Option<Arc<Grant>>,
+    body: Body,
+    sender: mpsc::Sender<Bytes>,
+) {
+    let chunks = chunks(&api, from, body).then(move |chunk| authorize(grant.clone(), chunk));
     let mut answers = pin!(
         chunks
             .map(|chunk| decide(&api, chunk))
@@ -97,6 +107,18 @@ async fn work(api: Arc<Api>, from: Sender, body: Body, sender: mpsc::Sender<Byte
             return;
         }
     }
+}
+
+/// Fails every line of a chunk if the credential has been revoked. The guard on the response cannot do this: it
+/// is not polled while the client sends without reading.
+async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<Checked>) -> Vec<Checked> {
+    if let Some(grant) = grant
+        && let Err(problem) = grant.confirm().await
+    {
+        let reject = |line: Checked| Err(problem.clone().about(&line?.key));
+        return chunk.into_iter().map(reject).collect();
+    }
+    chunk
 }
 
 /// Lines in chunks: full ones under load, small ones when the client pauses.

@@ -29,7 +29,7 @@ async fn body(visitor: &Visitor) -> Asked<Markup> {
         vec![
             html! { strong { (name) } },
             html! { (text(token, "role")) },
-            html! { (if apps.is_empty() { "all".to_owned() } else { apps.join(", ") }) },
+            html! { @if apps.is_empty() { em { "unrestricted" } } @else { "only " code { (apps.join(", ")) } } },
             time(&token["made"]),
             html! { (text(token, "by")) },
             remove.show(visitor),
@@ -49,7 +49,7 @@ async fn body(visitor: &Visitor) -> Asked<Markup> {
                     option value="manage" { "manage: change tasks and schedules" }
                     option value="operate" { "operate: do everything" }
                 } }
-                label { span { "Applications (manage only)" } input name="list.apps" placeholder="all, or shop, billing"; }
+                label { span { "Applications (manage only; empty: unrestricted)" } input name="list.apps" placeholder="shop, billing"; }
                 button.main { "Make" }
             }
         }))

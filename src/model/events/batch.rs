@@ -26,6 +26,12 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Whether any event deletes a memo.
+    pub(crate) fn removes_memo(&self) -> bool {
+        let removes = |event: &Event| matches!(event, Event::KeepMemo(memo) if memo.text.is_none());
+        self.events.iter().any(removes)
+    }
+
     /// The bytes that are stored, sent and folded.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER + self.events.len() * 256);

@@ -40,6 +40,8 @@ pub(crate) struct Folded {
     pub(crate) soon: AtomicU64,
     /// Workers may find something to fetch that was not there before.
     pub(crate) fetchable: Notify,
+    /// A memo, such as a token, may have been removed.
+    pub(crate) memo_removals: Notify,
     /// The planner has something to look at.
     pub(crate) plan: Notify,
     /// A task reached a final stage.
@@ -77,6 +79,7 @@ impl Folded {
             due: Notify::new(),
             soon: AtomicU64::new(u64::MAX),
             fetchable: Notify::new(),
+            memo_removals: Notify::new(),
             plan: Notify::new(),
             finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),
             gathered: Arc::new(Gathered::new(cadence.tasks, cadence.bytes)),
@@ -200,6 +203,7 @@ impl Machine {
                         |state: &State| state.shards().map(|(_, held)| held.node).collect();
                     self.state.read(owners)
                 });
+                let removes_memo = batch.removes_memo();
                 let (changes, folded) = (&mut self.changes, &self.folded);
                 let (gathered, wants_planner, level);
                 (reply.0, gathered, wants_planner, level) = self.state.write(|state| {
@@ -213,6 +217,9 @@ impl Machine {
                     Ok::<_, io::Error>((outcomes, gathered, state.wants_planner(), level))
                 })?;
                 self.folded.levels.note(level)?;
+                if removes_memo {
+                    self.folded.memo_removals.notify_waiters();
+                }
                 if wants_planner {
                     self.folded.plan.notify_one();
                 }
@@ -396,6 +403,7 @@ impl RaftStateMachine<Types> for Machine {
         tracing::info!(index, "took in a snapshot");
         let old = self.state.write(|live| std::mem::replace(live, state));
         self.folded.gathered.clear();
+        self.folded.memo_removals.notify_waiters();
         self.folded.chronicle.begin_again();
         let drop_old = Box::new(move || drop(old));
         self.runner.run("dropping what was replaced", drop_old);
