@@ -11,4 +11,5 @@ pub(crate) mod list;
 pub(crate) mod mistakes;
 pub(crate) mod order;
 pub(crate) mod patch;
+mod patch_schema;
 pub(crate) mod task;

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+use super::patch_schema::TargetPatch;
 use crate::api::base::body::{self, maybe_object, object};
 use crate::api::base::dto::{RetryDto, when};
 use crate::api::base::hidden::unmask;
@@ -24,14 +25,14 @@ fn raw<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Patch {
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     due_at: Option<Time>,
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<Span>,
     /// Merged into the target, as of a new task. `http` takes the place of `invoke`, and the other way
     /// round.
     #[serde(deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
+    #[schema(value_type = Option<TargetPatch>)]
     target: Option<Box<RawValue>>,
     /// Merged likewise; one `backoff` takes the place of another.
     #[serde(deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
@@ -87,7 +88,13 @@ impl Patch {
         let fault = |_| Problem::new(Kind::Fault, "the stored task cannot be read");
         let now = serde_json::to_string(&Given::of(spec)?).map_err(fault)?;
         let now = Members::read(&now)?.given().to_string();
-        let patch = serde_json::to_string(&self).map_err(fault)?;
+        // The due time is not part of the spec.
+        let patch = Patch {
+            due_at: None,
+            delay: None,
+            ..self
+        };
+        let patch = serde_json::to_string(&patch).map_err(fault)?;
         let given: Given = body::parse(merge(&now, &patch, Part::Task)?.as_bytes())?;
         let mut new = Spec {
             target: given.target.into_target()?,
