@@ -51,6 +51,7 @@ pub use news::{News, Notice, NoticeKind};
 pub use outcome::{Outcome, Refusal, ScheduleBound};
 pub use schedules::definition::{CatchUp, Definition, OverlapPolicy, Version, proof_with};
 pub use schedules::ledger::{Fate, Fire};
+pub(crate) use schedules::schedule::{GROUP_SEPARATOR, split_schedule_id};
 pub use schedules::schedule::{Queued, Running, Schedule, SchedulePause, schedule_id};
 pub use tasks::app::Paused;
 pub use tasks::history::{AttemptEnd, Row, RowKind, Wait};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::model::base::ids::By;
 use crate::model::base::time::Time;
+use crate::model::schedules::schedule::split_schedule_id;
 use crate::model::tasks::history::{Row, RowKind};
 use crate::model::tasks::task::Task;
 
@@ -116,7 +117,10 @@ impl News {
     /// The application; of a schedule its group, in which its tasks are.
     pub fn app(&self) -> &str {
         match self {
-            News::Notice(notice) => notice.name.split('.').next().unwrap_or_default(),
+            News::Notice(notice) => match notice.kind {
+                NoticeKind::AppPaused | NoticeKind::AppResumed => &notice.name,
+                _ => split_schedule_id(&notice.name).0,
+            },
             News::Task(told) => &told.0.key.app,
             News::Retired(told) => &told.0.key.app,
         }

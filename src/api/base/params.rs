@@ -7,11 +7,10 @@ use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use super::problem::Problem;
 use crate::model::limits::{PAGE_DEFAULT, PAGE_MAX};
-use crate::model::{Key, Span, Time, schedule_id};
+use crate::model::{Key, Span, Time};
 
 /// The query parameters of one request.
 #[derive(Clone, Debug, Default)]
@@ -151,18 +150,6 @@ impl<S: Send + Sync> FromRequestParts<S> for TaskKey {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<TaskKey, Problem> {
         let Path((app, id)) = Path::<(String, String)>::from_request_parts(parts, state).await?;
         Ok(TaskKey(Key::new(&app, &id)?))
-    }
-}
-
-/// `{id}` of a path, with its group.
-pub struct ScheduleId(pub Arc<str>);
-
-impl<S: Send + Sync> FromRequestParts<S> for ScheduleId {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<ScheduleId, Problem> {
-        let Path(id) = Path::<String>::from_request_parts(parts, state).await?;
-        Ok(ScheduleId(schedule_id(&id)?))
     }
 }
 

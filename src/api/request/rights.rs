@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::Api;
 use crate::api::base::problem::{Kind, Problem};
-use crate::model::{By, Event, Replace, Spec, Time};
+use crate::model::{By, Event, Replace, Spec, Time, split_schedule_id};
 use crate::state::Memo;
 
 /// What the names of their memos begin with.
@@ -207,11 +207,7 @@ fn sender(event: &Event) -> Option<&By> {
 
 /// The applications of what such an event changes; none: it belongs to no application.
 fn apps(event: &Event) -> Vec<Arc<str>> {
-    // A schedule is named `group.name`, and its runs belong to the group.
-    let group = |id: &str| -> Arc<str> {
-        let group = id.split_once('.').map_or(id, |(group, _)| group);
-        group.into()
-    };
+    let group = |id: &str| -> Arc<str> { split_schedule_id(id).0.into() };
     let (app, spec): (Arc<str>, &[u8]) = match event {
         Event::Submit(e) | Event::Replace(Replace { submit: e }) => (e.key.app.clone(), &e.spec),
         Event::Change(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),

@@ -19,7 +19,7 @@ use crate::api::request::auth::Principal;
 use crate::api::request::write::{at_index, json};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{By, DeleteSchedule, Event, Outcome, PauseSchedule, Refusal, Schedule};
-use crate::model::{Span, Time};
+use crate::model::{Span, Time, split_schedule_id};
 use crate::raft::{Busy, Class, Decided};
 
 /// Schedules whose events go to the log together.
@@ -105,8 +105,8 @@ impl ScheduleFilter {
     }
 
     fn takes(&self, s: &Schedule, now: Time) -> Result<bool, Problem> {
-        let group = s.id.split_once('.').map(|(group, _)| group);
-        if self.group.is_some() && self.group.as_deref() != group {
+        let (group, _) = split_schedule_id(&s.id);
+        if self.group.as_deref().is_some_and(|wanted| wanted != group) {
             return Ok(false);
         }
         if self.id.as_deref().is_some_and(|part| !s.id.contains(part)) {

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::dto::ScheduleDto;
+use super::id::candidate_ids;
 use super::plan::Context;
 use crate::api::base::hidden::unmask;
 use crate::api::base::params::Params;
@@ -10,7 +11,7 @@ use crate::api::base::problem::{Answer, Problem};
 use crate::api::request::Api;
 use crate::api::request::write::{json, unasked};
 use crate::calendar::{Plan, compare};
-use crate::model::{Definition, Schedule, Span, Spec, Time, Version, schedule_id};
+use crate::model::{Definition, Schedule, Span, Spec, Time, Version};
 
 /// How far a dry run looks into the past and the future unless it is told.
 const DRY_RUN: Span = Span::days(30);
@@ -49,7 +50,7 @@ impl Api {
         known: Option<&Version>,
     ) -> Result<(Definition, Plan, Spec), Problem> {
         if let Some(other) = &dto.id
-            && *schedule_id(other)? != *id
+            && !candidate_ids(other)?.contains(&id.into())
         {
             let reason =
                 format!("`id` is {other:?}, but the path says {id:?}; an id cannot be changed");

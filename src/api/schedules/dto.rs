@@ -23,7 +23,7 @@ use crate::model::{CatchUp, Definition, OverlapPolicy, Placement, Span, Spec, Ti
 #[serde(deny_unknown_fields)]
 pub struct ScheduleDto {
     /// `group.name`, or `name` in the group `DEFAULT`. Its runs are tasks of the application that is
-    /// called like the group.
+    /// called like the group. Write `group@name` if the group contains a dot.
     #[schema(example = "shop.report")]
     pub id: Option<String>,
     /// Unix cron (5 fields), Quartz (6 or 7), `@daily` and its like, `@every 90s`.

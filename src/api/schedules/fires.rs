@@ -8,14 +8,16 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::audit::{Audit, GRACE, audit};
+use super::id::ScheduleId;
 use super::view::totals;
-use crate::api::base::params::{Params, ScheduleId};
+use crate::api::base::params::Params;
 use crate::api::base::problem::{Answer, Problem};
 use crate::api::request::Api;
+use crate::api::request::auth::Principal;
 use crate::api::request::write::{json, unasked};
 use crate::api::tasks::history::{AttemptView, attempts_of};
 use crate::calendar::tz_version;
-use crate::model::{Cause, Fate, Fire, Schedule, Time, schedule_id};
+use crate::model::{Cause, Fate, Fire, Schedule, Time};
 use crate::raft::Cluster;
 
 /// A line of the ledger: what became of an occurrence.
@@ -199,9 +201,9 @@ pub async fn fires(
 #[utoipa::path(get, path = "/v1/runs", tag = "schedules", params(
     ("schedule" = Option<String>, Query), ("limit" = Option<u32>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The last runs", body = ScheduleRuns)))]
-pub async fn runs(State(api): State<Arc<Api>>, params: Params) -> Answer {
+pub async fn runs(State(api): State<Arc<Api>>, Principal(by): Principal, params: Params) -> Answer {
     let limit = params.limit()?;
-    let only = params.get("schedule").map(schedule_id).transpose()?;
+    let only = api.schedule_filter(&params, &by).await?;
     let cluster = api.reading(params.local_read()?).await?;
     let schedules = schedules_of(cluster, only.as_deref());
     let mut last: Vec<(u64, Time, &Schedule, &Fire)> = Vec::new();
@@ -242,8 +244,12 @@ pub(super) fn schedules_of(cluster: &Cluster, only: Option<&str>) -> Vec<Arc<Sch
     ("to" = Option<String>, Query, description = "a few seconds ago by default, and at most"),
     ("schedule" = Option<String>, Query),
 ), responses((status = 200, description = "`differences`: 0 is proof", body = AuditView)))]
-pub async fn audit_ledger(State(api): State<Arc<Api>>, params: Params) -> Answer {
-    let only = params.get("schedule").map(schedule_id).transpose()?;
+pub async fn audit_ledger(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    params: Params,
+) -> Answer {
+    let only = api.schedule_filter(&params, &by).await?;
     let from = params.time("from")?.unwrap_or(Time(0));
     let cluster = api.reading(false).await?;
     let latest = Time(cluster.common_time().0.saturating_sub(GRACE.0));

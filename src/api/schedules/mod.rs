@@ -7,6 +7,7 @@ pub(crate) mod coming;
 pub(crate) mod define;
 pub(crate) mod dto;
 pub(crate) mod fires;
+mod id;
 pub(crate) mod next;
 pub(crate) mod observed;
 pub(crate) mod patch;

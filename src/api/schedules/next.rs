@@ -6,9 +6,10 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::fires::schedules_of;
+use super::id::ScheduleId;
 use super::observed::Calendars;
 use super::plan::plan_of;
-use crate::api::base::params::{Params, ScheduleId};
+use crate::api::base::params::Params;
 use crate::api::base::problem::Answer;
 use crate::api::request::Api;
 use crate::api::request::write::{json, unasked};

@@ -6,10 +6,11 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 
 use super::dto::ScheduleDto;
+use super::id::ScheduleId;
 use super::view::{ScheduleView, defined};
 use crate::api::base::body::{self, Json};
 use crate::api::base::merge::{Members, Part, merge};
-use crate::api::base::params::{Params, ScheduleId};
+use crate::api::base::params::Params;
 use crate::api::base::problem::{Answer, Problem};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::fires::FireView;
+use super::id::ScheduleId;
 use crate::api::base::body::Json;
-use crate::api::base::params::ScheduleId;
 use crate::api::base::problem::{Answer, Problem};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;

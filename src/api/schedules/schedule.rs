@@ -10,17 +10,17 @@ use utoipa::ToSchema;
 use super::bulk::ScheduleFilter;
 use super::dto::ScheduleDto;
 use super::fires::FireView;
+use super::id::ScheduleId;
 use super::observed::Calendars;
 use super::plan::plan_of;
 use super::view::{ScheduleView, Versions, shown, versions};
 use crate::api::base::body::{Json, OrDefault};
 use crate::api::base::dto::PauseRequest;
-use crate::api::base::params::{Params, ScheduleId};
+use crate::api::base::params::Params;
 use crate::api::base::problem::{Answer, Problem};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::write::{at_index, json, unasked};
-use crate::model::schedule_id;
 use crate::model::{DeleteSchedule, Event, Outcome, PauseSchedule, PutSchedule, Schedule};
 use crate::raft::Class;
 
@@ -65,7 +65,8 @@ pub async fn create(
     Json(dto): Json<ScheduleDto>,
 ) -> Answer {
     let missing = || Problem::invalid("`id` is missing; write group.name");
-    let id = schedule_id(dto.id.as_deref().ok_or_else(missing)?)?;
+    let id = dto.id.as_deref().ok_or_else(missing)?;
+    let id = api.new_schedule_id(id, &by).await?;
     let definition = api.created(dto, &id)?;
     let location = [(header::LOCATION, format!("/v1/schedules/{id}"))];
     let event = PutSchedule {

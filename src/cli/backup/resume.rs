@@ -9,7 +9,7 @@ use super::restore::BY;
 use crate::cli::client::{Server, path};
 use crate::cli::output::{line, say, text};
 use crate::model::limits::PAGE_MAX;
-use crate::model::{Clock as _, Span, Time};
+use crate::model::{Clock as _, Span, Time, split_schedule_id};
 use crate::node::SystemClock;
 use crate::queue::Rate;
 
@@ -199,7 +199,7 @@ async fn restored_schedules(server: &Server) -> Result<BTreeMap<String, Vec<Stri
         let listed = page["schedules"].as_array().into_iter().flatten();
         for schedule in listed.filter(|schedule| schedule["paused"]["by"] == BY) {
             let id = text(schedule, "id");
-            let app = id.split('.').next().unwrap_or_default().to_owned();
+            let app = split_schedule_id(&id).0.to_owned();
             found.entry(app).or_default().push(id);
         }
         cursor = page["next"].as_str().map(str::to_owned);

@@ -28,7 +28,8 @@ pub async fn show(
     Path(id): Path<String>,
     Query(asked): Query<Fields>,
 ) -> Response {
-    let heading = html! { span.soft { (group(&id)) "." } wbr; (id.split_once('.').map_or(id.as_str(), |(_, name)| name)) };
+    let (_, name) = crate::model::split_schedule_id(&id);
+    let heading = html! { span.soft { (id.strip_suffix(name).unwrap_or_default()) } wbr; (name) };
     let body = body(&visitor, &id, &asked).await;
     titled(&visitor, &id, &heading, body)
 }
@@ -49,6 +50,8 @@ async fn body(visitor: &Visitor, id: &str, asked: &Fields) -> Asked<Markup> {
         client.read(&lines),
         client.read(&history),
     )?;
+    // The address may have another spelling of the id, which does not show the group.
+    let id = schedule["id"].as_str().unwrap_or(id);
     let zone = text(&next, "zone");
     let base = format!("/ui/schedules/{}", encoded(id));
     let drawn = Drawn {

@@ -39,7 +39,7 @@ pub fn button(visitor: &Visitor, id: &str, name: &str, verb: &str) -> Markup {
 
 /// The application of its runs.
 pub fn group(id: &str) -> &str {
-    id.split_once('.').map_or(id, |(group, _)| group)
+    crate::model::split_schedule_id(id).0
 }
 
 async fn body(visitor: &Visitor, asked: &Fields) -> Asked<Markup> {

@@ -111,10 +111,7 @@ impl Schedule {
 
     /// The task that an occurrence becomes.
     pub fn key(&self, version: u32, planned: Time, cause: Cause, tag: Option<&str>) -> Key {
-        let (group, name) = self
-            .id
-            .split_once('.')
-            .unwrap_or((SCHEDULE_GROUP_DEFAULT, &self.id));
+        let (group, name) = split_schedule_id(&self.id);
         let id = match (cause, tag) {
             (Cause::Manual, Some(tag)) => format!("{name}:run:{tag}"),
             (Cause::Backfill, Some(tag)) => format!("{name}:{tag}:{}", planned.0),
@@ -200,14 +197,23 @@ impl Schedule {
     }
 }
 
-/// Checks `group.name`, or `name` in the default group, and returns it with its group.
+/// Ends a group that contains dots: `com.acme@nightly`. No stored id has it below feature level 8.
+pub(crate) const GROUP_SEPARATOR: char = '@';
+
+/// Splits a schedule id into its group, which is the application of its runs, and its name.
+pub(crate) fn split_schedule_id(id: &str) -> (&str, &str) {
+    id.split_once(GROUP_SEPARATOR)
+        .or_else(|| id.split_once('.'))
+        .unwrap_or((SCHEDULE_GROUP_DEFAULT, id))
+}
+
+/// Checks `group.name`, `group@name`, or `name` in the default group. Returns the canonical id, which has
+/// `@` only if the group contains a dot.
 ///
 /// # Errors
 /// A part is empty, too long, or has characters that an id may not have.
 pub fn schedule_id(text: &str) -> Result<Arc<str>, IdError> {
-    let (group, name) = text
-        .split_once('.')
-        .unwrap_or((SCHEDULE_GROUP_DEFAULT, text));
+    let (group, name) = split_schedule_id(text);
     // What tasks are called by must be a key.
     Key::new(group, name)?;
     if name.len() > SCHEDULE_NAME_BYTES_MAX {
@@ -217,7 +223,12 @@ pub fn schedule_id(text: &str) -> Result<Arc<str>, IdError> {
             max: SCHEDULE_NAME_BYTES_MAX,
         });
     }
-    Ok(format!("{group}.{name}").into())
+    let separator = if group.contains('.') {
+        GROUP_SEPARATOR
+    } else {
+        '.'
+    };
+    Ok(format!("{group}{separator}{name}").into())
 }
 
 #[cfg(test)]

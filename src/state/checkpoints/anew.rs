@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{
     Again, Batch, By, Epoch, Event, Fence, Key, Level, PauseSchedule, Paused, Schedule, Seq, Span,
-    Stage, Task, Time, all_that_follow, is_fetched,
+    Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
 };
 use crate::state::fold::State;
 use crate::state::fold::hold::RESTORE_MEMO;
@@ -186,14 +186,13 @@ impl Inventory {
         if schedule.paused.is_none() {
             self.report.schedules.push(schedule.clone());
         }
-        if let Some((app, name)) = schedule.id.split_once('.') {
-            let run = Key {
-                app: app.into(),
-                id: name.into(),
-            };
-            for version in &schedule.versions {
-                self.add_chain(&run, &version.definition.task);
-            }
+        let (app, name) = split_schedule_id(&schedule.id);
+        let run = Key {
+            app: app.into(),
+            id: name.into(),
+        };
+        for version in &schedule.versions {
+            self.add_chain(&run, &version.definition.task);
         }
     }
 
