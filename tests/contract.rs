@@ -15,6 +15,7 @@ mod contract {
     mod bulk;
     mod calendars;
     mod callbacks;
+    mod caller;
     mod chains;
     mod commands;
     mod complete;
@@ -34,9 +35,11 @@ mod contract {
     mod past;
     mod pressure;
     mod queues;
+    mod revocation;
     mod schedule;
     mod schedule_changes;
     mod schedule_text;
+    mod scope;
     mod served;
     mod shards;
     mod shown;
