@@ -91,6 +91,11 @@ seeded-bugs *names:
 jepsen-ledger:
     cargo test --test jepsen-style sums -- --ignored --exact --nocapture
 
+# Compatibility with the release. Needs cargo-semver-checks.
+compat:
+    tests/all --test compat
+    cargo semver-checks --baseline-rev 58f1d21 --release-type minor --default-features
+
 # Licences, advisories and bans of the dependencies.
 deny:
     cargo deny check

@@ -1,0 +1,22 @@
+//! Checks that this build is compatible with release 58f1d21. See "Compatibility" in `docs/testing.md`.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod cli;
+mod metrics;
+mod openapi;
+mod rust_api;
+mod settings;
+mod surface;
+
+use std::path::Path;
+
+use support::node::Node;
+
+/// Starts a single node with a settings file, which is written to `dir`.
+fn start_node(dir: &Path, config: &str) -> Node {
+    let file = dir.join("horolog.toml");
+    std::fs::write(&file, config).unwrap();
+    Node::single(&[("HOROLOG_CONFIG", file.to_str().unwrap())])
+}
