@@ -63,6 +63,14 @@ bugs! {
     /// A snapshot leaves out the histories of tasks that have left.
     SnapshotDropsHistory = "snapshot-drops-history",
 
+    // Worker leases.
+    /// A restarted queue owner grants leases before it has applied the tail of the log.
+    LeaseGrantedTwice = "lease-granted-twice",
+    /// The per-key concurrency limit is not checked.
+    KeyLimitIgnored = "key-limit-ignored",
+    /// Cancelling a leased task frees its key while the worker may still be running it.
+    CancelFreesKey = "cancel-frees-key",
+
     // The fold.
     /// What the fold does follows the order of a hash map, which differs from node to node.
     HashedOrder = "hash-map-order",

@@ -353,7 +353,7 @@ fn queues(cluster: &Cluster, now: Time) -> Vec<Metric> {
         names.dedup();
         let figures = names.into_iter().take(QUEUES_SHOWN).map(|name| {
             let inside = state.queue(name);
-            let counts = inside.map_or([0, 0], |q| [q.ready() as u64, q.leased().len() as u64]);
+            let counts = inside.map_or([0, 0], |q| [q.ready() as u64, q.slots_used() as u64]);
             let oldest = inside.and_then(|inside| inside.next(None));
             let age = oldest.map_or(0.0, |at| now.since(at).std().as_secs_f64());
             (name.to_owned(), counts, age)

@@ -25,6 +25,7 @@ pub struct Part {
     running: Running,
     reporter: JoinHandle<()>,
     stop_reporter: CancellationToken,
+    keeper: JoinHandle<()>,
     stop_keeper: CancellationToken,
 }
 
@@ -57,13 +58,14 @@ impl Part {
         let executor = executor.context("the executor was not started")?;
         executor.meet(Arc::new(rim::ClusterOthers(cluster.downgrade())));
         let stop_keeper = CancellationToken::new();
-        queue::keep(&cluster, keeps, stop_keeper.clone());
+        let keeper = tokio::spawn(queue::keep(&cluster, keeps, stop_keeper.clone()));
         Ok(Part {
             cluster,
             executor,
             running,
             reporter,
             stop_reporter,
+            keeper,
             stop_keeper,
         })
     }
@@ -75,8 +77,10 @@ impl Part {
 
     /// Hands over what it holds and ends; loses nothing.
     pub async fn stop(self) {
-        self.running.hand_over(HAND_OVER_WITHIN).await;
+        // First, so that the last leases reach their workers while the peer connections are still open.
         self.stop_keeper.cancel();
+        let _ = self.keeper.await;
+        self.running.hand_over(HAND_OVER_WITHIN).await;
         self.executor.stop(FINISH_WITHIN).await;
         self.stop_reporter.cancel();
         if tokio::time::timeout(FINISH_WITHIN, self.reporter)

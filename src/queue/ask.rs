@@ -1,143 +1,146 @@
-//! Asking the keepers of queues, wherever they are.
+//! Requests to the owners of queues.
 
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
-use super::questions::{Answer, Extended, Fetch, Given, Kept, Question, Seen};
-use crate::model::{Clock, Fence, NodeId, Seq, Time};
+use super::questions::{Answer, Extended, Kept, Question, Seen};
+use super::{AttemptId, RETRY_DELAY, sleep};
+use crate::model::{NodeId, Time};
 use crate::raft::Cluster;
 
-/// An answer takes so long at most, beside what was to be waited for.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Between two tries to find the keeper of a queue while it changes.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Who waits at several keepers asks each of them anew after so long.
-const HINTED_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout of a request, on top of the time that it asks the owner to wait.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A worker has said goodbye, and asks all the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gone;
+/// A request to a queue's owner failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("node {node}, which owns the queue, is unavailable: {reason}")]
+pub struct OwnerUnavailable {
+    node: NodeId,
+    reason: String,
+}
 
-/// Gets tasks for a worker, from whichever nodes keep its queues; waits as long as it says.
-///
-/// # Errors
-/// The worker has said goodbye.
-pub async fn fetch(cluster: &Cluster, clock: &dyn Clock, fetch: Fetch) -> Result<Vec<Given>, Gone> {
-    let end = clock.steady() + fetch.wait.std();
-    loop {
-        let asked = clock.steady();
-        let left = end.saturating_sub(asked);
-        let keepers = keepers(cluster, &fetch.queues);
-        let one = keepers.len() == 1;
-        let ask_for = |(node, queues): (NodeId, Vec<Arc<str>>), max: u32, wait: Duration| {
-            let fetch = Fetch {
-                queues,
-                max,
-                wait: wait.into(),
-                ..fetch.clone()
-            };
-            ask(cluster, node, Question::Fetch(fetch), wait)
-        };
-        let mut given: Vec<Given> = Vec::new();
-        for keeper in keepers.clone() {
-            let missing = fetch.max - given.len() as u32;
-            let wait = if one { left } else { Duration::ZERO };
-            match ask_for(keeper, missing, wait).await {
-                Ok(Answer::Given(more)) => given.extend(more),
-                Ok(Answer::Gone) => return Err(Gone),
-                _ => {}
-            }
-            if given.len() as u32 >= fetch.max {
-                break;
-            }
-        }
-        let left = end.saturating_sub(clock.steady());
-        if !given.is_empty() || left.is_zero() {
-            return Ok(given);
-        }
-        if !one {
-            // Whoever has something first; it is fetched by the next turn.
-            let wait = left.min(HINTED_WITHIN);
-            let hints = keepers
-                .into_iter()
-                .map(|keeper| Box::pin(ask_for(keeper, 0, wait)));
-            let _ = futures::future::select_all(hints).await;
-        }
-        if clock.steady().saturating_sub(asked) < AGAIN_AFTER {
-            #[allow(clippy::disallowed_methods)] // Until the queue has a keeper again.
-            tokio::time::sleep(AGAIN_AFTER.min(left)).await;
-        }
+impl OwnerUnavailable {
+    fn unexpected(node: NodeId) -> OwnerUnavailable {
+        let reason = "unexpected response".into();
+        OwnerUnavailable { node, reason }
     }
 }
 
-/// The nodes that keep these queues, in the order of the queues, each with its own.
-fn keepers(cluster: &Cluster, queues: &[Arc<str>]) -> Vec<(NodeId, Vec<Arc<str>>)> {
-    let mut keepers: Vec<(NodeId, Vec<Arc<str>>)> = Vec::new();
+/// Groups items by the owner of their queue, in order of first appearance.
+pub(super) fn by_owner<T>(
+    cluster: &Cluster,
+    items: impl IntoIterator<Item = T>,
+    queue_of: impl Fn(&T) -> &Arc<str>,
+) -> Vec<(NodeId, Vec<T>)> {
+    let mut groups: Vec<(NodeId, Vec<T>)> = Vec::new();
     cluster.state().read(|state| {
-        for queue in queues {
-            let keeper = state.keeper(queue);
-            match keepers.iter_mut().find(|(node, _)| *node == keeper) {
-                Some((_, queues)) => queues.push(queue.clone()),
-                None => keepers.push((keeper, vec![queue.clone()])),
+        for item in items {
+            let owner = state.keeper(queue_of(&item));
+            match groups.iter_mut().find(|(node, _)| *node == owner) {
+                Some((_, group)) => group.push(item),
+                None => groups.push((owner, vec![item])),
             }
         }
     });
-    keepers
+    groups
 }
 
-/// Extends leases at a keeper; `None`: the worker has it no more.
+/// Extends leases and returns their new deadlines, or `None` for a lease that has ended. Retries briefly, in
+/// case a queue is changing owner.
 ///
 /// # Errors
-/// It cannot be asked; nothing is known of the leases.
+/// An owner is unavailable; some of the leases may have been extended.
 pub async fn extend(
     cluster: &Cluster,
-    node: NodeId,
     worker: Arc<str>,
     leases: Vec<Extended>,
-) -> Result<Vec<Option<Time>>, String> {
-    let question = Question::Extend { worker, leases };
-    match ask(cluster, node, question, Duration::ZERO).await? {
-        Answer::Extended(until) => Ok(until),
-        _ => Err(UNFIT.into()),
+) -> Result<Vec<Option<Time>>, OwnerUnavailable> {
+    let started = Instant::now();
+    loop {
+        match try_extend(cluster, &worker, &leases).await {
+            Err(_) if started.elapsed() < RESPONSE_TIMEOUT => sleep(RETRY_DELAY).await,
+            result => return result,
+        }
     }
 }
 
-/// Ends what a worker waits for at a node; returns the attempts that it has from there.
+async fn try_extend(
+    cluster: &Cluster,
+    worker: &Arc<str>,
+    leases: &[Extended],
+) -> Result<Vec<Option<Time>>, OwnerUnavailable> {
+    let mut deadlines = vec![None; leases.len()];
+    let numbered = leases.iter().cloned().enumerate();
+    for (node, group) in by_owner(cluster, numbered, |(_, lease)| &lease.queue) {
+        let (positions, leases): (Vec<usize>, _) = group.into_iter().unzip();
+        let worker = worker.clone();
+        let question = Question::Extend { worker, leases };
+        let Answer::Extended(extended) = ask(cluster, node, question, Duration::ZERO).await? else {
+            return Err(OwnerUnavailable::unexpected(node));
+        };
+        for (position, deadline) in positions.into_iter().zip(extended) {
+            deadlines[position] = deadline;
+        }
+    }
+    Ok(deadlines)
+}
+
+/// Has the owners store the progress that they have buffered for these attempts, each given with its queue.
+/// Best effort: an unavailable owner must not keep a worker from settling.
+pub async fn save_progress(cluster: &Cluster, attempts: Vec<(Arc<str>, AttemptId)>) {
+    let groups = by_owner(cluster, attempts, |(queue, _)| queue);
+    let requests = groups.into_iter().map(|(node, group)| {
+        let question = Question::SaveProgress(group.into_iter().map(|(_, id)| id).collect());
+        ask(cluster, node, question, Duration::ZERO)
+    });
+    futures::future::join_all(requests).await;
+}
+
+/// Deregisters a worker at one node and returns the leases that it holds there. Unless `apps` is empty, only
+/// polls and leases of those applications are affected.
 ///
 /// # Errors
-/// The node cannot be asked.
+/// The node is unavailable.
 pub async fn leave(
     cluster: &Cluster,
     node: NodeId,
     worker: Arc<str>,
-) -> Result<Vec<(Seq, Fence)>, String> {
-    match ask(cluster, node, Question::Leave(worker), Duration::ZERO).await? {
+    apps: Vec<Arc<str>>,
+) -> Result<Vec<AttemptId>, OwnerUnavailable> {
+    let question = match apps.is_empty() {
+        true => Question::Leave(worker),
+        false => Question::LeaveScoped { worker, apps },
+    };
+    match ask(cluster, node, question, Duration::ZERO).await? {
         Answer::Left(leases) => Ok(leases),
-        _ => Err(UNFIT.into()),
+        _ => Err(OwnerUnavailable::unexpected(node)),
     }
 }
 
-/// The workers that have asked a node lately, and how the queues stand that it keeps.
+/// The workers that a node has seen recently, and the status of the queues that it owns.
 ///
 /// # Errors
-/// The node cannot be asked.
-pub async fn look(cluster: &Cluster, node: NodeId) -> Result<(Vec<Seen>, Vec<Kept>), String> {
+/// The node is unavailable.
+pub async fn look(
+    cluster: &Cluster,
+    node: NodeId,
+) -> Result<(Vec<Seen>, Vec<Kept>), OwnerUnavailable> {
     match ask(cluster, node, Question::Look, Duration::ZERO).await? {
         Answer::Seen(workers, queues) => Ok((workers, queues)),
-        _ => Err(UNFIT.into()),
+        _ => Err(OwnerUnavailable::unexpected(node)),
     }
 }
 
-const UNFIT: &str = "the answer does not fit the question";
-
-/// The answer of a node, which may take `wait`.
-async fn ask(
+/// Sends one request, which the node may hold for `wait`.
+pub(super) async fn ask(
     cluster: &Cluster,
     node: NodeId,
     question: Question,
     wait: Duration,
-) -> Result<Answer, String> {
+) -> Result<Answer, OwnerUnavailable> {
     let question = crate::model::encode(&question);
-    let answer = cluster.ask(node, question, wait + ANSWER_WITHIN).await?;
-    crate::model::decode(&answer).map_err(|e| e.to_string())
+    let answer = cluster.ask(node, question, wait + RESPONSE_TIMEOUT).await;
+    let answer = answer.map_err(|reason| OwnerUnavailable { node, reason })?;
+    crate::model::decode(&answer).map_err(|_| OwnerUnavailable::unexpected(node))
 }

@@ -1,64 +1,79 @@
-//! Queues: who hands tasks to workers.
+//! Worker queues: leasing tasks to workers that poll for them.
 //!
 //! ```text
-//! worker ─► any node ─► the queue's keeper: whose turn, within which limits ─► Lease ─► log ─► worker
-//!              │                                └─ extends, and who has fallen silent
-//!              └──────► the log: how it ended
+//! worker ─► any node ─► queue owner: pick tasks within the limits ─► Lease ─► log ─► worker
+//!              │             └─ extensions and lease expiry
+//!              └──────► log: the outcome
 //! ```
 //!
-//! What is ready and what is leased is in the state, on every node. The *keeper* of a queue is the node that
-//! owns the shard into which its name falls. It alone hands out, so that limits are exact; but the log
-//! decides, and a node that is keeper no more gets nothing through. What only the keeper knows may be lost
-//! with it: when leases were last extended (they all begin anew), and how much of a rate is used up (then
-//! nothing is saved up).
+//! Ready and leased tasks are replicated state. The *owner* of a queue (`State::keeper`) is the node that owns
+//! the shard of the queue's name. Only the owner proposes leases, which keeps limits exact, and the state
+//! machine rejects a lease from any other node. Lease deadlines and rate limit buckets live in the owner's
+//! memory; a new owner starts both conservatively.
 //!
-//! * **A lease is in the log before the worker has it.** So no loss of a node makes two workers have one
-//!   attempt, or a limit be exceeded.
-//! * **On time.** A worker that waits is given a task a moment before its instant, and gets it then.
-//! * **In rounds** (`rounds.rs`): each serves all workers that wait, with one entry in the log, and none
-//!   waits for the one before.
-//!
-//! ```text
-//! ask.rs     finds the keeper          settings.rs  the limits of a queue
-//! turns.rs   who may have what         rates.rs     counts what a rate allows
-//! held.rs    what workers have         ends.rs      who has fallen silent, what came too late
-//! ```
+//! | file | job |
+//! |---|---|
+//! | `long_poll.rs`, `ask.rs` | requests to the owners, from the node that the worker is connected to |
+//! | `questions.rs`, `serve.rs` | those messages, and their handlers |
+//! | `rounds.rs`, `turns.rs`, `rates.rs` | matching polls with ready tasks, within the limits in `settings.rs` |
+//! | `grant.rs` | committing leases; why an attempt has one holder |
+//! | `leases.rs`, `expiry.rs` | lease deadlines; why a lease lasts as long as the worker was told |
+//! | `workers.rs` | recently seen and deregistered workers |
 
 mod ask;
-mod ends;
-mod held;
+mod expiry;
+mod grant;
+mod leases;
+mod long_poll;
 mod questions;
 mod rates;
 mod rounds;
+mod serve;
 mod settings;
 mod turns;
+mod workers;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-use crate::model::{Clock, NodeId};
-use crate::raft::{Cluster, Desk, WeakCluster};
-use held::Held;
-use questions::{Answer, Question};
+use crate::model::{Clock, Fence, NodeId, Seq};
+use crate::raft::{Cluster, WeakCluster};
+use leases::LeaseTable;
 use rates::Rates;
 use rounds::Waiting;
 use turns::Pending;
+use workers::Workers;
 
-pub use ask::{Gone, extend, fetch, leave, look};
+pub use ask::{OwnerUnavailable, extend, leave, look, save_progress};
+pub use grant::release_event;
+pub use long_poll::{Claimed, Gone, fetch};
 pub use questions::{Extended, Fetch, Given, Kept, Seen};
 pub use settings::{Hold, KeyLimits, Limits, PerKey, QueueSettings, Rate, memo_of, settings_of};
 
-/// Why an attempt is handed out again that its worker did not want to end; explanations show it.
+/// The cause recorded when a lease is released without counting an attempt.
 pub const GIVEN_BACK: &str = "given back";
 
-/// What this node knows as the keeper of queues.
+/// Delay between retries while there is no leader or a queue is changing owner.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a stopping node waits for lease proposals in flight.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// One attempt of one task.
+pub type AttemptId = (Seq, Fence);
+
+/// The owner's in-memory state. Locked before the replicated state, never after it.
 #[derive(Default)]
 struct Known {
     waiting: Waiting,
-    held: Held,
+    leases: LeaseTable,
+    workers: Workers,
     rates: Rates,
     pending: Pending,
+    /// When the last successful read barrier started, on the monotonic clock.
+    synced_at: Option<Duration>,
 }
 
 struct Inner {
@@ -66,92 +81,68 @@ struct Inner {
     clock: Arc<dyn Clock>,
     cluster: WeakCluster,
     known: Mutex<Known>,
-    /// Somebody has begun to wait, or is gone.
+    /// Starts a round.
     wake: Notify,
+    /// Grants in flight, and the signal that aborts them.
+    grants: TaskTracker,
+    abort: CancellationToken,
 }
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Applies everything committed before the call, and returns the time of the call.
+    async fn sync(&self, cluster: &Cluster) -> Option<Duration> {
+        let started = Some(self.clock.steady());
+        cluster.barrier().await.ok()?;
+        let mut known = self.lock();
+        known.synced_at = known.synced_at.max(started);
+        started
+    }
+
+    /// Finishes the grants in flight and stores unsaved progress, so that a graceful stop loses neither.
+    async fn drain(&self) {
+        self.lock().waiting.close();
+        self.grants.close();
+        self.grants.wait().await;
+        if let Some(cluster) = self.cluster.upgrade() {
+            let reports = self.lock().leases.all_progress();
+            self.store_progress(&cluster, reports).await;
+        }
+    }
 }
 
-/// Keeps queues until it is stopped, and answers those who ask about them.
-pub fn keep(cluster: &Cluster, clock: Arc<dyn Clock>, stop: CancellationToken) {
+/// Registers this node as a queue owner. The returned future serves its queues until `stop`.
+pub fn keep(
+    cluster: &Cluster,
+    clock: Arc<dyn Clock>,
+    stop: CancellationToken,
+) -> impl Future<Output = ()> + use<> {
     let inner = Arc::new(Inner {
         node: cluster.node(),
         clock,
         cluster: cluster.downgrade(),
         known: Mutex::default(),
         wake: Notify::new(),
+        grants: TaskTracker::new(),
+        abort: CancellationToken::new(),
     });
-    cluster.open_desk(inner.clone());
-    tokio::spawn(async move {
+    cluster.open_desk(Arc::new(serve::Handler(inner.clone())));
+    async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = inner.clone().run() => {}
+            () = inner.run_rounds() => {}
+            () = inner.run_expiry() => {}
         }
-        // Whoever waits here hears that there is nothing more.
-        inner.lock().waiting.clear();
-    });
-}
-
-impl Desk for Inner {
-    fn answer(
-        &self,
-        question: Vec<u8>,
-    ) -> futures::future::BoxFuture<'static, Result<Vec<u8>, String>> {
-        let question = crate::model::decode::<Question>(&question);
-        let answered = question.map(|question| self.begin(question));
-        Box::pin(async move {
-            let answer = match answered.map_err(|e| e.to_string())? {
-                Begun::Now(answer) => answer,
-                Begun::Later(answer) => Answer::Given(answer.await.unwrap_or_default()),
-            };
-            Ok(crate::model::encode(&answer))
-        })
+        // Without a quorum nothing can finish; the next owner expires what is left.
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, inner.drain()).await;
+        inner.abort.cancel();
     }
 }
 
-/// An answer, or the promise of one.
-enum Begun {
-    Now(Answer),
-    Later(tokio::sync::oneshot::Receiver<Vec<Given>>),
-}
-
-impl Inner {
-    fn begin(&self, question: Question) -> Begun {
-        let (steady, wall) = (self.clock.steady(), self.clock.wall());
-        let mut known = self.lock();
-        match question {
-            Question::Fetch(fetch) => {
-                if known.held.has_left(&fetch.worker, steady) {
-                    return Begun::Now(Answer::Gone);
-                }
-                known.held.seen(&fetch, wall, steady);
-                if let Some(given) = known.held.repeated(&fetch, (wall, steady)) {
-                    return Begun::Now(Answer::Given(given));
-                }
-                let answer = known.waiting.add(fetch, steady);
-                drop(known);
-                self.wake.notify_one();
-                Begun::Later(answer)
-            }
-            Question::Extend { worker, leases } => {
-                drop(known);
-                Begun::Now(Answer::Extended(self.extend(&worker, leases)))
-            }
-            Question::Leave(worker) => {
-                known.waiting.leave(&worker);
-                let leases = known.held.leave(&worker, steady);
-                drop(known);
-                Begun::Now(Answer::Left(leases))
-            }
-            Question::Look => {
-                let workers = known.held.workers(steady);
-                drop(known);
-                Begun::Now(Answer::Seen(workers, self.kept()))
-            }
-        }
-    }
+#[allow(clippy::disallowed_methods)] // Retry delays and deadlines have no event to wait for.
+async fn sleep(duration: Duration) {
+    tokio::time::sleep(duration).await;
 }

@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
+use super::AttemptId;
 use crate::model::{Fence, Group, Key, Seq, Span, Time};
 
 /// A worker asks for tasks.
@@ -13,7 +14,7 @@ pub struct Fetch {
     pub queues: Vec<Arc<str>>,
     /// It may have tasks of these applications only; none: of any.
     pub apps: Vec<Arc<str>>,
-    /// None: it only wants to hear that there is something.
+    /// Zero makes this a watch: it returns when tasks are ready, and leases none.
     pub max: u32,
     pub wait: Span,
     /// The same request again has the same answer.
@@ -35,6 +36,12 @@ pub struct Given {
     pub started: Time,
     pub until: Time,
     pub group: Option<Group>,
+}
+
+impl Given {
+    pub(super) fn id(&self) -> AttemptId {
+        (self.seq, self.fence)
+    }
 }
 
 /// A lease that is to last on.
@@ -75,6 +82,14 @@ pub(super) enum Question {
     },
     Leave(Arc<str>),
     Look,
+    // Nodes below feature level 8 reject the following; callers treat that like an unavailable node.
+    LeaveScoped {
+        worker: Arc<str>,
+        apps: Vec<Arc<str>>,
+    },
+    /// A response with these leases did not reach the worker.
+    Undelivered(Vec<AttemptId>),
+    SaveProgress(Vec<AttemptId>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -86,4 +101,5 @@ pub(super) enum Answer {
     Extended(Vec<Option<Time>>),
     Left(Vec<(Seq, Fence)>),
     Seen(Vec<Seen>, Vec<Kept>),
+    Done,
 }

@@ -1,62 +1,110 @@
-//! Rounds: what is ready is given to the workers that wait.
+//! Rounds: matching the waiting polls with ready tasks. The leases of a round share one proposal.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::held::FIRST;
+use super::grant::{GRANT_TIMEOUT, Grant};
 use super::questions::{Fetch, Given};
-use super::turns::{AHEAD, Chosen, Next, Turn};
-use super::{GIVEN_BACK, Inner};
-use crate::model::{Again, Event, Time};
-use crate::raft::{Class, Cluster};
+use super::turns::{Next, Turn};
+use super::workers::Workers;
+use super::{Inner, RETRY_DELAY, sleep};
+use crate::bugs::{self, Bug};
+use crate::raft::Cluster;
 use crate::state::Lane;
 
-/// How often it is looked who has fallen silent.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// After a round that the log did not take.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Workers that wait here at most; whoever comes then hears at once that there is nothing.
+/// The longest time between rounds. Changes of settings and ownership take effect within it.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Polls beyond this many get an empty response at once.
 const WAITING_MAX: usize = 10_000;
+/// If no claim follows a wakeup within this time, all watches are woken: the first may have been abandoned.
+pub(super) const WAKEUP_TIMEOUT: Duration = Duration::from_millis(25);
 
-/// A worker that waits.
-struct Poll {
-    fetch: Fetch,
+/// A claim or a watch. Dropping it sends an empty response.
+pub(super) struct Poll {
+    pub fetch: Fetch,
     until: Duration,
-    answer: oneshot::Sender<Vec<Given>>,
+    pub response: oneshot::Sender<Vec<Given>>,
 }
 
-/// Workers that wait, in order.
+impl Poll {
+    /// Whether the requesting node may have stopped waiting for the response.
+    pub fn is_abandoned(&self, now: Duration) -> bool {
+        self.response.is_closed() || now > self.until + GRANT_TIMEOUT
+    }
+}
+
+/// Per queue, the watches that were woken and have not claimed yet, and since when a claim is expected. This
+/// keeps one task from waking every idle worker.
+#[derive(Default)]
+pub(super) struct Wakeups(BTreeMap<Arc<str>, (usize, Duration)>);
+
+impl Wakeups {
+    pub fn unclaimed(&self, queue: &str, now: Duration) -> usize {
+        let recent = self
+            .0
+            .get(queue)
+            .filter(|(_, since)| now < *since + WAKEUP_TIMEOUT);
+        recent.map_or(0, |(count, _)| *count)
+    }
+
+    pub fn add(&mut self, queue: &Arc<str>, now: Duration) {
+        self.0.entry(queue.clone()).or_insert((0, now)).0 += 1;
+    }
+
+    pub fn claimed(&mut self, queue: &str) {
+        if let Some((count, _)) = self.0.get_mut(queue) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    fn sweep(&mut self, now: Duration) {
+        self.0
+            .retain(|_, (count, since)| *count > 0 && now < *since + WAKEUP_TIMEOUT);
+    }
+}
+
+/// Polls in order of arrival.
 #[derive(Default)]
 pub(super) struct Waiting {
     polls: VecDeque<Poll>,
-    /// Whose turn was last, in each queue.
+    closed: bool,
+    pub wakeups: Wakeups,
+    /// The round-robin position in each queue.
     pub turns: HashMap<Arc<str>, Lane>,
 }
 
 impl Waiting {
     pub fn add(&mut self, fetch: Fetch, now: Duration) -> oneshot::Receiver<Vec<Given>> {
-        let (answer, given) = oneshot::channel();
-        if self.polls.len() >= WAITING_MAX {
-            return given;
-        }
+        let (response, receiver) = oneshot::channel();
         let until = now + fetch.wait.std();
-        self.polls.push_back(Poll {
-            fetch,
-            until,
-            answer,
-        });
-        given
+        // A claim leaves with the next round, and is needed for any watch to succeed.
+        if until == now || self.polls.len() < WAITING_MAX {
+            self.push(Poll {
+                fetch,
+                until,
+                response,
+            });
+        }
+        receiver
     }
 
-    /// All of them hear that there is nothing.
-    pub fn clear(&mut self) {
+    pub fn push(&mut self, poll: Poll) {
+        if !self.closed {
+            self.polls.push_back(poll);
+        }
+    }
+
+    /// Completes all present and future polls with an empty response.
+    pub fn close(&mut self) {
+        self.closed = true;
         self.polls.clear();
     }
 
-    pub fn leave(&mut self, worker: &str) {
-        self.polls.retain(|poll| &*poll.fetch.worker != worker);
+    pub fn remove_deregistered(&mut self, workers: &Workers) {
+        self.polls
+            .retain(|poll| !workers.is_deregistered(&poll.fetch));
     }
 
     pub fn by_queue(&self) -> BTreeMap<Arc<str>, u32> {
@@ -69,182 +117,65 @@ impl Waiting {
 }
 
 impl Inner {
-    /// One round after the other, whenever there may be something to hand out.
-    pub(super) async fn run(self: Arc<Self>) {
-        loop {
-            let Some(cluster) = self.cluster.upgrade() else {
-                return;
-            };
-            let pause = self.round(&cluster).await;
-            #[allow(clippy::disallowed_methods)] // Until the next instant, or the end of a wait.
-            let sleep = tokio::time::sleep(pause);
+    pub(super) async fn run_rounds(self: &Arc<Self>) {
+        while let Some(cluster) = self.cluster.upgrade() {
+            // Until it has caught up, a restarted node sees tasks as ready that it has already leased.
+            let caught_up = self.lock().synced_at.is_some() || bugs::on(Bug::LeaseGrantedTwice);
+            if !caught_up && self.sync(&cluster).await.is_none() {
+                self.lock().waiting.polls.clear();
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let (grants, next) = self.choose(&cluster);
+            if !grants.is_empty() {
+                // The next round does not wait for the commit.
+                let (inner, cluster) = (self.clone(), cluster.clone());
+                self.grants.spawn(async move {
+                    inner
+                        .abort
+                        .run_until_cancelled(inner.grant(&cluster, grants))
+                        .await
+                });
+            }
             tokio::select! {
                 () = self.wake.notified() => {}
                 () = cluster.fetchable() => {}
-                () = sleep => {}
+                () = sleep(next.or(ROUND_INTERVAL)) => {}
             }
         }
     }
 
-    /// Returns after which time to look again.
-    async fn round(self: &Arc<Self>, cluster: &Cluster) -> Duration {
-        let over = self.over(cluster);
-        if !over.is_empty() {
-            let _ = decided(cluster, over).await;
-        }
-        let (turns, next) = self.choose(cluster);
-        if !turns.is_empty() {
-            // The next round need not wait for the log.
-            let (inner, cluster) = (self.clone(), cluster.clone());
-            tokio::spawn(async move { inner.hand_out(&cluster, turns).await });
-        }
-        next.or(LOOK_EVERY)
-    }
-
-    /// Chooses who gets what; says also when there may be more.
-    fn choose(&self, cluster: &Cluster) -> (Vec<(Poll, Vec<Chosen>)>, Next) {
+    /// Picks tasks for the waiting polls, and returns when the next round is due.
+    fn choose(&self, cluster: &Cluster) -> (Vec<Grant>, Next) {
         let now = (self.clock.wall(), self.clock.steady());
         let mut known = self.lock();
-        let waiting = std::mem::take(&mut known.waiting.polls).into_iter();
-        let waiting = waiting.filter(|poll| !poll.answer.is_closed());
-        let mut turns = Vec::new();
+        let polls = std::mem::take(&mut known.waiting.polls).into_iter();
+        let polls = polls.filter(|poll| !poll.is_abandoned(now.1));
+        // Claims go first, so that watches are woken only for the tasks that remain.
+        let (claims, watches): (Vec<_>, Vec<_>) = polls.partition(|poll| poll.fetch.max > 0);
+        let mut grants = Vec::new();
         let next = cluster.state().read(|state| {
             let mut turn = Turn::new(state, &mut known, now, self.node);
-            for poll in waiting {
+            for poll in claims.into_iter().chain(watches) {
                 match turn.serve(&poll.fetch) {
-                    // Dropped: it hears that there is nothing, or that it may ask for something.
-                    None => {}
-                    Some(chosen) if !chosen.is_empty() => turns.push((poll, chosen)),
-                    Some(_) if poll.until <= now.1 => {}
-                    Some(_) => {
-                        turn.next().within(poll.until - now.1);
-                        turn.known.waiting.polls.push_back(poll);
+                    Some(chosen) if !chosen.is_empty() => {
+                        let chosen_at = now.1;
+                        grants.push(Grant {
+                            poll,
+                            chosen,
+                            chosen_at,
+                        });
                     }
+                    Some(_) if now.1 < poll.until => {
+                        turn.next().within(poll.until - now.1);
+                        turn.known.waiting.push(poll);
+                    }
+                    _ => {}
                 }
             }
             *turn.next()
         });
-        (turns, next)
-    }
-
-    /// Has the log lease what was chosen, and answers. While the log cannot be reached, the workers wait on.
-    async fn hand_out(self: &Arc<Self>, cluster: &Cluster, turns: Vec<(Poll, Vec<Chosen>)>) {
-        let lease = |(poll, chosen): &(Poll, Vec<Chosen>)| {
-            let attempts = chosen.iter().map(|one| (one.ready.seq, one.ready.fence));
-            Event::from(crate::model::Lease {
-                node: self.node,
-                worker: poll.fetch.worker.clone(),
-                attempts: attempts.collect(),
-            })
-        };
-        let events = turns.iter().map(lease).collect();
-        let decided = decided(cluster, events).await;
-        if !decided {
-            #[allow(clippy::disallowed_methods)] // Until there is a leader again.
-            tokio::time::sleep(AGAIN_AFTER).await;
-        }
-        let now = (self.clock.wall(), self.clock.steady());
-        for (poll, chosen) in turns {
-            let given = match decided {
-                true => self.given(cluster, &chosen, now.0),
-                false => Vec::new(),
-            };
-            let mut known = self.lock();
-            chosen.iter().for_each(|one| known.pending.remove(one));
-            if given.is_empty() {
-                known.waiting.polls.push_back(poll);
-                continue;
-            }
-            if known.held.has_left(&poll.fetch.worker, now.1) {
-                drop(known);
-                self.take_back(cluster, &given);
-                continue;
-            }
-            known.held.give(&poll.fetch, &given, now);
-            drop(known);
-            let due = given.iter().map(|one| one.at).max().unwrap_or_default();
-            if due <= now.0 {
-                self.answer(cluster, poll, given);
-            } else {
-                let (inner, cluster) = (self.clone(), cluster.clone());
-                tokio::spawn(async move { inner.answer_at(due, &cluster, poll, given).await });
-            }
-        }
-        // Places that were held for these may be free.
-        self.wake.notify_one();
-    }
-
-    /// Those that the log has given to a worker of this node.
-    fn given(&self, cluster: &Cluster, chosen: &[Chosen], now: Time) -> Vec<Given> {
-        let read = cluster.read(|state| {
-            let mut given = Vec::with_capacity(chosen.len());
-            for Chosen { queue, ready, .. } in chosen {
-                let lease = state.lease_of(queue, ready.seq, ready.fence);
-                if lease.is_none_or(|lease| lease.node != self.node) {
-                    continue;
-                }
-                if let Some(task) = state.task_by_seq(ready.seq)? {
-                    given.push(Given {
-                        key: task.key,
-                        seq: ready.seq,
-                        fence: ready.fence,
-                        spec: task.spec,
-                        due: task.due,
-                        at: ready.at,
-                        started: now.max(ready.at),
-                        until: now.plus(FIRST),
-                        group: task.group,
-                    });
-                }
-            }
-            Ok(given)
-        });
-        read.unwrap_or_default()
-    }
-
-    /// The same at an instant of the wall clock. If that has been set back meanwhile, the tasks are free again.
-    async fn answer_at(&self, due: Time, cluster: &Cluster, poll: Poll, given: Vec<Given>) {
-        let give_up = self.clock.steady() + AHEAD.std() * 2;
-        loop {
-            let early = due.0.saturating_mul(1_000);
-            let early = early.saturating_sub(self.clock.wall_us());
-            if early == 0 {
-                return self.answer(cluster, poll, given);
-            }
-            if self.clock.steady() > give_up {
-                return self.take_back(cluster, &given);
-            }
-            #[allow(clippy::disallowed_methods)] // Until the instant of the task.
-            tokio::time::sleep(Duration::from_micros(early).min(AHEAD.std())).await;
-        }
-    }
-
-    /// Gives a worker its tasks; if it has gone meanwhile, they are free again.
-    fn answer(&self, cluster: &Cluster, poll: Poll, given: Vec<Given>) {
-        if let Err(unheard) = poll.answer.send(given) {
-            self.take_back(cluster, &unheard);
-        }
-    }
-
-    fn take_back(&self, cluster: &Cluster, given: &[Given]) {
-        let again = Again {
-            attempts: given.iter().map(|one| (one.seq, one.fence)).collect(),
-            cause: GIVEN_BACK.into(),
-        };
-        let cluster = cluster.clone();
-        tokio::spawn(async move { cluster.decide(Class::Cancel, vec![again.into()]).await });
-    }
-}
-
-/// Proposes events, and returns when this node has folded them; false: it is not known whether it has.
-async fn decided(cluster: &Cluster, events: Vec<Event>) -> bool {
-    let decided = cluster.decide(Class::Cancel, events).await;
-    let indexes = decided.iter().flatten().map(|decided| decided.index);
-    match indexes.max() {
-        Some(index) => {
-            cluster.folded(index).await;
-            true
-        }
-        None => false,
+        known.waiting.wakeups.sweep(now.1);
+        (grants, next)
     }
 }

@@ -11,6 +11,8 @@ use crate::state::State;
 
 /// How long a lease lasts that nobody extends, unless the queue says otherwise, and within which bounds.
 const LEASE_DEFAULT: Span = Span::seconds(30);
+/// The shortest first lease. A task whose worker died on receiving it is retried after this.
+const FIRST_LEASE_MIN: Span = Span::seconds(10);
 const LEASE_MIN: Span = Span::seconds(5);
 const LEASE_MAX: Span = Span::hours(1);
 /// Keys with limits of their own, and keys that are paused: they are in one memo.
@@ -123,8 +125,11 @@ impl Hold {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueueSettings {
-    /// How long a lease lasts that is not extended: 30 s by default, 5 s to 1 h.
-    pub lease: Span,
+    /// How long a lease lasts that is not extended: 30 s by default, 5 s to 1 h. The first lease of an attempt
+    /// lasts 10 s unless a longer one is set here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Span, required = false, default = "30s")]
+    pub lease: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -144,7 +149,7 @@ pub struct QueueSettings {
 impl Default for QueueSettings {
     fn default() -> QueueSettings {
         QueueSettings {
-            lease: LEASE_DEFAULT,
+            lease: None,
             concurrency: None,
             rate: None,
             waiting: None,
@@ -159,8 +164,8 @@ impl Default for QueueSettings {
 impl QueueSettings {
     /// Says what to change, if something does not fit.
     pub fn check(&self) -> Result<(), String> {
-        if !(LEASE_MIN..=LEASE_MAX).contains(&self.lease) {
-            let lease = self.lease;
+        let lease = self.lease();
+        if !(LEASE_MIN..=LEASE_MAX).contains(&lease) {
             return Err(format!(
                 "`lease`: {lease} is not within {LEASE_MIN} and {LEASE_MAX}"
             ));
@@ -185,6 +190,22 @@ impl QueueSettings {
         }
         let mut keys = self.per_key.overrides.keys().chain(self.paused_keys.keys());
         keys.try_for_each(|key| check_lane(key).map_err(|why| format!("the key {key:?} {why}")))
+    }
+
+    /// How long a lease lasts after an extension.
+    pub fn lease(&self) -> Span {
+        self.lease.unwrap_or(LEASE_DEFAULT)
+    }
+
+    /// How long a lease lasts before its first extension.
+    pub fn first_lease(&self) -> Span {
+        self.lease.unwrap_or_default().max(FIRST_LEASE_MIN)
+    }
+
+    /// The settings as the API shows them.
+    pub fn with_defaults(mut self) -> QueueSettings {
+        self.lease = Some(self.lease());
+        self
     }
 
     /// The limits for all of it.

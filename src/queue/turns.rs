@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Known;
 use super::questions::Fetch;
+use super::rounds::WAKEUP_TIMEOUT;
 use super::settings::{QueueSettings, settings_of};
-use crate::model::{NodeId, Seq, Span, Time};
+use super::{AttemptId, Known};
+use crate::bugs::{self, Bug};
+use crate::model::{Epoch, NodeId, Seq, Span, Time};
 use crate::state::{InQueue, Lane, Ready, State};
 
 /// A worker that waits gets a task so long before its instant into the log, and holds its answer back.
@@ -26,6 +28,10 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    pub fn contains(&self, seq: Seq) -> bool {
+        self.taken.contains(&seq)
+    }
+
     fn count(&self, queue: &Arc<str>, lane: Option<&Lane>) -> usize {
         let place = (queue.clone(), lane.cloned());
         self.counts.get(&place).copied().unwrap_or(0)
@@ -56,9 +62,16 @@ pub(super) struct Chosen {
     pub queue: Arc<str>,
     lane: Lane,
     pub ready: Ready,
+    /// The queue's ownership when the limits were checked.
+    pub epoch: Epoch,
+    pub first_lease: Span,
 }
 
 impl Chosen {
+    pub fn id(&self) -> AttemptId {
+        (self.ready.seq, self.ready.fence)
+    }
+
     fn places(&self) -> [(Arc<str>, Option<Lane>); 2] {
         let lanes = [None, Some(self.lane.clone())];
         lanes.map(|lane| (self.queue.clone(), lane))
@@ -112,13 +125,16 @@ impl<'a> Turn<'a> {
 
     /// What a worker gets. `None`: it is to ask again, here or elsewhere.
     pub fn serve(&mut self, fetch: &Fetch) -> Option<Vec<Chosen>> {
-        let wanted = (fetch.max as usize).max(1);
+        let wanted = fetch.max as usize;
         let (mut chosen, mut kept) = (Vec::new(), false);
         for queue in &fetch.queues {
             if self.state.keeper(queue) != self.node {
                 continue;
             }
             kept = true;
+            if wanted > 0 {
+                self.known.waiting.wakeups.claimed(queue);
+            }
             let Some(inside) = self.state.queue(queue) else {
                 continue;
             };
@@ -126,6 +142,12 @@ impl<'a> Turn<'a> {
                 continue;
             };
             if until > self.now.0 && !chosen.is_empty() {
+                continue;
+            }
+            if wanted == 0 {
+                if self.wakes((queue, inside), fetch, until) {
+                    return None;
+                }
                 continue;
             }
             let left = wanted - chosen.len();
@@ -136,8 +158,19 @@ impl<'a> Turn<'a> {
                 break;
             }
         }
-        let hint = fetch.max == 0 && !chosen.is_empty();
-        (kept && !hint).then_some(chosen)
+        kept.then_some(chosen)
+    }
+
+    /// Whether a watch should return: there are more tasks for it than watches already woken.
+    fn wakes(&mut self, queue: (&Arc<str>, &InQueue), fetch: &Fetch, until: Time) -> bool {
+        let woken = self.known.waiting.wakeups.unclaimed(queue.0, self.now.1);
+        let available = self.of_queue(queue, fetch, (woken + 1, until)).len();
+        if available > woken {
+            self.known.waiting.wakeups.add(queue.0, self.now.1);
+        } else if available > 0 {
+            self.next.within(WAKEUP_TIMEOUT);
+        }
+        available > woken
     }
 
     /// Up to which instant tasks are handed out now.
@@ -185,7 +218,7 @@ impl<'a> Turn<'a> {
         if let Some(concurrency) = limits.concurrency {
             most = most.min(
                 (concurrency as usize)
-                    .saturating_sub(inside.leased().len() + pending.count(queue, None)),
+                    .saturating_sub(inside.slots_used() + pending.count(queue, None)),
             );
         }
         let whole = (queue.clone(), None);
@@ -207,7 +240,9 @@ impl<'a> Turn<'a> {
             }
             let limits = settings.of_key(key);
             let mut left = usize::MAX;
-            if let Some(concurrency) = limits.concurrency {
+            if let Some(concurrency) = limits.concurrency
+                && !bugs::on(Bug::KeyLimitIgnored)
+            {
                 let taken = leased + pending.count(queue, Some(lane));
                 left = (concurrency as usize).saturating_sub(taken);
             }
@@ -222,10 +257,19 @@ impl<'a> Turn<'a> {
             left
         };
         let after = waiting.turns.get(queue);
-        let (chosen, last) = inside.choose((until, most), after, &pending.taken, may);
+        let eligible =
+            |ready: &Ready| ready.at <= until && until < ready.ends && !pending.contains(ready.seq);
+        let (chosen, last) = inside.choose(most, after, eligible, may);
+        let (epoch, first_lease) = (state.queue_owner(queue).epoch, settings.first_lease());
         let chosen = chosen.into_iter().map(|(lane, ready)| {
             let queue = queue.clone();
-            Chosen { queue, lane, ready }
+            Chosen {
+                queue,
+                lane,
+                ready,
+                epoch,
+                first_lease,
+            }
         });
         let mut bytes = 0;
         let fits = |one: &Chosen| {

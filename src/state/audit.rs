@@ -82,6 +82,7 @@ impl State {
             self.table.open().keys().eq(&open),
             "the index of open attempts"
         );
+        queues.load_revoked(&self.memos);
         let places = (self.table.queues.places(), queues.places());
         assert_eq!(self.table.queues.all(), queues.all(), "the queues");
         assert_eq!(places.0, places.1, "what is in any queue");

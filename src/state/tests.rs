@@ -15,6 +15,7 @@ mod check;
 mod complete;
 mod groups;
 mod history;
+mod leases;
 mod memos;
 mod owners;
 mod read;

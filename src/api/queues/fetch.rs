@@ -158,12 +158,7 @@ pub async fn fetch(
         request: asked.request.as_deref().map(Into::into),
     };
     let cluster = api.cluster()?;
-    let fetched = Box::pin(async {
-        tokio::select! {
-            fetched = queue::fetch(cluster, &*api.clock, fetch) => fetched,
-            () = api.leaving.cancelled() => Ok(Vec::new()),
-        }
-    });
+    let fetched = Box::pin(queue::fetch(cluster, &*api.clock, fetch, &api.leaving));
     let settled = Box::pin(api.settle(asked.settle, &apps));
     // A node that cannot apply the log does not know who owns the queues.
     let fetched = async {
@@ -178,12 +173,17 @@ pub async fn fetch(
         // That wakes whoever waits; so both go to the log together. What is wrong with it is said at once.
         _ => tokio::try_join!(settled, fetched)?,
     };
-    let given = fetched.map_err(|Gone| {
+    let claimed = fetched.map_err(|Gone| {
         let detail = "this worker has said goodbye; begin again under another name";
         Problem::new(Kind::WorkerGone, detail)
     })?;
     let task = |given| api.leased_task(given);
-    let tasks = given.into_iter().map(task).collect::<Result<_, _>>()?;
+    let tasks = claimed
+        .tasks()
+        .cloned()
+        .map(task)
+        .collect::<Result<_, _>>()?;
+    claimed.deliver();
     Ok(json(&Fetched { settled, tasks }))
 }
 

@@ -83,8 +83,11 @@ impl Api {
         };
         let found: Vec<Option<Task>> = read()?;
         let behind = |(lease, task): (&Option<Lease>, &Option<Task>)| {
-            let known = task.as_ref().map(|task| task.fence);
-            lease.is_some_and(|lease| known.is_none_or(|known| known < lease.fence))
+            // An attempt is triggered first and leased later, under the same fencing token.
+            let known = task
+                .as_ref()
+                .map(|task| (task.fence, task.stage != Stage::Triggered));
+            lease.is_some_and(|lease| known < Some((lease.fence, true)))
         };
         if !leases.iter().zip(&found).any(behind) {
             return Ok(found);

@@ -296,12 +296,12 @@ fn view(state: &Folded, queue: &Arc<str>, kept: Option<&Kept>, now: Time) -> Que
     QueueView {
         queue: queue.to_string(),
         ready,
-        leased: inside.map_or(0, |inside| inside.leased().len()),
+        leased: inside.map_or(0, InQueue::slots_used),
         oldest_at: inside.and_then(|inside| inside.next(None)),
         keys: inside.map_or(0, |inside| inside.lanes().count()),
         waiting_workers: kept.map_or(0, |kept| kept.waiting),
         held_by: held_by.and_then(|inside| held(state, inside, (&settings, kept), now)),
-        settings,
+        settings: settings.with_defaults(),
     }
 }
 
@@ -315,7 +315,7 @@ fn held(
     if settings.held_back(None, now).is_some() {
         return Some(HeldBy::Pause);
     }
-    if full(settings.concurrency, inside.leased().len()) {
+    if full(settings.concurrency, inside.slots_used()) {
         return Some(HeldBy::Concurrency);
     }
     if kept.is_some_and(|kept| kept.by_rate) {

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::lease::{Lease, NO_LEASE, lost};
+use super::lease::{Lease, NO_LEASE, lost, queue_of};
 use crate::api::base::body::Json;
 use crate::api::base::problem::{Answer, Problem};
 use crate::api::base::schema::AnyJson;
@@ -16,9 +16,9 @@ use crate::api::request::write::{accepted, json};
 use crate::api::tasks::actions::{cut, text_of};
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, FETCH_MAX, PROGRESS_BYTES_MAX};
 use crate::model::{
-    Again, AttemptEnd, Done, Event, Failed, Outcome, Progress, Span, Stage, Task, Time, Verdict,
+    AttemptEnd, Done, Event, Failed, Outcome, Progress, Span, Stage, Task, Time, Verdict,
 };
-use crate::queue::GIVEN_BACK;
+use crate::queue;
 use crate::raft::{Busy, Class};
 
 /// What a worker says of a task that it has. Only the lease: it is done.
@@ -106,9 +106,7 @@ impl Settlement {
             started,
         } = lease;
         if self.release {
-            let attempts = vec![(seq, fence)];
-            let cause = GIVEN_BACK.into();
-            return Again { attempts, cause }.into();
+            return queue::release_event(vec![(seq, fence)]);
         }
         let ok = self.ok.unwrap_or(!self.last && self.error.is_none());
         let end = AttemptEnd {
@@ -173,6 +171,8 @@ impl Api {
         let (mut events, mut settled) = (Vec::new(), Vec::new());
         // Which of the events each of them came to.
         let mut places = Vec::new();
+        // Attempts that may have a successor, which needs the progress sent with earlier extensions.
+        let mut unfinished = Vec::new();
         for ((one, lease), task) in asked.into_iter().zip(&leases).zip(&tasks) {
             let mut answer = Settled {
                 lease: one.lease.clone(),
@@ -188,11 +188,22 @@ impl Api {
                     continue;
                 }
             };
-            let covered = |task: &&Task| apps.is_empty() || apps.contains(&task.key.app);
-            match (lease, task.as_ref().filter(covered)) {
+            let covered = |app: &Arc<str>| apps.is_empty() || apps.contains(app);
+            let task = task.as_ref().filter(|task| covered(&task.key.app));
+            match (lease, task.zip(task.and_then(queue_of))) {
                 (None, _) => answer.lost = Some(NO_LEASE),
-                (Some(_), None) => answer.lost = lost(None, Default::default()),
-                (Some(lease), Some(task)) => {
+                (Some(Lease { seq, fence, .. }), None) => {
+                    // A cancelled task may have been replaced while its lease still holds a slot.
+                    let app = cluster
+                        .state()
+                        .read(|state| state.revoked_lease_app(*seq, *fence));
+                    if app.as_ref().is_some_and(covered) {
+                        events.push(queue::release_event(vec![(*seq, *fence)]));
+                    }
+                    answer.lost = lost(None, *fence);
+                }
+                (Some(lease), Some((task, queue))) => {
+                    let has_progress = progress.is_some();
                     if let Some(progress) = progress {
                         let (seq, fence) = (lease.seq, lease.fence);
                         events.push(
@@ -205,6 +216,9 @@ impl Api {
                         );
                     }
                     let event = one.event(*lease, task, now, cluster.node());
+                    if !has_progress && !matches!(event, Event::Done(_)) {
+                        unfinished.push((queue, (lease.seq, lease.fence)));
+                    }
                     places.push((settled.len(), events.len(), *lease));
                     events.push(event);
                 }
@@ -213,6 +227,9 @@ impl Api {
         }
         if events.is_empty() {
             return Ok(settled);
+        }
+        if !unfinished.is_empty() {
+            queue::save_progress(cluster, unfinished).await;
         }
         let ends: Vec<bool> = events.iter().map(|e| matches!(e, Event::Done(_))).collect();
         // Not among the outcomes that nobody waits for, which rest for a moment.

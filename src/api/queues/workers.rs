@@ -18,8 +18,8 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::write::json;
 use crate::model::limits::FETCH_MAX;
-use crate::model::{Again, NodeId, Outcome, Task, Time};
-use crate::queue::{self, Extended, GIVEN_BACK, Kept, Seen};
+use crate::model::{Outcome, Task, Time};
+use crate::queue::{self, Extended, Kept, Seen};
 use crate::raft::Class;
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -78,8 +78,7 @@ pub async fn extend(
     let tasks = api.leased(&leases).await?;
     let cluster = api.cluster()?;
     let mut extended = Vec::new();
-    // By the node that looks after them.
-    let mut keepers: BTreeMap<NodeId, (Vec<usize>, Vec<Extended>)> = BTreeMap::new();
+    let (mut positions, mut requests) = (Vec::new(), Vec::new());
     for ((one, lease), task) in asked.leases.into_iter().zip(leases).zip(tasks) {
         let covered = |task: &Task| apps.is_empty() || apps.contains(&task.key.app);
         let task = task.filter(covered);
@@ -102,10 +101,8 @@ pub async fn extend(
         };
         let queue = task.as_ref().and_then(queue_of);
         if let (None, Some(lease), Some(queue)) = (answer.lost, lease, queue) {
-            let keeper = cluster.state().read(|state| state.keeper(&queue));
-            let (places, leases) = keepers.entry(keeper).or_default();
-            places.push(extended.len());
-            leases.push(Extended {
+            positions.push(extended.len());
+            requests.push(Extended {
                 queue,
                 seq: lease.seq,
                 fence: lease.fence,
@@ -116,20 +113,15 @@ pub async fn extend(
         }
         extended.push(answer);
     }
-    for (keeper, (places, leases)) in keepers {
-        let until = queue::extend(cluster, keeper, worker.clone(), leases).await;
-        let until = until.map_err(|why| Problem {
-            retry_after: Some(1),
-            ..Problem::new(
-                Kind::NotReady,
-                format!("node {keeper}, which keeps the queue: {why}"),
-            )
-        })?;
-        for (place, until) in places.into_iter().zip(until) {
-            extended[place].until = until;
-            if until.is_none() {
-                extended[place].lost = Some("this attempt has ended");
-            }
+    let deadlines = queue::extend(cluster, worker, requests).await;
+    let deadlines = deadlines.map_err(|error| Problem {
+        retry_after: Some(1),
+        ..Problem::new(Kind::NotReady, error.to_string())
+    })?;
+    for (position, until) in positions.into_iter().zip(deadlines) {
+        extended[position].until = until;
+        if until.is_none() {
+            extended[position].lost = Some("this attempt has ended");
         }
     }
     Ok(json(&ExtendedLeases { leases: extended }))
@@ -144,20 +136,24 @@ pub struct Farewell {
 /// Says goodbye for a worker: what it has is given back, and it gets nothing more.
 #[utoipa::path(delete, path = "/v1/workers/{worker}", operation_id = "end_worker", tag = "queues",
     responses((status = 200, description = "It has gone", body = Farewell)))]
-pub async fn leave(State(api): State<Arc<Api>>, Path(worker): Path<String>) -> Answer {
+pub async fn leave(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(worker): Path<String>,
+) -> Answer {
     check_worker(&worker)?;
+    let apps = api.apps_of(&by)?;
     let cluster = api.cluster()?;
     let worker: Arc<str> = worker.as_str().into();
     let mut attempts = Vec::new();
     for node in cluster.picture().live {
         // What a node that cannot be asked has handed out ends by itself.
-        let leases = queue::leave(cluster, node.node, worker.clone()).await;
+        let leases = queue::leave(cluster, node.node, worker.clone(), apps.clone()).await;
         attempts.extend(leases.unwrap_or_default());
     }
     let mut released = 0;
     if !attempts.is_empty() {
-        let cause = GIVEN_BACK.into();
-        let again = Again { attempts, cause };
+        let again = queue::release_event(attempts);
         // Some may have ended a moment ago.
         if let (_, Outcome::Counted { count, .. }) = api.decide(Class::Cancel, again).await? {
             released = count;

@@ -112,6 +112,11 @@ impl fmt::Display for Group {
 }
 
 impl Task {
+    /// Whether `expires_at` still applies: no attempt has ended, and the task is not being run again by hand.
+    pub(crate) fn may_expire(&self) -> bool {
+        self.tries == 0 && !self.ended
+    }
+
     /// An opaque string that changes with every change.
     pub fn etag(&self) -> String {
         format!("\"{}-{}\"", self.seq.0, self.version)

@@ -121,6 +121,8 @@ async fn attend(
             let Ok(place) = places.clone().acquire_owned().await else {
                 return Ok(());
             };
+            // Long polls have a limit of their own; holding permits, they would block lease extensions.
+            let place = (frame.kind != super::kinds::DESK).then_some(place);
             let answer = handler
                 .clone()
                 .handle(hello.clone(), frame.kind, frame.body);

@@ -85,6 +85,7 @@ impl State {
             let record = state.table.store.record(seq)?.ok_or_else(damaged)?;
             state.table.index_open(&record.task);
         }
+        state.table.queues.load_revoked(&state.memos);
         state.table.queues.stirred = false;
         Ok((state, saved.attachment))
     }

@@ -245,6 +245,7 @@ impl State {
         node: NodeId,
         end: AttemptEnd,
     ) -> Outcome {
+        self.end_revoked_lease(seq, fence);
         let Some(held) = self.table.task(seq).map(|task| task.fence) else {
             return Outcome::Stale {
                 held: Fence::default(),

@@ -1,11 +1,15 @@
 //! What workers fetch. The log says who has a task: whoever hands a queue out only proposes it, and two
 //! that do so at once cannot both be believed.
 
+use crate::bugs::{self, Bug};
 use crate::model::limits::{FETCH_MAX, OUTCOME_GRACE, PROGRESS_BYTES_MAX};
-use crate::model::{Lease, Outcome, Progress, RowKind, Seq, Shard, Stage, Ticket, is_fetched};
+use crate::model::{
+    Fence, Lease, Level, Outcome, Progress, RowKind, Seq, Shard, Stage, Ticket, is_fetched,
+};
 use crate::state::fold::State;
 use crate::state::records::Entry;
 use crate::state::records::record::NewRow;
+use crate::state::records::revoked::{self, RevokedLease};
 
 impl State {
     /// Gives tasks to a worker: those that are ready still, in queues of this node.
@@ -34,6 +38,36 @@ impl State {
             count += 1;
         }
         Outcome::Counted { count, more: false }
+    }
+
+    /// Keeps the concurrency slot of a leased task whose attempt is about to end without its worker.
+    pub(super) fn revoke_lease(&mut self, entry: Entry, seq: Seq) {
+        if self.core.level < Level::SAFETY || bugs::on(Bug::CancelFreesKey) {
+            return;
+        }
+        if let Some(task) = self.table.task(seq)
+            && task.stage == Stage::Running
+            && let Some(ticket) = Ticket::of(&task.spec)
+        {
+            let lease = RevokedLease {
+                seq: seq.0,
+                fence: task.fence.number(),
+                queue: ticket.queue.into(),
+                app: task.key.app.clone(),
+                key: ticket.key.map(Into::into),
+            };
+            let name = revoked::memo_name(seq, task.fence);
+            self.memos.insert(name.into(), lease.to_memo(entry.index));
+            self.table.queues.insert_revoked(lease);
+        }
+    }
+
+    /// Frees the slot of this attempt if its lease was revoked.
+    pub(super) fn end_revoked_lease(&mut self, seq: Seq, fence: Fence) {
+        let memo = self.memos.remove(revoked::memo_name(seq, fence).as_str());
+        if let Some(lease) = memo.as_ref().and_then(RevokedLease::parse) {
+            self.table.queues.remove_revoked(&lease);
+        }
     }
 
     /// Notes how far a worker has come, if it has the task still.

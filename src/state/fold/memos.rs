@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::model::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
 use crate::model::{KeepMemo, Outcome, Refusal};
 use crate::state::fold::State;
-use crate::state::records::{Entry, Memo};
+use crate::state::records::{Entry, Memo, revoked};
 
 impl State {
     /// The version is then that of this entry.
@@ -21,7 +21,9 @@ impl State {
             self.memos.remove(&event.name);
             return Outcome::Folded;
         };
-        if text.len() > MEMO_BYTES_MAX || held.is_none() && self.memos.len() >= MEMOS_MAX {
+        // Revoked leases are bounded by the number of leases, and must not crowd out tokens or settings.
+        let count = || self.memos.len() - revoked::entries(&self.memos).count();
+        if text.len() > MEMO_BYTES_MAX || held.is_none() && count() >= MEMOS_MAX {
             return Outcome::Refused(Refusal::MemosFull);
         }
         let version = entry.index;

@@ -74,6 +74,9 @@ impl State {
     /// Hands these attempts out again, those that are open still, each once.
     pub(super) fn again(&mut self, entry: Entry, event: &Again) -> Outcome {
         let named = event.attempts.iter().take(ASSIGN_MAX);
+        for (seq, fence) in named.clone() {
+            self.end_revoked_lease(*seq, *fence);
+        }
         let open = named.filter(|(seq, fence)| self.held(*seq, *fence));
         let mut lost: Vec<Seq> = open.map(|(seq, _)| *seq).collect();
         lost.sort_unstable();

@@ -247,6 +247,10 @@ impl State {
         {
             return Outcome::Refused(refusal);
         }
+        // With the fencing token it is the lease holder that reports the end.
+        if event.fence.is_none() && stage.decide(verb) != Decision::Refuse {
+            self.revoke_lease(entry, seq);
+        }
         let by = Some(event.by);
         let result = |kind| NewRow {
             by: by.clone(),
@@ -393,6 +397,9 @@ impl State {
     ) {
         if !self.stage(seq).is_none_or(Stage::is_final) {
             self.ended(seq);
+        }
+        if stage == Stage::Cancelled {
+            self.revoke_lease(entry, seq);
         }
         self.close(seq);
         let outcome: Arc<str> = outcome.into();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::PAGE_EXAMINED_MAX;
 use crate::model::{
-    Fence, Group, Key, Level, Mistake, NodeId, Row, RowKind, Seq, Shard, Spec, Stage, Task, Time,
+    Fence, Group, Key, Level, Mistake, NodeId, Row, Seq, Shard, Spec, Stage, Task, Time,
 };
 use crate::state::fold::State;
 use crate::state::fold::owners::Open;
@@ -39,7 +39,7 @@ pub struct Dispatch {
     pub at: Time,
     /// Attempts of this series that already ended.
     pub tries: u32,
-    /// The task has an `expires_at`, and no attempt of it has begun before this one.
+    /// Whether the task's `expires_at`, if any, applies to this attempt.
     pub may_expire: bool,
     /// What it has waited for.
     pub group: Option<Group>,
@@ -212,7 +212,7 @@ impl State {
         Ok(Some(Dispatch {
             seq,
             fence,
-            may_expire: self.may_expire(&task)?,
+            may_expire: task.may_expire() && !self.is_held_by_restore(&task.key.app),
             key: task.key,
             spec: task.spec,
             due: task.due,
@@ -220,26 +220,6 @@ impl State {
             tries: task.tries,
             group: task.group,
         }))
-    }
-
-    /// Whether a task can expire with its present attempt, which is its first. One in the place of a former
-    /// task counts on from that one's attempts, so its rows tell; they are read for no other.
-    fn may_expire(&self, task: &Task) -> Found<bool> {
-        let expires = Spec::decode(&task.spec).is_ok_and(|spec| spec.expires_at.is_some());
-        if task.tries > 0 || !expires {
-            return Ok(false);
-        }
-        if task.fence.attempt == 1 {
-            return Ok(true);
-        }
-        let begins = |row: &Row| {
-            matches!(
-                row.kind,
-                RowKind::Triggered | RowKind::Run | RowKind::Redispatched
-            )
-        };
-        let rows = self.table.history(task.seq)?;
-        Ok(rows.iter().filter(|row| begins(row)).count() < 2)
     }
 
     /// Whether an attempt has ended, or another one has taken its place. It has not, either, while

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::model::{Fence, NodeId, RowKind, Seq, Shard, queue_hash};
+use crate::model::{Fence, NodeId, RowKind, Seq, queue_hash};
 use crate::state::fold::State;
+use crate::state::records::Ownership;
+use crate::state::records::revoked::{self, RevokedLease};
 use crate::state::store::StoreFault;
 use crate::state::table::queues::{InQueue, Leased};
 
@@ -20,10 +22,34 @@ impl State {
 
     /// The node that hands a queue out.
     pub fn keeper(&self, queue: &str) -> NodeId {
-        let shard = Shard::of(queue_hash(queue), self.shard_total());
-        self.shards()
-            .nth(usize::from(shard.0))
-            .map_or(0, |(_, held)| held.node)
+        self.queue_owner(queue).node
+    }
+
+    /// The ownership of a queue's shard.
+    pub fn queue_owner(&self, queue: &str) -> Ownership {
+        self.owner_of(queue_hash(queue))
+    }
+
+    /// The non-empty queues that a node owns.
+    pub fn queues_of(&self, node: NodeId) -> impl Iterator<Item = (&Arc<str>, &InQueue)> {
+        self.queues()
+            .filter(move |(name, _)| self.keeper(name) == node)
+    }
+
+    /// The application of a revoked lease that still holds its slot.
+    pub fn revoked_lease_app(&self, seq: Seq, fence: Fence) -> Option<Arc<str>> {
+        let memo = self.memo(&revoked::memo_name(seq, fence))?;
+        RevokedLease::parse(memo).map(|lease| lease.app)
+    }
+
+    /// The worker that leased an attempt.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn lease_holder(&self, seq: Seq, fence: Fence) -> Result<Option<Arc<str>>, StoreFault> {
+        let mut rows = self.table.history(seq)?.into_iter();
+        let leased = rows.rfind(|row| row.kind == RowKind::Started && row.fence == fence);
+        Ok(leased.and_then(|row| row.by))
     }
 
     /// The lease of an attempt, if a worker has it.

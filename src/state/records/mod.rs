@@ -8,6 +8,7 @@ pub mod pace;
 pub mod past;
 pub mod progress;
 pub mod record;
+pub mod revoked;
 pub mod schedule;
 
 use bincode::{Decode, Encode};

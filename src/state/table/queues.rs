@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use crate::model::limits::PRIORITY_STEP;
 use crate::model::{Fence, NodeId, Seq, Spec, Stage, Task, Ticket, Time};
+use crate::state::records::Memos;
+use crate::state::records::revoked::{self, RevokedLease};
 
 /// Those who take turns: an application's tasks for one key, or for none.
 pub type Lane = (Arc<str>, Option<Arc<str>>);
@@ -20,6 +22,8 @@ pub struct Ready {
     pub fence: Fence,
     /// Nobody has it before.
     pub at: Time,
+    /// When `expires_at` or `max_age` rules the attempt out; the end of time if neither does.
+    pub ends: Time,
     /// Of its spec.
     pub bytes: u32,
 }
@@ -38,6 +42,7 @@ pub struct Leased {
 pub(crate) struct InLane {
     /// In the order in which they are handed out.
     ready: BTreeMap<(u64, Seq), Ready>,
+    /// Leases, including revoked ones.
     leased: usize,
 }
 
@@ -47,9 +52,11 @@ pub struct InQueue {
     lanes: BTreeMap<Lane, InLane>,
     /// What is ready, by its instant.
     order: BTreeSet<(Time, Seq)>,
-    /// The same, by the instant from which on there is no sense in beginning it.
-    ends: BTreeSet<(Time, Seq)>,
+    /// The same, by the instant from which on there is no sense in beginning it, with its application.
+    ends: BTreeMap<(Time, Seq), Arc<str>>,
     leased: BTreeMap<Seq, Leased>,
+    /// Revoked leases, which still count against concurrency limits.
+    revoked: BTreeMap<(Seq, Fence), Lane>,
 }
 
 /// See the module.
@@ -75,7 +82,7 @@ fn lane(task: &Task, ticket: &Ticket<'_>) -> Lane {
 /// When a task that is ready need not begin any more.
 fn end(task: &Task) -> Option<Time> {
     let spec = Spec::decode(&task.spec).ok()?;
-    let expires = spec.expires_at.filter(|_| task.tries == 0);
+    let expires = spec.expires_at.filter(|_| task.may_expire());
     let age = spec.retry.and_then(|retry| retry.max_age);
     let age = age.map(|age| task.due.plus(age));
     expires.into_iter().chain(age).min()
@@ -99,7 +106,9 @@ impl Queues {
             return;
         }
         let bytes = task.spec.len() as u32;
+        let ends = end(task);
         let ready = Ready {
+            ends: ends.unwrap_or(Time(u64::MAX)),
             seq,
             fence,
             at,
@@ -109,7 +118,7 @@ impl Queues {
             .ready
             .insert((rank(at, ticket.priority), seq), ready);
         queue.order.insert((at, seq));
-        queue.ends.extend(end(task).map(|end| (end, seq)));
+        queue.ends.extend(ends.map(|end| ((end, seq), lane.0)));
         self.stirred = true;
     }
 
@@ -135,12 +144,44 @@ impl Queues {
                     }
                 }
             }
-            if in_lane.ready.is_empty() && in_lane.leased == 0 {
-                queue.lanes.remove(&lane);
-            }
+        }
+        self.prune(ticket.queue, &lane);
+    }
+
+    pub(crate) fn insert_revoked(&mut self, lease: RevokedLease) {
+        let (id, lane) = (lease.id(), (lease.app, lease.key));
+        let queue = self.all.entry(lease.queue).or_default();
+        queue.lanes.entry(lane.clone()).or_default().leased += 1;
+        queue.revoked.insert(id, lane);
+    }
+
+    pub(crate) fn remove_revoked(&mut self, lease: &RevokedLease) {
+        if let Some(queue) = self.all.get_mut(&lease.queue)
+            && let Some(lane) = queue.revoked.remove(&lease.id())
+            && let Some(in_lane) = queue.lanes.get_mut(&lane)
+        {
+            in_lane.leased -= 1;
+            self.stirred = true;
+            self.prune(&lease.queue, &lane);
+        }
+    }
+
+    /// Indexes the revoked leases of a state that was loaded.
+    pub(crate) fn load_revoked(&mut self, memos: &Memos) {
+        let leases = revoked::entries(memos).filter_map(RevokedLease::parse);
+        leases.for_each(|lease| self.insert_revoked(lease));
+    }
+
+    /// Removes a lane and its queue if they are empty.
+    fn prune(&mut self, name: &str, lane: &Lane) {
+        let Some(queue) = self.all.get_mut(name) else {
+            return;
+        };
+        if queue.in_lane(lane) == (0, 0) {
+            queue.lanes.remove(lane);
         }
         if queue.lanes.is_empty() {
-            self.all.remove(ticket.queue);
+            self.all.remove(name);
         }
     }
 
@@ -163,6 +204,24 @@ impl InQueue {
     /// What workers have, by number.
     pub fn leased(&self) -> &BTreeMap<Seq, Leased> {
         &self.leased
+    }
+
+    /// The attempts that count against concurrency limits: leases, including revoked ones.
+    pub fn slots(&self) -> impl Iterator<Item = ((Seq, Fence), &Lane)> {
+        let leased = self.leased.iter();
+        let leased = leased.map(|(seq, lease)| ((*seq, lease.fence), &lease.lane));
+        leased.chain(self.revoked.iter().map(|(id, lane)| (*id, lane)))
+    }
+
+    pub fn slots_used(&self) -> usize {
+        self.leased.len() + self.revoked.len()
+    }
+
+    pub fn has_slot(&self, (seq, fence): (Seq, Fence)) -> bool {
+        self.leased
+            .get(&seq)
+            .is_some_and(|lease| lease.fence == fence)
+            || self.revoked.contains_key(&(seq, fence))
     }
 
     /// Everything that is ready or leased.
@@ -191,19 +250,19 @@ impl InQueue {
     }
 
     /// What is ready and need not begin any more.
-    pub fn ended(&self, now: Time) -> impl Iterator<Item = Seq> {
+    pub fn ended(&self, now: Time) -> impl Iterator<Item = (Seq, &Arc<str>)> {
         let ended = self.ends.range(..=(now, Seq(u64::MAX)));
-        ended.map(|(_, seq)| *seq)
+        ended.map(|((_, seq), app)| (*seq, app))
     }
 
-    /// Chooses at most `max` tasks whose instant has come by `until` and that are not `taken`, one of each
+    /// Chooses at most `max` `eligible` tasks, one of each
     /// lane in turn, beginning behind `after`. `may` says how many more a lane may have, given how many are
     /// leased. Returns also the lane after which the next turn begins.
     pub fn choose(
         &self,
-        (until, max): (Time, usize),
+        max: usize,
         after: Option<&Lane>,
-        taken: &BTreeSet<Seq>,
+        eligible: impl Fn(&Ready) -> bool,
         mut may: impl FnMut(&Lane, usize) -> usize,
     ) -> (Vec<(Lane, Ready)>, Option<Lane>) {
         let (from, to) = match after {
@@ -218,15 +277,14 @@ impl InQueue {
             if turns.len() == max {
                 break;
             }
-            let mut due = inside
-                .ready
-                .values()
-                .filter(|ready| ready.at <= until && !taken.contains(&ready.seq));
-            if let Some(first) = due.next() {
-                let left = may(lane, inside.leased);
-                if left > 0 {
-                    turns.push((lane, std::iter::once(first).chain(due).take(left)));
-                }
+            let left = match inside.ready.is_empty() {
+                true => 0,
+                false => may(lane, inside.leased),
+            };
+            let due = inside.ready.values().filter(|ready| eligible(ready));
+            let mut due = due.take(left).peekable();
+            if due.peek().is_some() {
+                turns.push((lane, due));
             }
         }
         let last = turns.last().map(|(lane, _)| (*lane).clone());

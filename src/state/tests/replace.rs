@@ -120,7 +120,7 @@ fn a_task_takes_the_place_of_one_that_has_ended() {
         attempts: vec![(task.seq, fence)],
         cause: "test".into(),
     });
-    assert!(!dispatch(&desk).unwrap().unwrap().may_expire);
+    assert!(dispatch(&desk).unwrap().unwrap().may_expire);
 }
 
 #[test]

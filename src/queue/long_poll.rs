@@ -1,0 +1,163 @@
+//! A worker's long poll, on the node that the worker is connected to.
+//!
+//! A poll alternates between two requests to the owner. A *claim* leases what is ready and does not wait. A
+//! *watch* waits until something is ready and leases nothing. A poll that is abandoned while it waits, because
+//! the worker disconnected or this node died, therefore never receives a task.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+use super::ask::{ask, by_owner};
+use super::grant::GRANT_TIMEOUT;
+use super::questions::{Answer, Fetch, Given, Question};
+use super::{RETRY_DELAY, sleep};
+use crate::model::{Clock, NodeId, Span};
+use crate::raft::{Cluster, WeakCluster};
+
+/// How long a poll waits for a claim. Tasks that arrive later are released.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bounds the time for which a poll watches a node that no longer owns the queue.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Shorter with several owners, because the first response leaves the other watches behind.
+const MULTI_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Consecutive watches that may return at once and yield nothing before the poll backs off.
+const FAST_RETRIES: u32 = 3;
+
+/// The worker has deregistered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gone;
+
+/// Leased tasks on their way to a worker. Dropping this releases them without counting an attempt.
+#[derive(Default)]
+pub struct Claimed(Vec<Claim>);
+
+impl Claimed {
+    pub fn tasks(&self) -> impl Iterator<Item = &Given> {
+        self.0.iter().flat_map(|claim| &claim.tasks)
+    }
+
+    /// Hands the leases to the worker. Call it once nothing can prevent the response any more.
+    pub fn deliver(mut self) -> Vec<Given> {
+        let tasks = self.0.iter_mut().flat_map(|claim| claim.tasks.drain(..));
+        tasks.collect()
+    }
+}
+
+/// The tasks from one owner.
+struct Claim {
+    cluster: WeakCluster,
+    owner: NodeId,
+    tasks: Vec<Given>,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if !self.tasks.is_empty()
+            && let Some(cluster) = self.cluster.upgrade()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            // The owner decides, because a retry of the same request may have received these leases.
+            let undelivered = Question::Undelivered(self.tasks.iter().map(Given::id).collect());
+            let owner = self.owner;
+            runtime.spawn(async move { ask(&cluster, owner, undelivered, GRANT_TIMEOUT).await });
+        }
+    }
+}
+
+/// Leases tasks for a worker, waiting for up to `fetch.wait` or until `stop`. Cancel safe.
+///
+/// # Errors
+/// The worker has deregistered.
+pub async fn fetch(
+    cluster: &Cluster,
+    clock: &dyn Clock,
+    fetch: Fetch,
+    stop: &CancellationToken,
+) -> Result<Claimed, Gone> {
+    let deadline = clock.steady() + fetch.wait.std();
+    let mut fast_retries = 0;
+    while !stop.is_cancelled() {
+        let owners = by_owner(cluster, fetch.queues.iter().cloned(), |queue| queue);
+        let claimed = claim_from(cluster, &owners, &fetch).await?;
+        let now = clock.steady();
+        if claimed.tasks().next().is_some() || now >= deadline {
+            return Ok(claimed);
+        }
+        if fast_retries >= FAST_RETRIES {
+            sleep(RETRY_DELAY).await;
+        }
+        let started = clock.steady();
+        let watch = watch(cluster, owners, &fetch, deadline.saturating_sub(started));
+        stop.run_until_cancelled(watch).await;
+        let was_fast = clock.steady() < started + RETRY_DELAY;
+        fast_retries = if was_fast { fast_retries + 1 } else { 0 };
+    }
+    Ok(Claimed::default())
+}
+
+type OwnedQueues = (NodeId, Vec<Arc<str>>);
+
+async fn claim_from(
+    cluster: &Cluster,
+    owners: &[OwnedQueues],
+    fetch: &Fetch,
+) -> Result<Claimed, Gone> {
+    let mut claimed = Claimed::default();
+    for (owner, queues) in owners {
+        let max = fetch.max.saturating_sub(claimed.tasks().count() as u32);
+        if max == 0 {
+            break;
+        }
+        let fetch = Fetch {
+            queues: queues.clone(),
+            max,
+            wait: Span::ZERO,
+            ..fetch.clone()
+        };
+        // Spawned so that the response is still received, and its tasks released, if this future is dropped.
+        let claim = tokio::spawn(claim(cluster.clone(), *owner, fetch));
+        // An unresponsive owner must not use up the leases from the others.
+        let timeout = match claimed.tasks().next() {
+            Some(_) => MULTI_WATCH_TIMEOUT,
+            None => CLAIM_TIMEOUT,
+        };
+        if let Ok(Ok(claim)) = tokio::time::timeout(timeout, claim).await {
+            claimed.0.push(claim?);
+        }
+    }
+    Ok(claimed)
+}
+
+async fn claim(cluster: Cluster, owner: NodeId, fetch: Fetch) -> Result<Claim, Gone> {
+    let tasks = match ask(&cluster, owner, Question::Fetch(fetch), GRANT_TIMEOUT).await {
+        Ok(Answer::Given(tasks)) => tasks,
+        Ok(Answer::Gone) => return Err(Gone),
+        _ => Vec::new(),
+    };
+    Ok(Claim {
+        cluster: cluster.downgrade(),
+        owner,
+        tasks,
+    })
+}
+
+/// Returns when a claim may succeed, or after `remaining` at the latest.
+async fn watch(cluster: &Cluster, owners: Vec<OwnedQueues>, fetch: &Fetch, remaining: Duration) {
+    let wait = remaining.min(match owners.len() {
+        1 => WATCH_TIMEOUT,
+        _ => MULTI_WATCH_TIMEOUT,
+    });
+    let watches = owners.into_iter().map(|(owner, queues)| {
+        let fetch = Fetch {
+            queues,
+            max: 0,
+            // Rounded up, so that the last watch ends after the poll's deadline.
+            wait: (wait + Duration::from_millis(1)).into(),
+            request: None,
+            ..fetch.clone()
+        };
+        Box::pin(ask(cluster, owner, Question::Fetch(fetch), wait))
+    });
+    let _ = futures::future::select_all(watches).await;
+}

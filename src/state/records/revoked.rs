@@ -1,0 +1,52 @@
+//! Leases whose attempt was ended by someone other than the worker, such as by a cancel.
+//!
+//! The worker may still be running the task, so the lease counts against concurrency limits until it is
+//! settled or expires. It cannot be part of the task's record, because the task may be run again or replaced
+//! meanwhile. Each is stored as a memo that the state machine writes itself.
+
+use serde::{Deserialize, Serialize};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::{Memo, Memos};
+use crate::model::{Fence, Seq};
+
+const PREFIX: &str = "revoked-lease.";
+
+/// The JSON form is stored and hashed, so its field names and their order are fixed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RevokedLease {
+    pub seq: u64,
+    pub fence: u64,
+    pub queue: Arc<str>,
+    pub app: Arc<str>,
+    pub key: Option<Arc<str>>,
+}
+
+impl RevokedLease {
+    pub fn id(&self) -> (Seq, Fence) {
+        (Seq(self.seq), Fence::from_number(self.fence))
+    }
+
+    pub fn parse(memo: &Memo) -> Option<RevokedLease> {
+        serde_json::from_str(&memo.text).ok()
+    }
+
+    pub fn to_memo(&self, version: u64) -> Memo {
+        // Numbers and strings always serialize.
+        let text = serde_json::to_string(self).unwrap_or_default().into();
+        Memo { version, text }
+    }
+}
+
+pub(crate) fn memo_name(seq: Seq, fence: Fence) -> String {
+    format!("{PREFIX}{}.{}", seq.0, fence.number())
+}
+
+/// The memos that hold revoked leases.
+pub(crate) fn entries(memos: &Memos) -> impl Iterator<Item = &Memo> {
+    memos
+        .range::<str, _>((Bound::Included(PREFIX), Bound::Unbounded))
+        .take_while(|(name, _)| name.starts_with(PREFIX))
+        .map(|(_, memo)| memo)
+}
