@@ -14,13 +14,13 @@ fmt:
 
 # What CI demands of the code.
 lint:
-    cargo fmt --check && cargo clippy --all-targets -- -D warnings
+    .ci/lint
 
 # Every test; or `just test --lib wheel::`.
 test *args:
     tests/all {{args}}
 
-# The bridges, against the real servers; `.ci/run` says how to install them. `args`: `-- --ignored` for the long runs.
+# The bridges, against the real servers; `.ci/install` installs them. `args`: `-- --ignored` for the long runs.
 bridges args="":
     cargo test --features sled,bridges,s3 --test bridges {{args}}
 
@@ -50,7 +50,7 @@ instructions:
 
 # A cluster, a receiver, and tasks that fire before your eyes.
 demo:
-    cargo run --release -- dev --demo
+    cargo run -- dev --demo
 
 # Disturbs a cluster and checks it: `just jepsen --minutes 60 --seed 7 --nemesis kill,pause --keep`.
 jepsen *args:
