@@ -107,7 +107,9 @@ fn abandoned_polls_receive_no_tasks() {
         let node = cluster.node(leader);
         queues.iter().for_each(|queue| submit(node, queue, queue));
         for queue in &queues {
-            assert_eq!(lease(node, "healthy", queue)["id"], *queue);
+            let task = lease(node, "healthy", queue);
+            let failed = settle(node, &task, json!({ "ok": false }));
+            assert_ne!(failed["stage"], "dead", "{queue} lost one of two attempts");
         }
         if how == "terminate" {
             cluster.node(polled).start();
