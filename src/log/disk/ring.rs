@@ -14,6 +14,13 @@
 //! needed, as of the last slot. `next` is the first record that begins in a piece or behind it. A record
 //! names its place, so nothing that a slot held before is taken for new, and zeroes follow upon the last
 //! record. Whole blocks are written, the last one again and again: the disk writes nothing smaller.
+//!
+//! The last block and the newest slot head are overwritten in place, so the format assumes that a power
+//! cut leaves each sector with its old or its new content. `recovery` detects what else it can.
+
+mod recovery;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,17 +35,13 @@ const SLOT_MAGIC: [u8; 4] = *b"hlgs";
 const SLOT_HEAD: usize = 32;
 const RECORD_HEAD: usize = 16;
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// A slot with its head.
-const SLOT_BYTES: u64 = 4 << 20;
-/// The bytes of the stream in a slot.
-const PIECE_BYTES: u64 = SLOT_BYTES - BLOCK;
 /// Slots that are kept to be written over, if they lie at the end of the file.
 const SPARE: usize = 2;
 /// Room that is kept from one record to the next: fresh memory costs more than the bytes.
 const ROOM_KEPT: usize = 1 << 20;
 
 /// What stands before a piece.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Head {
     piece: u64,
     first: u64,
@@ -79,11 +82,12 @@ struct Slots {
 #[derive(Debug)]
 pub struct Ring {
     backend: Box<dyn StorageBackend>,
+    slot_bytes: u64,
     slots: Mutex<Slots>,
     writer: Mutex<Writer>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Writer {
     /// Of the highest piece that has a slot.
     top: Head,
@@ -102,11 +106,6 @@ fn damaged(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// Where a slot begins in the file.
-fn offset(slot: u64) -> u64 {
-    BLOCK + slot * SLOT_BYTES
-}
-
 fn record_head(place: u64, bytes: &[u8]) -> [u8; RECORD_HEAD] {
     let mut head = [0; RECORD_HEAD];
     head[..8].copy_from_slice(&place.to_le_bytes());
@@ -120,93 +119,17 @@ impl Ring {
     /// What stands before the bytes of a record.
     pub const HEAD: u64 = RECORD_HEAD as u64;
 
-    /// Opens a file, which may be empty, and hands over its records in order, each with its place.
-    ///
-    /// A record that was cut off at the end is given up. Only the owner knows whether that is far enough.
-    ///
-    /// # Errors
-    /// It is none, or damaged before its end; or `each` refuses.
-    pub fn open(
-        backend: Box<dyn StorageBackend>,
-        each: &mut dyn FnMut(u64, Vec<u8>) -> io::Result<()>,
-    ) -> io::Result<Ring> {
-        let length = backend.len()?;
-        let mut begin = [0; MAGIC.len()];
-        if length >= BLOCK {
-            backend.read(0, &mut begin)?;
-        }
-        if begin == [0; MAGIC.len()] && length <= BLOCK {
-            let mut block = vec![0; BLOCK_BYTES];
-            block[..MAGIC.len()].copy_from_slice(&MAGIC);
-            backend.set_len(BLOCK)?;
-            backend.write(0, &block)?;
-            backend.sync_data()?;
-        } else if begin != MAGIC {
-            return Err(damaged(match begin[..4] == MAGIC[..4] {
-                true => format!("it has format {}, and a newer version wrote it", begin[4]),
-                false => "no log begins like this".to_owned(),
-            }));
-        }
-        let total = length.saturating_sub(BLOCK) / SLOT_BYTES;
-        let (mut heads, mut slots) = (BTreeMap::new(), Slots::default());
-        for slot in 0..total {
-            let mut head = [0; SLOT_HEAD];
-            backend.read(offset(slot), &mut head)?;
-            if let Some(head) = Head::decode(&head) {
-                heads.insert(head.piece, head);
-                slots.held.insert(head.piece, slot);
-            }
-        }
-        let empty = Head {
-            piece: 0,
-            first: 0,
-            next: 0,
-        };
-        let top = heads.last_key_value().map_or(empty, |(_, head)| *head);
-        slots.held = slots.held.split_off(&top.first);
-        if !heads.is_empty() && slots.held.len() as u64 != top.piece + 1 - top.first {
-            return Err(damaged("a piece of it is missing".to_owned()));
-        }
-        let taken: BTreeSet<u64> = slots.held.values().copied().collect();
-        (slots.free, slots.total) = (
-            (0..total).filter(|slot| !taken.contains(slot)).collect(),
-            total,
-        );
-        let ring = Ring {
-            backend,
-            slots: Mutex::new(slots),
-            writer: Mutex::new(Writer {
-                top,
-                end: heads.get(&top.first).map_or(0, |head| head.next),
-                bytes: Vec::new(),
-            }),
-        };
-        ring.find_end(heads, each)?;
-        Ok(ring)
+    /// Size of a slot, including its head, in format 1. Only tests use another size.
+    pub const SLOT_BYTES: u64 = 4 << 20;
+
+    /// Bytes of the stream in one slot.
+    fn piece_bytes(&self) -> u64 {
+        self.slot_bytes - BLOCK
     }
 
-    fn find_end(
-        &self,
-        heads: BTreeMap<u64, Head>,
-        each: &mut dyn FnMut(u64, Vec<u8>) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut writer = lock(&self.writer);
-        while let Some(bytes) = self.record(writer.end)? {
-            let (place, length) = (writer.end, bytes.len());
-            each(place, bytes)?;
-            writer.end += (RECORD_HEAD + length) as u64;
-        }
-        for head in heads.values().filter(|head| head.next > writer.end) {
-            if self.record(head.next)?.is_some() {
-                return Err(damaged(format!(
-                    "what was written at {} is not there, but what came later is",
-                    writer.end
-                )));
-            }
-        }
-        writer.bytes = vec![0; (writer.end % BLOCK) as usize];
-        let begin = writer.end - writer.bytes.len() as u64;
-        self.read(begin, &mut writer.bytes)
+    /// File offset of a slot.
+    fn offset(&self, slot: u64) -> u64 {
+        BLOCK + slot * self.slot_bytes
     }
 
     /// The record at a place, if there is a whole one.
@@ -215,7 +138,7 @@ impl Ring {
             .held
             .last_key_value()
             .map(|(last, _)| last + 1);
-        let left = (pieces.unwrap_or(0) * PIECE_BYTES).saturating_sub(place);
+        let left = (pieces.unwrap_or(0) * self.piece_bytes()).saturating_sub(place);
         if left < RECORD_HEAD as u64 {
             return Ok(None);
         }
@@ -230,18 +153,27 @@ impl Ring {
         Ok((head == record_head(place, &bytes)).then_some(bytes))
     }
 
+    /// Maps a place to its file offset, and to the number of bytes left in its piece.
+    fn locate(&self, place: u64) -> io::Result<(u64, usize)> {
+        let (piece, from) = (place / self.piece_bytes(), place % self.piece_bytes());
+        let slot = lock(&self.slots).held.get(&piece).copied();
+        let slot = slot.ok_or_else(|| damaged(format!("piece {piece} is gone")))?;
+        Ok((
+            self.offset(slot) + BLOCK + from,
+            (self.piece_bytes() - from) as usize,
+        ))
+    }
+
     /// Reads from the stream. What was released meanwhile may be anything.
     ///
     /// # Errors
     /// The disk does, or there is no such place.
     pub fn read(&self, mut place: u64, mut out: &mut [u8]) -> io::Result<()> {
         while !out.is_empty() {
-            let (piece, from) = (place / PIECE_BYTES, place % PIECE_BYTES);
-            let slot = lock(&self.slots).held.get(&piece).copied();
-            let slot = slot.ok_or_else(|| damaged(format!("piece {piece} is gone")))?;
-            let length = out.len().min((PIECE_BYTES - from) as usize);
+            let (offset, left) = self.locate(place)?;
+            let length = out.len().min(left);
             let (now, later) = out.split_at_mut(length);
-            self.backend.read(offset(slot) + BLOCK + from, now)?;
+            self.backend.read(offset, now)?;
             (place, out) = (place + length as u64, later);
         }
         Ok(())
@@ -265,7 +197,7 @@ impl Ring {
         let from = place - before as u64;
         // With room for a head of zeroes behind it, but no further than its last piece.
         let upto = (end + RECORD_HEAD as u64).next_multiple_of(BLOCK);
-        let upto = upto.min(end.next_multiple_of(PIECE_BYTES));
+        let upto = upto.min(end.next_multiple_of(self.piece_bytes()));
         let mut bytes = std::mem::take(&mut writer.bytes);
         bytes.resize((upto - from) as usize, 0);
         let (record, behind) = bytes[before..].split_at_mut(RECORD_HEAD + length);
@@ -276,23 +208,18 @@ impl Ring {
 
         let (mut at, mut left) = (from, &bytes[..]);
         while !left.is_empty() {
-            let piece = at / PIECE_BYTES;
-            if piece * PIECE_BYTES >= place {
-                let next = if piece * PIECE_BYTES == place {
+            let piece = at / self.piece_bytes();
+            if piece * self.piece_bytes() >= place {
+                let next = if piece * self.piece_bytes() == place {
                     place
                 } else {
                     end
                 };
                 self.begin(&mut writer, piece, next)?;
             }
-            let length = left.len().min((PIECE_BYTES - at % PIECE_BYTES) as usize);
-            let slot = lock(&self.slots)
-                .held
-                .get(&piece)
-                .copied()
-                .unwrap_or_default();
-            self.backend
-                .write(offset(slot) + BLOCK + at % PIECE_BYTES, &left[..length])?;
+            let (offset, room) = self.locate(at)?;
+            let length = left.len().min(room);
+            self.backend.write(offset, &left[..length])?;
             (at, left) = (at + length as u64, &left[length..]);
         }
         if sync {
@@ -334,16 +261,16 @@ impl Ring {
     fn write_head(&self, slot: u64, head: Head) -> io::Result<()> {
         let mut block = vec![0; BLOCK_BYTES];
         block[..SLOT_HEAD].copy_from_slice(&head.encode());
-        self.backend.write(offset(slot), &block)?;
+        self.backend.write(self.offset(slot), &block)?;
         self.backend.sync_data()
     }
 
     /// A slot more, written once: then its blocks are there, and later syncs need not note them.
     fn grow(&self) -> io::Result<u64> {
         let slot = lock(&self.slots).total;
-        self.backend.set_len(offset(slot + 1))?;
+        self.backend.set_len(self.offset(slot + 1))?;
         self.backend
-            .write(offset(slot), &vec![0; SLOT_BYTES as usize])?;
+            .write(self.offset(slot), &vec![0; self.slot_bytes as usize])?;
         lock(&self.slots).total = slot + 1;
         Ok(slot)
     }
@@ -354,7 +281,7 @@ impl Ring {
     /// As of [`Ring::append`].
     pub fn release(&self, before: u64) -> io::Result<()> {
         let mut writer = lock(&self.writer);
-        let first = before / PIECE_BYTES;
+        let first = before / self.piece_bytes();
         if first <= writer.top.first {
             return Ok(());
         }
@@ -372,14 +299,14 @@ impl Ring {
             slots.total -= 1;
         }
         match slots.total < total {
-            true => self.backend.set_len(offset(slots.total)),
+            true => self.backend.set_len(self.offset(slots.total)),
             false => Ok(()),
         }
     }
 
     /// Bytes of the file that hold nothing that is needed.
     pub fn bytes_free(&self) -> u64 {
-        lock(&self.slots).free.len() as u64 * SLOT_BYTES
+        lock(&self.slots).free.len() as u64 * self.slot_bytes
     }
 
     pub fn bytes(&self) -> u64 {
@@ -391,103 +318,5 @@ impl Drop for Ring {
     fn drop(&mut self) {
         // Its locks go with it.
         let _ = self.backend.close();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::sim_disk::SimDisk;
-    use super::*;
-
-    fn open(disk: &SimDisk) -> (Ring, Vec<(u64, Vec<u8>)>) {
-        let mut records = Vec::new();
-        let mut keep = |place, record| {
-            records.push((place, record));
-            Ok(())
-        };
-        let ring = Ring::open(Box::new(disk.clone()), &mut keep).unwrap();
-        (ring, records)
-    }
-
-    fn append(ring: &Ring, record: &[u8]) -> u64 {
-        let fill = |out: &mut [u8]| out.copy_from_slice(record);
-        ring.append(record.len(), true, fill).unwrap()
-    }
-
-    #[test]
-    fn format_1_never_changes() {
-        let disk = SimDisk::new();
-        let ring = open(&disk).0;
-        assert_eq!(append(&ring, b"one"), 0);
-        assert_eq!(append(&ring, b"three"), 19);
-        let bytes = disk.bytes();
-        let hex = |from: usize, length: usize| -> String {
-            let bytes = bytes[from..from + length].iter();
-            bytes.map(|byte| format!("{byte:02x}")).collect()
-        };
-        assert_eq!(hex(0, 8), "686c677201000000");
-        let slot = "686c677300000000000000000000000000000000000000000000000000000000";
-        assert_eq!(
-            (hex(4_096, 4), hex(4_104, 24)),
-            (slot[..8].into(), slot[16..].into())
-        );
-        let records = "0000000000000000030000000000000000000000";
-        assert_eq!(hex(8_192, 12), records[..24]);
-        assert_eq!(hex(8_192 + 19, 12), "130000000000000005000000");
-        assert_eq!(bytes.len() as u64, offset(1));
-    }
-
-    /// Records that are larger than a slot, and a file that is written over and becomes smaller.
-    #[test]
-    fn records_go_over_slots_and_slots_are_used_again() {
-        let disk = SimDisk::new();
-        let mut ring = open(&disk).0;
-        let record = |n: u64| vec![n as u8 + 1; (n as usize % 4) * 3_000_001 + 7];
-        let mut places = Vec::new();
-        for n in 0..40 {
-            places.push(append(&ring, &record(n)));
-            if n % 8 == 7 {
-                ring.release(places[n as usize - 1]).unwrap();
-                let (again, found) = open(&disk);
-                ring = again;
-                let last: Vec<_> = (n - 1..=n)
-                    .map(|n| (places[n as usize], record(n)))
-                    .collect();
-                assert!(found.ends_with(&last), "{n}");
-            }
-            assert!(ring.bytes() < 20 * SLOT_BYTES, "{n}: {}", ring.bytes());
-        }
-        // The file becomes smaller as soon as what is needed has come to its beginning.
-        for n in 0..10 {
-            let place = append(&ring, &record(4 * n + 1));
-            ring.release(place).unwrap();
-        }
-        assert!(ring.bytes() <= offset(SPARE as u64 + 3), "{}", ring.bytes());
-        let last = append(&ring, b"smaller");
-        let (ring, found) = open(&disk);
-        assert_eq!(found.last(), Some(&(last, b"smaller".to_vec())));
-        let mut out = [0; 7];
-        ring.read(last + Ring::HEAD, &mut out).unwrap();
-        assert_eq!(&out, b"smaller");
-    }
-
-    #[test]
-    fn what_is_damaged_before_its_end_is_refused() {
-        let disk = SimDisk::new();
-        let ring = open(&disk).0;
-        for n in 0..5 {
-            append(&ring, &vec![n; 2_000_000]);
-        }
-        drop(ring);
-        disk.write(offset(0) + BLOCK + 500_000, b"!").unwrap();
-        let opened = Ring::open(Box::new(disk.clone()), &mut |_, _| Ok(()));
-        let said = opened.unwrap_err().to_string();
-        assert!(said.contains("what came later is"), "{said}");
-        disk.write(offset(1), &[0; 64]).unwrap();
-        let opened = Ring::open(Box::new(disk.clone()), &mut |_, _| Ok(()));
-        assert!(opened.unwrap_err().to_string().contains("is missing"));
-        disk.write(4, &[2]).unwrap();
-        let opened = Ring::open(Box::new(disk), &mut |_, _| Ok(()));
-        assert!(opened.unwrap_err().to_string().contains("newer version"));
     }
 }

@@ -114,6 +114,12 @@ impl SimDisk {
         self.image().faults.bytes_left = Some((bytes, kind));
     }
 
+    /// Acts like Linux after a failed sync: unsynced writes stay readable, but no sync persists them.
+    #[cfg(test)]
+    pub fn forget_unsynced(&self) {
+        self.image().unsynced.clear();
+    }
+
     /// Takes all faults away.
     pub fn heal(&self) {
         self.image().faults = Faults::default();

@@ -89,16 +89,23 @@ impl AppendEngine {
                 return Err(LogFault::io("locking the log's file", error));
             }
         }
-        AppendEngine::with(watched, Some(blocks))
+        AppendEngine::with(watched, Ring::SLOT_BYTES, Some(blocks))
     }
 
     /// Opens a log on any storage, as a simulation does.
     pub fn with_backend(backend: impl StorageBackend) -> Result<AppendEngine, LogFault> {
-        AppendEngine::with(backend, None)
+        AppendEngine::with(backend, Ring::SLOT_BYTES, None)
+    }
+
+    /// Opens a log with one block of data per slot, so that short tests cross, reuse and drop slots.
+    #[cfg(test)]
+    pub(crate) fn with_small_slots(backend: impl StorageBackend) -> Result<AppendEngine, LogFault> {
+        AppendEngine::with(backend, 2 * crate::log::BLOCK_BYTES as u64, None)
     }
 
     fn with(
         backend: impl StorageBackend,
+        slot_bytes: u64,
         blocks: Option<Blocks>,
     ) -> Result<AppendEngine, LogFault> {
         let mut rows = Rows::default();
@@ -109,7 +116,7 @@ impl AppendEngine {
                 io::Error::new(io::ErrorKind::InvalidData, why)
             })
         };
-        let ring = Ring::open(Box::new(backend), &mut take)
+        let ring = Ring::open(Box::new(backend), slot_bytes, &mut take)
             .map_err(|e| fault("opening the log's file", e))?;
         Ok(AppendEngine {
             ring,

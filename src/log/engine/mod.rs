@@ -1,6 +1,6 @@
 //! What the log asks of an engine: ordered rows, a head, and one atomic durable write.
 //!
-//! It is a trait because there are two real ones, and because it is the seam where a test puts
+//! It is a trait because there are three real ones, and because it is the seam where a test puts
 //! an engine that fails.
 
 use std::io;

@@ -1,4 +1,4 @@
-//! The default engine: one redb file, one commit and one fsync per frame.
+//! The `redb` engine: one redb file, one commit and one fsync per frame.
 //!
 //! What shapes this file:
 //!

@@ -1,4 +1,4 @@
-//! The second engine: sled 0.34, behind the feature of that name.
+//! The `sled` engine: sled 0.34, behind the feature of that name.
 //!
 //! What its write promises, and what it does not. sled's own `flush` asks the kernel to write the
 //! pages out (`sync_file_range`), but neither the file's metadata nor the drive's cache: alone it

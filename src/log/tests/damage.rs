@@ -216,3 +216,25 @@ fn an_older_copy_of_the_log_is_refused() {
     let fault = LogStore::open(dir.path(), EngineKind::Redb).err().unwrap();
     assert!(fault.to_string().contains("its end was lost"), "{fault}");
 }
+
+/// Each append rewrites the last block, so a drive that garbles it destroys acknowledged frames.
+#[test]
+fn garbled_last_block_is_refused() {
+    for fill in [0, 0xa5] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = LogStore::open(dir.path(), EngineKind::Append).unwrap();
+        (0..30).for_each(|index| append(&store, entries(1, index..index + 1)));
+        store.close();
+        let path = dir.path().join("log.append");
+        let mut bytes = fs::read(&path).unwrap();
+        let last = bytes
+            .chunks_mut(BLOCK_BYTES)
+            .rfind(|block| **block != [0; BLOCK_BYTES]);
+        last.unwrap().fill(fill);
+        fs::write(&path, bytes).unwrap();
+        let fault = LogStore::open(dir.path(), EngineKind::Append)
+            .err()
+            .unwrap();
+        assert!(fault.to_string().contains("its end was lost"), "{fault}");
+    }
+}

@@ -14,7 +14,11 @@ use bytes::Bytes;
 /// Opens a log on a disk, with one of the engines that can lie on a simulated one.
 type Open = fn(&SimDisk) -> Result<(LogStore, Writer), LogFault>;
 
-const ENGINES: [Open; 2] = [
+const SMALL_SLOTS: Open =
+    |disk| LogStore::stepped(Box::new(AppendEngine::with_small_slots(disk.clone())?));
+
+const ENGINES: [Open; 3] = [
+    SMALL_SLOTS,
     |disk| LogStore::stepped(Box::new(AppendEngine::with_backend(disk.clone())?)),
     |disk| LogStore::stepped(Box::new(RedbEngine::with_backend(disk.clone())?)),
 ];
@@ -88,6 +92,16 @@ fn chain(open: Open, seed: u64, cuts: u64, lying: bool) -> Result<(), String> {
         }
         disk.power_off_after(dice.below(80));
         let past = Past::live(&store, &mut writer, model, &mut dice);
+        if dice.below(4) == 0 {
+            // The process dies first. Its successor acknowledges whatever it finds in the page cache.
+            disk = disk.handed_on();
+            let restarted = open(&disk).map_err(|fault| said(fault.to_string()))?;
+            let found = Model::of(&restarted.0);
+            let after = open(&disk.cut(dice.roll())).map_err(|fault| said(fault.to_string()))?;
+            if Model::of(&after.0) != found {
+                return Err(said("what a restart found was not durable".to_owned()));
+            }
+        }
         let mut after = disk.cut(dice.roll());
         drop((store, writer));
         if dice.below(4) == 0 {
@@ -171,6 +185,56 @@ fn a_cut_at_every_step_loses_nothing() {
         }
         println!("the power went at each of {steps} operations");
         assert!(steps > 15, "{steps}");
+    }
+}
+
+/// Cuts the power at every disk operation while the ring grows, reuses slots and shrinks.
+#[test]
+fn cuts_during_slot_reuse_and_shrinking_lose_nothing() {
+    // Returns the history, and whether the file shrank.
+    let run = |disk: &SimDisk, steps: u64, term: u64| {
+        let (store, mut writer) = SMALL_SLOTS(disk).unwrap();
+        let mut past = Past {
+            states: vec![Model::of(&store)],
+            acknowledged: Arc::default(),
+        };
+        let mut shrank = false;
+        disk.power_off_after(steps);
+        for count in [5, 130, 0, 20, 0, 20, 0, 110, 3, 0, 20, 0] {
+            let bounds = past.states[past.states.len() - 1].bounds;
+            let next = bounds.next_index().unwrap_or(0);
+            let change = match count {
+                0 => Change::Purge(bounds.last.unwrap()),
+                _ => Change::Append(entries(term, next..next + count)),
+            };
+            let before = store.status().bytes;
+            past.push(&store, change);
+            if writer.step() == Step::Over {
+                break;
+            }
+            shrank |= store.status().bytes < before;
+        }
+        (past, shrank)
+    };
+    let mut dice = Dice::new(5);
+    for steps in 0.. {
+        let disk = SimDisk::new();
+        let (past, shrank) = run(&disk, steps, 1);
+        for _ in 0..4 {
+            let mut recover = |disk: &SimDisk, past: &Past| {
+                let after = disk.cut(dice.roll());
+                let found = SMALL_SLOTS(&after).unwrap_or_else(|e| panic!("step {steps}: {e}"));
+                assert!(past.allows(&Model::of(&found.0)), "step {steps}");
+                (after, dice.below(100))
+            };
+            // The second run writes over the remains of the first.
+            let (after, more) = recover(&disk, &past);
+            recover(&after, &run(&after, more, 2).0);
+        }
+        if !disk.is_off() {
+            assert!(shrank);
+            break;
+        }
     }
 }
 
