@@ -15,18 +15,21 @@
 //! * **No way to hold up the node.** When it cannot be written it forgets what is old, and says so in
 //!   the log. Readers take what they can from disk, and hold no memory.
 //!
-//! `position.rs` has the places, `block.rs` the format on disk, `writer.rs` the way there.
+//! `position.rs` has the places, `block.rs` the format on disk, `writer.rs` the way there,
+//! `verify.rs` the offline check.
 
 mod block;
 mod position;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod writer;
 
 use bincode::{Decode, Encode};
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -37,6 +40,7 @@ use block::Head;
 use writer::Writer;
 
 pub use position::Position;
+pub use verify::verify;
 
 /// Events that are read from memory and returned at once.
 const PAGE_MAX: usize = 1_024;
@@ -83,6 +87,8 @@ struct Inner {
     upto: watch::Sender<Position>,
     /// Memory is full of what has to be written.
     full: watch::Sender<bool>,
+    /// Whether [`Feed::begin`] has been called.
+    started: AtomicBool,
 }
 
 /// Where the events are. `blocks` have what happened up to `written`, `recent` what happened after
@@ -147,6 +153,7 @@ impl Feed {
             work: Condvar::new(),
             upto: watch::Sender::new(end),
             full: watch::Sender::new(false),
+            started: AtomicBool::new(false),
         }));
         let inner = feed.0.clone();
         std::thread::Builder::new()
@@ -161,7 +168,17 @@ impl Feed {
     /// stays; if it does not reach that far, it begins there.
     pub fn begin(&self, applied: u64) {
         let at = Position::behind(applied);
-        if self.0.events().upto < at {
+        let is_startup = !self.0.started.swap(true, Ordering::Relaxed);
+        let end = self.now();
+        if end < at {
+            // Later gaps come from installing a snapshot, which is routine.
+            if is_startup && applied > 0 {
+                tracing::warn!(
+                    "the change feed ends at {end}, before the checkpoint, and restarts at {at}; this \
+                     node no longer has earlier events. Its feed files were corrupt, stale or missing, \
+                     unless the feed was just enabled or the state came from a snapshot or backup"
+                );
+            }
             self.0.begin_again(at);
         }
     }

@@ -240,3 +240,45 @@ fn blocks_are_encoded_as_they_always_were() {
     let samples = [("head", bytes[..33].to_vec()), ("events", unpacked)];
     assert_frozen("feed/fixtures/feed-1.hex", &samples);
 }
+
+#[test]
+fn verify_reports_corruption_in_any_file_and_changes_nothing() {
+    const LAST: u64 = 2_500;
+    let dir = tempfile::tempdir().unwrap();
+    let feed = open(dir.path(), KEEP);
+    let text: Vec<_> = (0..64).map(incompressible).collect();
+    for index in 1..=LAST {
+        feed.note(
+            index,
+            vec![notice(index, text[index as usize % 64].clone())],
+        );
+    }
+    feed.keep();
+    feed.close();
+    let findings = |checkpoint| super::verify(dir.path(), checkpoint).unwrap();
+    let flip = |number: u64, at: u64| {
+        let path = dir.path().join(format!("{number:020}.segment"));
+        let file = File::options().read(true).write(true).open(path).unwrap();
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, at).unwrap();
+        file.write_all_at(&[byte[0] ^ 1], at).unwrap();
+    };
+    // File header, record header and events.
+    for (number, at) in [(1, 9), (1, 25), (1, 999), (2, 9), (2, 25), (2, 999)] {
+        flip(number, at);
+        assert!(!findings(LAST).is_empty(), "file {number}, byte {at}");
+        assert_eq!(
+            findings(10).is_empty(),
+            number == 2,
+            "a torn tail is replayed"
+        );
+        flip(number, at);
+    }
+    assert_eq!(findings(LAST), [""; 0]);
+
+    // The end position of the first block, by which readers find their block.
+    flip(1, 49);
+    let feed = Feed::open(dir.path(), KEEP).unwrap();
+    feed.begin(LAST);
+    assert_eq!(feed.oldest(), Position::behind(LAST));
+}

@@ -43,7 +43,15 @@ impl Writer {
         let mut blocks = Blocks::new();
         for place in places {
             let head = place.begin::<HEAD_BYTES>().map_err(|e| e.to_string());
-            match head.and_then(|head| block::read_head(&head)) {
+            let head = head.and_then(|head| block::read_head(&head));
+            // The head is read without its checksum, and a wrong position would make readers skip events.
+            let head = head.and_then(|head| match blocks.back() {
+                Some((last, _)) if last.upto != head.from => {
+                    Err(format!("it is corrupt at position {}", last.upto))
+                }
+                _ => Ok(head),
+            });
+            match head {
                 Ok(head) => blocks.push_back((head, place)),
                 Err(why) => {
                     tracing::warn!("the change feed begins anew: {why}");

@@ -3,10 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
-/// The way out of every kind of damage: a damaged copy must not take part, the other nodes hold
-/// the same log.
-const REBUILD: &str = "this copy must not be used: stop the node, keep the directory for \
-     inspection, and let a node with a new id and an empty directory join in its place";
+/// What to do about any missing, stale or corrupt file.
+pub(crate) const REBUILD: &str = "put the current files back if you have them. Otherwise move the \
+     directory away, let a node with a new id and an empty directory --join the cluster, and run \
+     `horolog cluster remove` for this one. If this is the only node, run `horolog backup restore`";
 
 /// A failure of the log. None of them is a refusal of one request: after any of them but
 /// [`LogFault::NotConsecutive`], [`LogFault::TooLarge`] and [`LogFault::Closed`] the node has to stop.
@@ -77,9 +77,7 @@ pub enum LogFault {
 
     /// A log without the file that says whose it is.
     #[error(
-        "{} holds a log but no readable identity file ({why}): it cannot be known whose log this \
-         is. Restore the identity file from a backup of this directory, or move the directory away \
-         and join with a new node id", dir.display()
+        "{} holds a node's data but no readable identity file ({why}); {REBUILD}", dir.display()
     )]
     NoIdentity { dir: PathBuf, why: String },
 

@@ -11,12 +11,10 @@ use super::state::State;
 use super::tail::Room;
 
 /// What an engine holds when the log is opened: the head, and the index of the first live entry.
-/// `seen` is the last frame that is known to have been durable.
 ///
 /// # Errors
-/// When head, rows and `seen` disagree: a log that lost its end, its vote or a commit must not be
-/// used.
-pub(crate) fn recover(engine: &dyn Engine, seen: u64) -> Result<(Head, u64), LogFault> {
+/// When head and rows disagree.
+pub(crate) fn recover(engine: &dyn Engine) -> Result<(Head, u64), LogFault> {
     let ends = engine.ends()?;
     let head = match engine.head()? {
         Some(head) => Head::decode(&head)?,
@@ -28,13 +26,6 @@ pub(crate) fn recover(engine: &dyn Engine, seen: u64) -> Result<(Head, u64), Log
             ));
         }
     };
-    if head.frame < seen {
-        let why = format!(
-            "its end was lost: it reaches frame {}, {seen} were written",
-            head.frame
-        );
-        return Err(LogFault::damaged("the log", why));
-    }
     let first = match head.bounds.purged {
         Some(purged) => purged.index + 1,
         None => head.swept,

@@ -87,6 +87,17 @@ pub struct Segments {
     number: u64,
 }
 
+/// The result of reading a folder without changing it.
+#[derive(Default)]
+pub struct Scan {
+    /// The records after the last gap, in order.
+    pub places: Vec<Place>,
+    /// Corruption that a torn write cannot explain.
+    pub damage: Vec<String>,
+    /// The number of files, usable or not.
+    pub files: usize,
+}
+
 impl Segments {
     /// Opens the files of a folder, and returns where their records lie, in order.
     ///
@@ -97,6 +108,32 @@ impl Segments {
     /// The folder cannot be read or written.
     pub fn open(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Vec<Place>)> {
         make_folder(dir)?;
+        let (segments, scan) = Segments::load(dir, file_bytes)?;
+        for damage in &scan.damage {
+            tracing::warn!("{damage}; discarding the records up to there");
+        }
+        for number in segments.numbers()? {
+            if segments
+                .files
+                .binary_search_by_key(&number, |file| file.number)
+                .is_err()
+            {
+                remove_if_there(&segments.path(number))?;
+            }
+        }
+        segments.wipe_rest()?;
+        Ok((segments, scan.places))
+    }
+
+    /// Reports what [`Segments::open`] would find, and changes nothing.
+    ///
+    /// # Errors
+    /// The files cannot be opened or read.
+    pub fn scan(dir: &Path) -> io::Result<Scan> {
+        Segments::load(dir, 0).map(|(_, scan)| scan)
+    }
+
+    fn load(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Scan)> {
         let mut segments = Segments {
             dir: dir.to_owned(),
             file_bytes,
@@ -107,28 +144,34 @@ impl Segments {
         };
         let mut numbers = segments.numbers()?;
         numbers.sort_unstable();
-        let mut places = Vec::new();
+        let mut scan = Scan {
+            files: numbers.len(),
+            ..Scan::default()
+        };
         for number in &numbers {
             segments.number = number + 1;
-            let file = File::options()
-                .read(true)
-                .write(true)
-                .open(segments.path(*number))?;
+            let (path, is_last) = (segments.path(*number), Some(number) == numbers.last());
+            let file = File::options().read(true).write(true).open(&path)?;
             let Some(before) = read_head(&file, *number)? else {
-                // It was begun and never written to, or it is damaged: what follows will tell.
-                remove_if_there(&segments.path(*number))?;
+                // A crash can leave the last file without a header.
+                if !is_last {
+                    scan.damage
+                        .push(format!("{} has a corrupt header", path.display()));
+                }
                 continue;
             };
             if !segments.files.is_empty() && before != segments.sum {
-                places.clear();
-                segments.remove_all()?;
+                scan.damage.push(format!(
+                    "records before {} are missing or corrupt",
+                    path.display()
+                ));
+                scan.places.clear();
+                segments.files.clear();
             }
             segments.sum = head(*number, before).1;
-            let is_last = Some(number) == numbers.last();
-            segments.take(*number, file, is_last, &mut places)?;
+            segments.take(*number, file, is_last, &mut scan.places)?;
         }
-        segments.wipe_rest()?;
-        Ok((segments, places))
+        Ok((segments, scan))
     }
 
     fn numbers(&self) -> io::Result<Vec<u64>> {
@@ -318,7 +361,8 @@ impl Segments {
         while let Some(file) = self.files.pop_front() {
             remove_if_there(&self.path(file.number))?;
         }
-        Ok(())
+        // A full disk may have left the next file half created.
+        Ok(remove_if_there(&self.path(self.number))?)
     }
 }
 

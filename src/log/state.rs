@@ -65,6 +65,8 @@ pub(crate) struct State {
     pub(crate) poisoned: Option<String>,
     pub(crate) hook: Option<FaultHook>,
     pub(crate) syncs: u64,
+    /// Number of the last durable frame.
+    pub(crate) frame: u64,
 }
 
 impl State {
@@ -86,6 +88,7 @@ impl State {
             poisoned: None,
             hook: None,
             syncs: 0,
+            frame: head.frame,
         }
     }
 

@@ -1,68 +1,21 @@
 //! The log as the rest of the process sees it.
 
-use std::fs;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
-use super::disk::{Witness, files};
-use super::engine::{AppendEngine, Engine, RedbEngine};
+use super::disk::Witness;
+use super::engine::Engine;
 use super::fault::LogFault;
 use super::read;
-use super::rows::{Bounds, Entry, PAYLOAD_BYTES_MAX, Position, committed_within};
+use super::rows::{Bounds, Entry, Head, PAYLOAD_BYTES_MAX, Position, committed_within};
 use super::shared::Shared;
 use super::state::{Done, FaultHook, State, bytes_of};
 use super::writer::Writer;
 use crate::supervisor::guarded_blocking;
-
-/// The engines a log can be kept in.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum EngineKind {
-    /// That of the log which is there; for a new one, [`EngineKind::Append`].
-    #[default]
-    Auto,
-    /// A file that is appended to.
-    Append,
-    Redb,
-    /// Only in a binary built with the `sled` feature; elsewhere opening says so.
-    Sled,
-}
-
-impl EngineKind {
-    /// Where the log lies in a data directory with each engine.
-    const FILES: [(EngineKind, &str); 3] = [
-        (EngineKind::Append, files::APPEND_FILE),
-        (EngineKind::Redb, files::REDB_FILE),
-        (EngineKind::Sled, files::SLED_FOLDER),
-    ];
-
-    /// The engine of the log that a directory holds.
-    pub fn found(dir: &Path) -> Option<EngineKind> {
-        let mut files = EngineKind::FILES.into_iter();
-        files.find_map(|(engine, file)| dir.join(file).exists().then_some(engine))
-    }
-
-    fn file(self) -> &'static str {
-        let mut files = EngineKind::FILES.into_iter();
-        let own = files.find(|(engine, _)| *engine == self);
-        own.map_or(files::APPEND_FILE, |(_, file)| file)
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            EngineKind::Auto => "auto",
-            EngineKind::Append => "append",
-            EngineKind::Redb => "redb",
-            EngineKind::Sled => "sled",
-        }
-    }
-}
 
 /// What an operator may want to know about the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,67 +54,16 @@ struct Handle {
 }
 
 impl LogStore {
-    /// Opens the log of a data directory, or begins one, and starts its writer thread.
-    ///
-    /// # Errors
-    /// When the directory is in use, was written by the other engine, or holds damaged files.
-    pub fn open(dir: &Path, engine: EngineKind) -> Result<LogStore, LogFault> {
-        files::make_folder(dir)?;
-        let found = EngineKind::found(dir);
-        let engine = match (engine, found) {
-            (EngineKind::Auto, found) => found.unwrap_or(EngineKind::Append),
-            (engine, Some(found)) if engine != found => {
-                return Err(LogFault::OtherEngine {
-                    dir: dir.to_owned(),
-                    found: found.name(),
-                });
-            }
-            (engine, _) => engine,
-        };
-        let engine: Box<dyn Engine> = match engine {
-            EngineKind::Auto | EngineKind::Append => Box::new(AppendEngine::open(dir)?),
-            EngineKind::Redb => Box::new(RedbEngine::open(dir)?),
-            #[cfg(feature = "sled")]
-            EngineKind::Sled => Box::new(super::engine::SledEngine::open(dir)?),
-            #[cfg(not(feature = "sled"))]
-            EngineKind::Sled => return Err(LogFault::NotCompiledIn),
-        };
-        LogStore::threaded(engine, Some(Witness::open(dir)?))
-    }
-
-    /// Puts the closed log of a folder in the place of that of a data directory.
-    ///
-    /// # Errors
-    /// A file cannot be renamed or removed.
-    pub fn replace(dir: &Path, by: &Path) -> Result<(), LogFault> {
-        let (old, new) = (EngineKind::found(dir), EngineKind::found(by));
-        let Some(new) = new else {
-            return Err(LogFault::damaged("the new log", "it is not there"));
-        };
-        // It counts the frames of the old one.
-        Witness::remove(dir)?;
-        let to = dir.join(new.file());
-        fs::rename(by.join(new.file()), &to)
-            .map_err(|source| files::failed("renaming to", &to, source))?;
-        files::sync_folder(dir)?;
-        if let Some(old) = old.filter(|old| *old != new) {
-            let path = dir.join(old.file());
-            let removed = match path.is_dir() {
-                true => fs::remove_dir_all(&path),
-                false => fs::remove_file(&path),
-            };
-            removed.map_err(|source| files::failed("removing", &path, source))?;
-        }
-        fs::remove_dir_all(by).map_err(|source| files::failed("removing", by, source))?;
-        files::sync_folder(dir)
-    }
-
     /// Opens a log on an engine of the caller's, with a writer thread.
     pub fn with_engine(engine: Box<dyn Engine>) -> Result<LogStore, LogFault> {
-        LogStore::threaded(engine, None)
+        LogStore::threaded(engine, |_| Ok(None))
     }
 
-    fn threaded(engine: Box<dyn Engine>, witness: Option<Witness>) -> Result<LogStore, LogFault> {
+    /// `witness` checks the recovered head before anything is written.
+    pub(super) fn threaded(
+        engine: Box<dyn Engine>,
+        witness: impl FnOnce(&Head) -> Result<Option<Witness>, LogFault>,
+    ) -> Result<LogStore, LogFault> {
         let (store, writer) = LogStore::build(engine, witness, true)?;
         let thread = thread::Builder::new()
             .name("log-writer".to_owned())
@@ -177,17 +79,17 @@ impl LogStore {
 
     /// Opens a log without a thread: the caller steps the writer. Appends never wait for room.
     pub fn stepped(engine: Box<dyn Engine>) -> Result<(LogStore, Writer), LogFault> {
-        LogStore::build(engine, None, false)
+        LogStore::build(engine, |_| Ok(None), false)
     }
 
     fn build(
         engine: Box<dyn Engine>,
-        witness: Option<Witness>,
+        witness: impl FnOnce(&Head) -> Result<Option<Witness>, LogFault>,
         waits: bool,
     ) -> Result<(LogStore, Writer), LogFault> {
         let engine: Arc<dyn Engine> = engine.into();
-        let seen = witness.as_ref().map_or(0, |witness| witness.seen);
-        let (head, first) = read::recover(&*engine, seen)?;
+        let (head, first) = read::recover(&*engine)?;
+        let witness = witness(&head)?;
         let shared = Arc::new(Shared::new(State::new(engine.clone(), &head, first)));
         let writer = Writer::new(shared.clone(), engine, witness, head);
         let handle = Handle {
@@ -224,6 +126,11 @@ impl LogStore {
     pub fn write_counts(&self) -> (u64, u64) {
         let state = self.shared().lock();
         (state.last_number, state.durable_number)
+    }
+
+    /// The number of the last durable frame; 0 if the log was never written to.
+    pub fn frame(&self) -> u64 {
+        self.shared().lock().frame
     }
 
     /// Appends entries that continue the log. They are readable when this returns.

@@ -83,6 +83,7 @@ impl Writer {
         let mut ops = Vec::new();
         let mut waiting = Vec::with_capacity(requests.len());
         let mut durable = 0;
+        let has_vote = requests.iter().any(|r| matches!(r.change, Change::Vote(_)));
         for request in requests {
             durable = request.number;
             self.plan(request.change, &mut ops);
@@ -90,12 +91,13 @@ impl Writer {
         }
         self.head.committed = committed;
         self.head.frame += 1;
-        match self.write_frame(ops) {
+        match self.write_frame(ops, has_vote) {
             Ok(()) => {
                 {
                     let mut state = self.shared.lock();
                     state.syncs += 1;
                     state.durable_number = state.durable_number.max(durable);
+                    state.frame = self.head.frame;
                     state.synced = self.head.bounds;
                     state.tail.trim(durable, TAIL_BYTES_MAX);
                 }
@@ -109,16 +111,20 @@ impl Writer {
         }
     }
 
-    fn write_frame(&mut self, mut ops: Vec<Op>) -> io::Result<()> {
+    fn write_frame(&mut self, mut ops: Vec<Op>, has_vote: bool) -> io::Result<()> {
         self.plan_sweep(&mut ops)?;
         self.engine.write(&Frame {
             ops,
             head: self.head.encode(),
         })?;
-        match &self.witness {
-            Some(witness) => witness.note(self.head.frame),
-            None => Ok(()),
+        if let Some(witness) = &self.witness {
+            witness.note(&self.head)?;
+            // Peers notice lost entries, but not a lost vote.
+            if has_vote {
+                witness.sync()?;
+            }
         }
+        Ok(())
     }
 
     /// Turns one request into rows, and keeps the head in step.

@@ -9,7 +9,7 @@ use super::settings::check::addresses;
 use super::settings::{Keep, Settings};
 use crate::api::AccessRotation;
 use crate::executor::{Guard, Handlers, Rule};
-use crate::log::Identity;
+use crate::log::check_directory;
 use crate::raft::{Cadence, Origin, Retention};
 
 impl Config {
@@ -108,7 +108,7 @@ impl Config {
     /// to: its volume is missing, or its `--cluster`. A program with a node inside may do so.
     pub(crate) fn check_alone(&self) -> Result<(), String> {
         // Whatever else is wrong with the directory is said when it is opened.
-        let known = Identity::load(&self.dir);
+        let known = check_directory(&self.dir);
         let new = known.is_ok_and(|known| known.is_none_or(|identity| identity.cluster == 0));
         let Config { id, peer, .. } = self;
         match (&self.origin, id) {

@@ -64,7 +64,7 @@ use crate::executor::{
     BreakerSettings, Executor, Guard, HttpDelivery, Proxy, Settings as ExecutorSettings,
 };
 use crate::feed::{Feed, Keep};
-use crate::log::{DirLock, EngineKind, Identity, LogStore};
+use crate::log::{DirLock, EngineKind, Identity, LogStore, check_directory};
 use crate::model::{Clock, Level, NodeId, Placement, Time};
 use crate::raft::{
     self, Cadence, Cluster, Origin, Retention, ScrubPace, Timing, TlsFiles, Watch, Watermark,
@@ -204,7 +204,7 @@ impl Node {
         if config.ca_file.is_some() {
             calls.read_authorities().map_err(|e| anyhow::anyhow!(e))?;
         }
-        let log = LogStore::open(&config.dir, config.engine)?;
+        let log = LogStore::open_for_boot(&config.dir, config.engine, identity.boot)?;
         let api_tls = config.api_tls.clone();
         let api_tls = api_tls.map(|files| ServerTls::load(files, clock.wall()).map(Arc::new));
         let api_tls = api_tls.transpose().map_err(|e| anyhow::anyhow!(e))?;
@@ -341,7 +341,7 @@ fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
         .with_context(|| format!("cannot create the data directory {}", config.dir.display()))?;
     let lock = DirLock::acquire(&config.dir)?;
     backups::Staging::ensure_finished(&config.dir)?;
-    let identity = match Identity::load(&config.dir)? {
+    let identity = match check_directory(&config.dir)? {
         Some(identity) => {
             identity.belongs_to(config.id, &config.dir)?;
             Identity {

@@ -50,6 +50,7 @@ pub use base::timing::Timing;
 pub use by_hand::Ran;
 pub use cluster::{Cluster, WeakCluster};
 pub use consensus::chronicle::Happened;
+pub use consensus::consistency::check_consistency;
 pub use consensus::types::{MemberShown, Members, membership};
 pub use disk::room::Watermark;
 pub use disk::scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};

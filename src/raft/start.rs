@@ -1,6 +1,7 @@
 //! Starting and stopping one node's part.
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,13 +17,14 @@ use super::base::rim::{HandlerNames, Rim};
 use super::base::runner::{Runner, blocking};
 use super::base::timing::Timing;
 use super::cluster::{Cluster, Rooms};
+use super::consensus::consistency;
 use super::consensus::machine::{Folded, Machine};
 use super::consensus::network::Factory;
 use super::consensus::receive::Receiving;
 use super::consensus::replica::Replica;
 use super::consensus::snapshots::Snapshots;
 use super::consensus::storage::Storage;
-use super::consensus::types::Raft;
+use super::consensus::types::{Attachment, Raft};
 use super::disk::Disk;
 use super::disk::room::Watermark;
 use super::disk::scrub::ScrubPace;
@@ -39,7 +41,7 @@ use super::peer::{self, Listener, Network, Peers, Secret, Self_};
 use super::service::Service;
 use super::shards::Shards;
 use crate::feed::Feed;
-use crate::log::{Identity, LogFault, LogStore};
+use crate::log::{Identity, LogFault, LogStore, REBUILD};
 use crate::model::{Clock, Level};
 use crate::state::Shared;
 use crate::supervisor::{self, essential, guarded};
@@ -97,8 +99,7 @@ pub enum StartError {
     Membership(String),
     #[error(
         "the state goes up to log index {applied}, but the log below {purged} is gone: files of \
-         the data directory are missing or older than the others; replace this node: wipe its \
-         directory and add it under a new id"
+         the data directory are missing or older than the others; {REBUILD}"
     )]
     Store { purged: u64, applied: u64 },
     #[error("Raft: {0}")]
@@ -143,6 +144,9 @@ pub async fn start(
             applied: machine.applied_index(),
         });
     }
+    let (applied, membership) = machine.applied_state().await?;
+    let checkpoint = Attachment::new(applied.as_ref(), &membership);
+    consistency::check(&options.identity, &options.log, &checkpoint)?;
     let rim = rim(machine.state());
     machine.set_rim(rim.clone());
     let new = options.log.bounds().last.is_none() && machine.is_new();
@@ -179,8 +183,15 @@ pub async fn start(
                 first = Some(members);
                 cluster
             }
-            Formed::In { cluster } => cluster,
+            Formed::In { cluster } => {
+                // It has joined before, so this may be a copy from before its first entry.
+                if cluster == members.me().cluster {
+                    nodes.start_over_data();
+                }
+                cluster
+            }
         };
+        Storage(replica.log.clone()).mark_used().await?;
         members.belongs_to(cluster)?;
     }
     let raft = run_raft(replica, machine).await?;
@@ -342,11 +353,13 @@ fn build(
 async fn run_raft(replica: &Replica, machine: Machine) -> Result<Raft, StartError> {
     let failed = |e: String| StartError::Raft(e);
     let (here, cluster) = (&replica.here, replica.peers.me().cluster);
-    let config = here
-        .timing
-        .config(cluster)
-        .validate()
-        .map_err(|e| failed(e.to_string()))?;
+    let config = openraft::Config {
+        // A follower whose log went back normally stops by itself. If nobody can prove the loss, the
+        // leader must replicate the entries again instead of panicking.
+        allow_log_reversion: Some(true),
+        ..here.timing.config(cluster)
+    };
+    let config = config.validate().map_err(|e| failed(e.to_string()))?;
     let raft = Raft::new(
         here.node,
         Arc::new(config),

@@ -23,12 +23,13 @@ pub fn convert(dir: &Path, to: EngineKind) -> Result<()> {
     if EngineKind::found(dir) == Some(to) {
         bail!("{} has such a log already", dir.display());
     }
+    node.check()?;
     let old = node.log.context("the log cannot be opened")?;
     let folder = dir.join(FOLDER);
     if folder.exists() {
         std::fs::remove_dir_all(&folder)?;
     }
-    let new = LogStore::open(&folder, to)?;
+    let new = old.successor(&folder, to)?;
     copy(&old, &new)?;
     let entries = new.status().entries;
     old.close();

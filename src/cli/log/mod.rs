@@ -7,13 +7,16 @@ mod verify;
 
 pub use export::lines;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 use super::output::{data, line};
-use crate::log::{Bounds, DirLock, EngineKind, Entry, Identity, LogFault, LogStore};
+use crate::log::{
+    Bounds, DirLock, EngineKind, Entry, Identity, LogFault, LogStore, check_directory,
+};
+use crate::raft::check_consistency;
 use crate::state::{RedbStore, State};
 
 /// About how many bytes of entries are read at once.
@@ -148,6 +151,7 @@ pub(super) struct Stopped {
 impl Stopped {
     pub(super) fn open(dir: &Path) -> Result<Stopped> {
         let Some(engine) = EngineKind::found(dir) else {
+            check_directory(dir)?;
             bail!(
                 "{} is no node's data directory: it has no log",
                 dir.display()
@@ -166,6 +170,21 @@ impl Stopped {
 }
 
 impl Stopped {
+    /// Checks that identity, log and checkpoint fit together, as a starting node does.
+    fn check(&self) -> Result<()> {
+        check_directory(&self.dir)?;
+        let log = self
+            .log
+            .as_ref()
+            .map_err(|fault| anyhow!("the log cannot be opened: {fault}"))?;
+        let store = self.store();
+        let checkpoint = match store.exists() {
+            true => State::open(Box::new(RedbStore::open(&store)?))?.1,
+            false => Vec::new(),
+        };
+        Ok(check_consistency(&self.identity, log, &checkpoint)?)
+    }
+
     fn store(&self) -> PathBuf {
         self.dir.join("state").join("state.redb")
     }

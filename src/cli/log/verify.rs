@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::{Stopped, walk};
 use crate::cli::output::say;
+use crate::feed;
 use crate::log::{Entry, Kind, LogStore};
 use crate::model::limits::HASH_EVERY;
 use crate::model::{Batch, Time};
@@ -28,6 +29,7 @@ pub(super) fn verify(node: &Stopped) -> Vec<String> {
     }
     leftovers(&node.dir.join("state"));
     let store = node.store();
+    let mut checkpoint = 0;
     if !store.exists() {
         if purged.is_some() {
             findings.push("store: it is missing, and the log to rebuild it is purged".into());
@@ -38,12 +40,18 @@ pub(super) fn verify(node: &Stopped) -> Vec<String> {
                 let found = checked.findings.iter();
                 findings.extend(found.map(|finding| format!("store: {finding}")));
                 told(&checked);
-                if checked.index.unwrap_or(0) < purged.unwrap_or(0) {
+                checkpoint = checked.index.unwrap_or(0);
+                if checkpoint < purged.unwrap_or(0) {
                     findings.push("store: the log after its checkpoint is purged".into());
                 }
             }
             Err(fault) => findings.push(format!("store: {fault}")),
         }
+    }
+    if findings.is_empty()
+        && let Err(error) = node.check()
+    {
+        findings.push(format!("directory: {error}"));
     }
     match &node.log {
         Ok(log) if findings.is_empty() => {
@@ -52,6 +60,12 @@ pub(super) fn verify(node: &Stopped) -> Vec<String> {
             }
         }
         _ => say("replay: skipped, because files are damaged"),
+    }
+    match feed::verify(&node.dir.join("feed"), checkpoint) {
+        Ok(losses) => findings.extend(losses.iter().map(|loss| {
+            format!("feed: {loss}; this loses feed events, but does not prevent a start")
+        })),
+        Err(error) => findings.push(format!("feed: {error}")),
     }
     findings
 }

@@ -213,7 +213,7 @@ mod tests {
             let fault = Identity::load(dir.path()).unwrap_err();
             assert!(matches!(fault, LogFault::NoIdentity { .. }));
             assert!(
-                fault.to_string().contains("join with a new node id"),
+                fault.to_string().contains("let a node with a new id"),
                 "{fault}"
             );
         }

@@ -1,99 +1,235 @@
-//! A second place that knows how far the log had come.
+//! Files beside the log that record how far it had come.
 //!
-//! After an unclean stop an engine takes a damaged end for a torn write and drops it: that is how
-//! it recovers, and it cannot tell the two apart. sled does so even after a clean stop. A node
-//! whose log was shortened like this would forget what it had acknowledged, perhaps a vote.
+//! An engine cannot tell a corrupt last frame from a torn write, nor an older copy of its file from the
+//! current one. A node that accepted either would forget acknowledged entries, or a vote.
 //!
-//! The witness is a file beside the log with the number of the last durable frame. It is written
-//! after the frame is durable and before anybody hears of it, and never synced: whatever a crash
-//! leaves of it is a number that was true, so it costs one small write and can accuse nobody
-//! falsely. If the log has fewer frames than the witness saw, its end was lost.
+//! Both files are written after a frame is durable and before it is acknowledged, so they can lag behind
+//! the log but are never ahead of it. There are two so that losing or restoring `log.*` as a whole
+//! leaves one. A missing or unreadable file proves nothing and is recreated. `log.witness` is synced
+//! for a vote and on close; otherwise both rely on the kernel's writeback.
 //!
-//! Format 1, little-endian: `"hlgw"`, format u8, frame u64, CRC-32C of all before it.
+//! ```text
+//! log.witness  "hlgw" | format u8 = 1 | frame u64 | sum u32
+//! high-water   "hlgm" | format u8 = 1 | frame u64 | boot u64 | term u64 | next index u64 | vote u64 | sum u32
+//! ```
+//!
+//! Numbers are little-endian. `sum` is the CRC-32C of all before it, `vote` that of the vote, `term` is
+//! the last entry's, and `boot` is the start of the node that wrote the frame.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::files;
 use crate::log::fault::LogFault;
+use crate::log::rows::Head;
 
-const FILE: &str = "log.witness";
-const MAGIC: [u8; 5] = *b"hlgw\x01";
-const BYTES: usize = 17;
+const WITNESS: Format<1> = Format {
+    name: "log.witness",
+    magic: *b"hlgw\x01",
+};
+const HIGH_WATER: Format<5> = Format {
+    name: "high-water",
+    magic: *b"hlgm\x01",
+};
 
+/// The open witness files of a directory.
 pub(crate) struct Witness {
     file: File,
-    /// The frame it saw last, as of opening.
-    pub(crate) seen: u64,
+    /// With the current boot. Only a running node writes this file.
+    high_water: Option<(File, u64)>,
 }
 
 impl Witness {
-    /// The witness of a data directory. One that is missing or unreadable has seen nothing and
-    /// begins anew: it is evidence, not data.
-    pub(crate) fn open(dir: &Path) -> Result<Witness, LogFault> {
-        let path = dir.join(FILE);
-        let seen = fs::read(&path).ok().and_then(|bytes| decode(&bytes));
-        if seen.is_none() {
-            files::write_whole(&path, &encode(0))?;
+    pub(crate) const FILES: [&str; 2] = [WITNESS.name, HIGH_WATER.name];
+
+    /// Checks a recovered log against the witness files, and opens them for writing. `boot` is the
+    /// current start of the node, or `None` for an offline tool.
+    ///
+    /// # Errors
+    /// The log is behind one of the files. They are then left as they are.
+    pub(crate) fn open(dir: &Path, head: &Head, boot: Option<u64>) -> Result<Witness, LogFault> {
+        let seen = WITNESS.read(dir).map(|[frame]| frame);
+        let mark = HIGH_WATER.read(dir).filter(|mark| !covers(head, *mark));
+        let written = seen.max(mark.map(|[frame, ..]| frame)).unwrap_or(0);
+        if head.frame < written {
+            let why = format!(
+                "its end was lost, or it is an older copy: it reaches frame {}, but {written} were written",
+                head.frame
+            );
+            return Err(LogFault::damaged("the log", why));
         }
-        let file = OpenOptions::new()
-            .write(true)
-            .open(&path)
-            .map_err(|source| files::failed("opening", &path, source))?;
-        Ok(Witness {
-            file,
-            seen: seen.unwrap_or(0),
-        })
+        if seen.is_none() && head.frame > 0 {
+            tracing::warn!("{} is missing or unreadable; recreating it", WITNESS.name);
+        }
+        let file = WITNESS.open(dir, [head.frame])?;
+        let open = |boot: u64| match HIGH_WATER.open(dir, high_water(head, boot.saturating_sub(1)))
+        {
+            // A node must be able to start on a full disk.
+            Err(LogFault::Io { source, .. }) if files::is_full(&source) => {
+                tracing::warn!(
+                    "cannot create {} until the next start: {source}",
+                    HIGH_WATER.name
+                );
+                None
+            }
+            opened => Some(opened.map(|file| (file, boot))),
+        };
+        let high_water = boot.and_then(open).transpose()?;
+        Ok(Witness { file, high_water })
     }
 
-    /// Forgets what it has seen: another log comes into the directory.
-    pub(crate) fn remove(dir: &Path) -> Result<(), LogFault> {
-        files::remove_if_there(&dir.join(FILE))?;
-        files::sync_folder(dir)
+    /// The last start of the node that is known to have written to the log.
+    pub(crate) fn last_boot(dir: &Path) -> u64 {
+        HIGH_WATER.read(dir).map_or(0, |[_, boot, ..]| boot)
     }
 
-    /// Notes that this frame is durable.
-    pub(crate) fn note(&self, frame: u64) -> std::io::Result<()> {
-        self.file.write_all_at(&encode(frame), 0)
+    /// Records that the frame with this head is durable.
+    pub(crate) fn note(&self, head: &Head) -> io::Result<()> {
+        if let Some((file, boot)) = &self.high_water {
+            file.write_all_at(&HIGH_WATER.encode(high_water(head, *boot)), 0)?;
+        }
+        self.file.write_all_at(&WITNESS.encode([head.frame]), 0)
+    }
+
+    /// Makes the last note survive a power cut.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
     }
 }
 
-fn encode(frame: u64) -> [u8; BYTES] {
-    let mut out = [0; BYTES];
-    out[..5].copy_from_slice(&MAGIC);
-    out[5..13].copy_from_slice(&frame.to_le_bytes());
-    let crc = crc32c::crc32c(&out[..13]);
-    out[13..].copy_from_slice(&crc.to_le_bytes());
-    out
+impl Drop for Witness {
+    fn drop(&mut self) {
+        // A witness that lags is still correct.
+        let _ = self.sync();
+    }
 }
 
-fn decode(bytes: &[u8]) -> Option<u64> {
-    let frame = u64::from_le_bytes(bytes.get(5..13)?.try_into().ok()?);
-    (bytes == encode(frame)).then_some(frame)
+fn high_water(head: &Head, boot: u64) -> [u64; 5] {
+    let term = head.bounds.last.map_or(0, |last| last.term);
+    let next = head.bounds.next_index().unwrap_or(0);
+    let vote = crc32c::crc32c(head.vote.as_deref().unwrap_or_default());
+    [head.frame, boot, term, next, vote.into()]
+}
+
+/// Whether the log's content has reached a high-water mark. Frame numbers alone cannot decide that:
+/// `log convert` of earlier versions restarts them, and leaves the mark in place.
+fn covers(head: &Head, [_, _, term, next, vote]: [u64; 5]) -> bool {
+    let [_, _, log_term, log_next, log_vote] = high_water(head, 0);
+    (log_term, log_next) > (term, next) || (log_term, log_next, log_vote) == (term, next, vote)
+}
+
+/// A checksummed file of `N` numbers.
+struct Format<const N: usize> {
+    name: &'static str,
+    magic: [u8; 5],
+}
+
+impl<const N: usize> Format<N> {
+    fn read(&self, dir: &Path) -> Option<[u64; N]> {
+        self.decode(&fs::read(dir.join(self.name)).ok()?)
+    }
+
+    /// Opens the file for writing. If it is missing or unreadable, it is created with `initial`.
+    fn open(&self, dir: &Path, initial: [u64; N]) -> Result<File, LogFault> {
+        let path = dir.join(self.name);
+        if self.read(dir).is_none() {
+            files::write_whole(&path, &self.encode(initial))?;
+        }
+        let file = File::options().write(true).open(&path);
+        file.map_err(|source| files::failed("opening", &path, source))
+    }
+
+    fn encode(&self, numbers: [u64; N]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.magic.len() + 8 * N + 4);
+        out.extend(self.magic);
+        out.extend(numbers.map(u64::to_le_bytes).as_flattened());
+        let sum = crc32c::crc32c(&out);
+        out.extend(sum.to_le_bytes());
+        out
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Option<[u64; N]> {
+        let mut rest = bytes.strip_prefix(&self.magic)?;
+        let mut numbers = [0; N];
+        for number in &mut numbers {
+            *number = bytes::Buf::try_get_u64_le(&mut rest).ok()?;
+        }
+        (bytes == self.encode(numbers)).then_some(numbers)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::Position;
 
-    #[test]
-    fn remembers_the_last_frame_it_was_told() {
+    fn head(frame: u64, index: u64, vote: &'static str) -> Head {
+        let mut head = Head {
+            frame,
+            vote: Some(vote.into()),
+            ..Head::default()
+        };
+        head.bounds.append(Position {
+            term: 3,
+            node: 1,
+            index,
+        });
+        head
+    }
+
+    /// A directory whose log reached frame 42 during boot 7.
+    fn witnessed() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(Witness::open(dir.path()).unwrap().seen, 0);
-        let witness = Witness::open(dir.path()).unwrap();
-        witness.note(41).unwrap();
-        witness.note(42).unwrap();
-        assert_eq!(Witness::open(dir.path()).unwrap().seen, 42);
+        let witness = Witness::open(dir.path(), &Head::default(), Some(7)).unwrap();
+        witness.note(&head(42, 9, "vote")).unwrap();
+        dir
     }
 
     #[test]
-    fn a_damaged_witness_saw_nothing() {
-        for bit in 0..BYTES * 8 {
-            let mut bent = encode(42);
-            bent[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(&bent), None, "bit {bit}");
+    fn format_1_matches_golden_file() {
+        let dir = witnessed();
+        let hex = Witness::FILES.map(|name| {
+            let bytes = fs::read(dir.path().join(name)).unwrap();
+            bytes
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        });
+        assert_eq!(hex.join("\n"), include_str!("witness-1.hex").trim_end());
+    }
+
+    #[test]
+    fn either_file_detects_a_lost_entry_or_vote() {
+        for name in Witness::FILES {
+            let dir = witnessed();
+            fs::remove_file(dir.path().join(name)).unwrap();
+            let opens = |head| Witness::open(dir.path(), &head, Some(8)).is_ok();
+            assert!(!opens(head(41, 8, "vote")), "{name}");
+            assert!(!opens(head(41, 9, "earlier vote")), "{name}");
+            assert!(opens(head(42, 9, "vote")), "{name}");
+            assert!(opens(head(43, 5, "vote")), "{name}: truncated by a leader");
         }
-        assert_eq!(decode(&encode(42)[..16]), None);
+    }
+
+    #[test]
+    fn accepts_a_log_converted_by_an_earlier_version() {
+        for index in [9, 20] {
+            let dir = witnessed();
+            fs::remove_file(dir.path().join(WITNESS.name)).unwrap();
+            Witness::open(dir.path(), &head(3, index, "vote"), Some(8)).unwrap();
+        }
+    }
+
+    #[test]
+    fn corrupt_file_is_ignored() {
+        let bytes = WITNESS.encode([42]);
+        for bit in 0..bytes.len() * 8 {
+            let mut corrupt = bytes.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(WITNESS.decode(&corrupt), None, "bit {bit}");
+            assert_eq!(WITNESS.decode(&bytes[..bit / 8]), None);
+        }
     }
 }

@@ -2,6 +2,7 @@
 //! snapshots.
 
 pub(crate) mod chronicle;
+pub(crate) mod consistency;
 pub(crate) mod gathered;
 pub(crate) mod levels;
 pub(crate) mod machine;

@@ -63,6 +63,11 @@ impl Storage {
             .collect()
     }
 
+    /// Writes a frame without entries, which distinguishes this log from an emptied one.
+    pub(crate) async fn mark_used(&self) -> io::Result<()> {
+        self.written(|done| self.0.append(Vec::new(), done)).await
+    }
+
     async fn written(&self, submit: impl FnOnce(crate::log::Done)) -> io::Result<()> {
         let (tx, rx) = oneshot::channel();
         submit(Box::new(move |result| {

@@ -9,8 +9,11 @@
 //! No crash looks like this: a start is counted on disk before anybody hears of it, and of the log
 //! only what was synced is told. What is remembered is in memory, but for the starts, which the log
 //! knows, too: it was written with the shards that the node was given.
+//!
+//! Heartbeats lag behind replication, so a leader also reports what the node has acknowledged to it.
 
 use bincode::{Decode, Encode};
+use openraft::async_runtime::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,6 +23,7 @@ use super::facts::Facts;
 use super::heartbeat::ANSWER_WITHIN;
 use crate::log::Identity;
 use crate::model::{Boot, Level, NodeId};
+use crate::raft::consensus::replica::acknowledged;
 use crate::raft::consensus::types::Member;
 use crate::raft::peer::{CallError, kinds};
 
@@ -143,7 +147,8 @@ impl Memory {
 
     /// Whether this node may vote for a peer, and take entries from it.
     fn trusts(&self, node: NodeId) -> bool {
-        !self.asks.load(Ordering::SeqCst) || lock(&self.said).contains(&node)
+        let checked = !self.asks.load(Ordering::SeqCst) || lock(&self.said).contains(&node);
+        checked && !self.refused.load(Ordering::SeqCst)
     }
 }
 
@@ -161,20 +166,36 @@ impl Nodes {
 
     /// Tells a peer what this node remembers of it, once for each of its starts.
     pub(super) async fn remind(&self, member: &Member, facts: &Facts) {
+        // While a cluster bootstraps, a peer without the membership sends no heartbeats. Waiting for
+        // its report would keep a restarted first node from ever being elected.
+        if facts.applied == 0 && self.replica.applied() == 0 {
+            self.memory.cleared_by(facts.node);
+        }
         let owned = self.replica.state.read(|state| {
             let held = state.shards().filter(|(_, held)| held.node == facts.node);
             held.map(|(_, held)| held.boot).max()
         });
         let starts = owned.unwrap_or_default();
-        let Some(known) = self.memory.note(member.incarnation, facts, starts) else {
+        let Some(mut known) = self.memory.note(member.incarnation, facts, starts) else {
             return;
         };
+        if facts.level >= Level::GUARDED {
+            known.index = known.index.max(self.committed_on(facts.node).unwrap_or(0));
+        }
         let (to, peers) = ((facts.node, member.peer.as_str()), &self.replica.peers);
         let told = peers.ask(to, kinds::REACHED, &known, ANSWER_WITHIN).await;
         // An older version does not know what that is.
         if matches!(told, Ok(()) | Err(CallError::Failed { .. })) {
             self.memory.told(facts, known);
         }
+    }
+
+    /// The highest committed index that a follower has acknowledged, if this node leads. Uncommitted
+    /// entries do not count, because a later leader may have truncated them.
+    fn committed_on(&self, follower: NodeId) -> Option<u64> {
+        let metrics = self.replica.raft()?.metrics();
+        let metrics = metrics.borrow_watched();
+        Some(acknowledged(&metrics, follower)?.min(metrics.last_applied?.index()))
     }
 
     /// A peer says what it remembers of this node. If that is more than there is, the node ends: this
@@ -292,5 +313,7 @@ mod tests {
         assert!(!memory.trusts(2));
         memory.cleared_by(2);
         assert!(memory.trusts(2) && !memory.trusts(1));
+        memory.refused.store(true, Ordering::SeqCst);
+        assert!(!memory.trusts(2), "another peer has proved it stale");
     }
 }

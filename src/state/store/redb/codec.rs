@@ -33,7 +33,8 @@ pub(super) const SAVED: &str = "saved";
 pub(super) const PAST_SIZE: &str = "past-size";
 
 /// What is to be done about damage: the other nodes hold the same.
-pub(super) const WAY_OUT: &str = "replace this node: wipe its directory and add it under a new id";
+pub(super) const WAY_OUT: &str = "replace this node: wipe its directory and add it under a new id; \
+     if it is the only node, run `horolog backup restore`";
 
 pub(super) fn fault(doing: &str, e: impl std::fmt::Display) -> StoreFault {
     StoreFault(format!("{doing}: {e}"))

@@ -1,0 +1,38 @@
+//! Checks the feed files of a stopped node.
+
+use std::io;
+use std::path::Path;
+
+use super::block;
+use super::position::Position;
+use crate::log::Segments;
+
+/// Reads every block in `dir` and describes each loss of events. Changes nothing.
+///
+/// The files must reach the log index `checkpoint`. A torn tail beyond it is no loss, because replaying
+/// the log produces those events again. A feed without files is valid: it starts at the checkpoint.
+///
+/// # Errors
+/// The files cannot be opened.
+pub fn verify(dir: &Path, checkpoint: u64) -> io::Result<Vec<String>> {
+    if !dir.exists() {
+        return Ok(Vec::new());
+    }
+    let scan = Segments::scan(dir)?;
+    let mut findings = scan.damage;
+    let mut end = Position::behind(0);
+    for place in &scan.places {
+        let bytes = place.read().map_err(|error| error.to_string());
+        match bytes.and_then(|bytes| block::unpack(&bytes)) {
+            Ok((head, _)) => end = head.upto,
+            Err(why) => findings.push(format!("a block after position {end} is corrupt: {why}")),
+        }
+    }
+    if scan.files > 0 && end < Position::behind(checkpoint) {
+        findings.push(format!(
+            "it is corrupt or stale: it ends at position {end}, before the checkpoint at log index \
+             {checkpoint}"
+        ));
+    }
+    Ok(findings)
+}
