@@ -15,6 +15,7 @@ mod embedded;
 mod endurance;
 mod far;
 mod feed;
+mod files;
 mod leases;
 mod log_crash;
 mod members;

@@ -1,0 +1,396 @@
+//! Missing, stale and corrupt files in a data directory: a node refuses to start, or loses nothing.
+
+use serde_json::json;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::support::cluster::Cluster;
+use crate::support::node::{Node, Ran, cli};
+use crate::support::work::{APP, submit_surely, task};
+use crate::support::{now_ms, wait_for};
+use Damage::{Delete, Empty, Revert, Truncate};
+
+const IDENTITY: &str = "identity";
+const WITNESS: &str = "log.witness";
+const HIGH_WATER: &str = "high-water";
+const STORE: &str = "state/state.redb";
+const FEED: &str = "feed/00000000000000000001.segment";
+const ENGINES: &[&str] = &[
+    "append",
+    "redb",
+    #[cfg(feature = "sled")]
+    "sled",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Damage {
+    Delete,
+    Empty,
+    Truncate,
+    Revert,
+}
+
+fn remove(path: &Path) {
+    if path.is_dir() {
+        fs::remove_dir_all(path).unwrap();
+    } else if path.exists() {
+        fs::remove_file(path).unwrap();
+    }
+}
+
+/// Replaces `to` with a copy of a file or folder.
+fn copy(from: &Path, to: &Path) {
+    remove(to);
+    if from.is_file() {
+        fs::copy(from, to).unwrap();
+        return;
+    }
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let name = entry.unwrap().file_name();
+        copy(&from.join(&name), &to.join(&name));
+    }
+}
+
+/// Copies the directory of a stopped node.
+fn save(node: &Node, name: &str) -> PathBuf {
+    let path = node.dir.with_extension(name);
+    copy(&node.dir, &path);
+    path
+}
+
+fn submit(node: &Node, id: &str) {
+    let tomorrow = now_ms() + 86_400_000;
+    submit_surely(&mut node.client(), &task(id, tomorrow, &node.url()));
+}
+
+#[track_caller]
+fn assert_has(node: &Node, id: &str) {
+    let status = wait_for("a linearizable read", || {
+        let response = node
+            .client()
+            .get(&format!("/v1/tasks/{APP}/{id}?read=linear"));
+        Some(response.ok()?.status).filter(|status| *status < 500)
+    });
+    assert_eq!(status, 200, "task {id} is lost");
+}
+
+fn checkpoint(node: &Node) {
+    wait_for("a checkpoint", || {
+        node.post("/v1/lifecycle/checkpoint", &json!({}))
+            .is_ok()
+            .then_some(())
+    });
+}
+
+fn verify(node: &Node) -> Ran {
+    cli(&["log", "verify", node.dir.to_str().unwrap()], &[])
+}
+
+/// Starts a node and waits until it is ready, or returns its output if it refuses.
+fn try_start(node: &mut Node) -> Result<(), String> {
+    let before = node.said().len();
+    node.start();
+    let ready = wait_for("a start or a refusal", || match node.is_alive() {
+        true => node.client().get("/readyz").ok()?.is_ok().then_some(true),
+        false => Some(false),
+    });
+    if ready {
+        return Ok(());
+    }
+    assert_eq!(node.exits().code(), Some(1));
+    Err(node.said().split_off(before))
+}
+
+/// A stopped single node, with copies of its directory from two starts.
+struct Fixture {
+    node: Node,
+    old: PathBuf,
+    current: PathBuf,
+}
+
+impl Fixture {
+    fn new(settings: &[(&str, &str)]) -> Fixture {
+        let mut node = Node::single(&[settings, &[("HOROLOG_RAFT_TIMING", "fast")]].concat());
+        submit(&node, "old");
+        checkpoint(&node);
+        node.kill();
+        let old = save(&node, "old");
+        try_start(&mut node).unwrap();
+        submit(&node, "checkpointed");
+        checkpoint(&node);
+        submit(&node, "logged");
+        node.kill();
+        let current = save(&node, "current");
+        Fixture { node, old, current }
+    }
+
+    /// Resets the directory, and damages some of its files.
+    fn damage(&self, damage: Damage, files: &[&str]) {
+        println!("{damage:?} {files:?}");
+        copy(&self.current, &self.node.dir);
+        for name in files {
+            let path = self.node.dir.join(name);
+            match damage {
+                Delete => remove(&path),
+                Revert => copy(&self.old.join(name), &path),
+                Empty | Truncate => {
+                    let path = if path.is_dir() { path.join("db") } else { path };
+                    let file = fs::File::options().write(true).open(path).unwrap();
+                    let half = file.metadata().unwrap().len() / 2;
+                    file.set_len(if damage == Empty { 0 } else { half.min(4_096) })
+                        .unwrap();
+                }
+            }
+        }
+    }
+
+    /// Whether the node starts. Asserts that it then has every task, that a refusal has advice and
+    /// survives a restart, and that `log verify` agrees.
+    fn starts(&mut self) -> bool {
+        let node = &mut self.node;
+        let verified = verify(node);
+        let started = try_start(node);
+        match &started {
+            Ok(()) => {
+                for id in ["old", "checkpointed", "logged"] {
+                    assert_has(node, id);
+                }
+                node.kill();
+            }
+            Err(output) => {
+                assert!(
+                    output.contains("new id") && output.contains("backup restore"),
+                    "{output}"
+                );
+                try_start(node).unwrap_err();
+            }
+        }
+        assert_eq!(verified.code, Some(started.is_err().into()), "{verified:?}");
+        started.is_ok()
+    }
+}
+
+#[test]
+fn lost_or_stale_log_is_refused_with_every_engine() {
+    for engine in ENGINES {
+        let mut fixture = Fixture::new(&[("HOROLOG_LOG_ENGINE", engine)]);
+        let log = format!("log.{engine}");
+        for (damage, files) in [
+            (Delete, &[&log, WITNESS, HIGH_WATER, STORE][..]),
+            (Delete, &[&log, WITNESS, HIGH_WATER, IDENTITY]),
+            (Empty, &[&log, WITNESS, HIGH_WATER]),
+            (Truncate, &[&log, WITNESS, HIGH_WATER]),
+            (Revert, &[&log, WITNESS, STORE]),
+            (Revert, &[&log, WITNESS, HIGH_WATER]),
+            (Revert, &[IDENTITY]),
+        ] {
+            fixture.damage(damage, files);
+            assert!(!fixture.starts());
+        }
+        fixture.damage(Delete, &[WITNESS, HIGH_WATER, STORE]);
+        assert!(fixture.starts());
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn every_subset_of_damaged_files_is_refused_or_harmless() {
+    for engine in ENGINES {
+        let mut fixture = Fixture::new(&[("HOROLOG_LOG_ENGINE", engine)]);
+        let log = format!("log.{engine}");
+        let all = [&log, WITNESS, HIGH_WATER, STORE, IDENTITY];
+        for damage in [Delete, Empty, Truncate, Revert] {
+            for subset in 1..32 {
+                // These leave a valid directory, new or older. Only peers can notice that.
+                if matches!(
+                    (damage, subset),
+                    (Delete, 0b11111) | (Revert, 0b01111 | 0b11111)
+                ) {
+                    continue;
+                }
+                let files = (0..all.len()).filter(|n| subset & (1 << n) != 0);
+                fixture.damage(damage, &files.map(|n| all[n]).collect::<Vec<_>>());
+                fixture.starts();
+            }
+        }
+    }
+}
+
+#[test]
+fn node_without_its_log_does_not_vote_and_can_be_replaced() {
+    let mut cluster = Cluster::new(3).start();
+    checkpoint(cluster.node(2));
+    cluster.node(3).kill();
+    submit(cluster.node(1), "acknowledged");
+    cluster.node(1).kill();
+    let dir = cluster.node(2).crash();
+    remove(&dir.join("log.append"));
+    remove(&dir.join(WITNESS));
+    cluster.node(3).start();
+    let output = try_start(cluster.node(2)).unwrap_err();
+    assert!(output.contains("its log is missing"), "{output}");
+    cluster.node(1).start();
+    cluster.wait_ready();
+
+    let mut replacement = Node::new(cluster.root(), 4);
+    replacement.args = vec!["--join".into(), cluster.node(1).peer.to_string()];
+    try_start(&mut replacement).unwrap();
+    wait_for("the removal of node 2", || {
+        (replacement.cli(&["cluster", "remove", "2"]).code == Some(0)).then_some(())
+    });
+    assert_has(&replacement, "acknowledged");
+}
+
+#[test]
+fn interrupted_first_start_is_resumed() {
+    // Without its peer, a node creates all its files but joins no cluster.
+    let mut cluster = Cluster::new(2).fast();
+    let node = cluster.node(1);
+    node.start();
+    wait_for("the store", || node.dir.join(STORE).exists().then_some(()));
+    node.kill();
+    node.args.clear();
+    let interrupted = save(node, "interrupted");
+    for last_created in [STORE, HIGH_WATER, WITNESS, "log.append", IDENTITY] {
+        copy(&interrupted, &node.dir);
+        try_start(node).unwrap();
+        node.kill();
+        remove(&interrupted.join(last_created));
+    }
+}
+
+#[test]
+fn first_node_can_crash_before_it_replicates_the_membership() {
+    let mut cluster = Cluster::new(2).fast();
+    // Node 2 answers node 1, but cannot join yet: its list has an unused address for node 1.
+    let unused = Node::new(cluster.root(), 1);
+    let second = cluster.node(2);
+    let list = format!("1={},2={}", unused.peer, second.peer);
+    let args = std::mem::replace(&mut second.args, vec!["--cluster".into(), list]);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    wait_for("the first membership", || {
+        let view = cluster.client(1).get("/v1/cluster").ok()?.json();
+        (view["nodes"].as_array()?.len() == 2).then_some(())
+    });
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.node(2).args = args;
+    submit(cluster.start().node(2), "first");
+}
+
+#[test]
+fn restored_directory_opens_only_with_its_store() {
+    let mut fixture = Fixture::new(&[]);
+    let backup = fixture.node.dir.with_extension("backup");
+    let (backup, dir) = (backup.to_str().unwrap(), fixture.current.to_str().unwrap());
+    try_start(&mut fixture.node).unwrap();
+    assert_eq!(fixture.node.cli(&["backup", "save", backup]).code, Some(0));
+    fixture.node.kill();
+    remove(&fixture.current);
+    let restored = cli(&["backup", "restore", backup, "--dir", dir], &[]);
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    for files in [&[STORE][..], &["log.append", WITNESS], &[]] {
+        fixture.damage(Delete, files);
+        assert_eq!(fixture.starts(), files.is_empty());
+    }
+}
+
+#[test]
+fn convert_keeps_stale_logs_detectable() {
+    let mut fixture = Fixture::new(&[]);
+    let dir = fixture.node.dir.clone();
+    let convert = || {
+        cli(
+            &["log", "convert", dir.to_str().unwrap(), "--engine", "redb"],
+            &[],
+        )
+        .code
+    };
+    assert_eq!(convert(), Some(0));
+    // As if the conversion had been interrupted before it removed the old log.
+    copy(&fixture.current.join("log.append"), &dir.join("log.append"));
+    assert!(fixture.starts());
+    assert_eq!(convert(), Some(0));
+    assert!(fixture.starts());
+    copy(&fixture.current.join("log.append"), &dir.join("log.append"));
+    assert!(!fixture.starts());
+    assert_eq!(convert(), Some(1));
+}
+
+#[test]
+fn lost_feed_events_are_logged_and_reported() {
+    const WARNING: &str = "the change feed ends at";
+    let mut fixture = Fixture::new(&[("HOROLOG_FEED_KEEP", "1d")]);
+    assert!(fixture.starts());
+    assert!(!fixture.node.said().contains(WARNING));
+    let assert_reported = |node: &mut Node| {
+        let verified = verify(node);
+        assert!(
+            verified.code == Some(1) && verified.out.starts_with("feed: "),
+            "{verified:?}"
+        );
+        let before = node.said().len();
+        try_start(node).unwrap();
+        assert_has(node, "logged");
+        wait_for("a warning", || node.said()[before..].find(WARNING));
+        node.kill();
+        assert_eq!(verify(node).code, Some(0));
+    };
+    let path = fixture.node.dir.join(FEED);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[80] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    assert_reported(&mut fixture.node);
+    for damage in [Empty, Revert] {
+        fixture.damage(damage, &[FEED]);
+        assert_reported(&mut fixture.node);
+    }
+}
+
+/// Takes a follower back by one acknowledged write, which no heartbeat has had time to report.
+/// Returns the leader and the stopped follower.
+fn revert_follower(cluster: &mut Cluster) -> (u64, u64) {
+    // With two nodes, every acknowledged write has reached the follower.
+    let leader = cluster.wait_ready();
+    let follower = 3 - leader;
+    let node = cluster.node(follower);
+    node.pause();
+    let old = save(node, "old");
+    node.resume();
+    submit(cluster.node(leader), "acknowledged");
+    copy(&old, &cluster.node(follower).crash());
+    // A write that was in progress during the copy may have reached only these.
+    for name in [WITNESS, HIGH_WATER] {
+        remove(&cluster.node(follower).dir.join(name));
+    }
+    (leader, follower)
+}
+
+#[test]
+fn follower_that_lost_its_last_write_is_refused_before_it_replicates() {
+    let mut cluster = Cluster::new(2).start();
+    let (leader, follower) = revert_follower(&mut cluster);
+    let node = cluster.node(follower);
+    node.start();
+    assert_eq!(node.exits().code(), Some(1));
+    assert!(node.said().contains("is an older copy"));
+    let log = cli(&["log", "export", node.dir.to_str().unwrap()], &[]);
+    assert!(
+        log.code == Some(0) && !log.out.contains("acknowledged"),
+        "{log:?}"
+    );
+    assert!(cluster.node(leader).is_alive());
+}
+
+#[test]
+fn leader_repairs_a_follower_whose_log_went_back_undetected() {
+    // At this level peers do not compare log positions.
+    let mut cluster = Cluster::new(2)
+        .set("HOROLOG_CLUSTER_FEATURE_LEVEL", 2)
+        .start();
+    let (leader, follower) = revert_follower(&mut cluster);
+    cluster.node(follower).start();
+    submit(cluster.node(leader), "later");
+    assert_has(cluster.node(follower), "acknowledged");
+    assert!(!cluster.node(leader).said().contains("panicked"));
+}
