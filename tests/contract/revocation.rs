@@ -86,6 +86,10 @@ fn removing_a_token_ends_its_streams_and_polls_on_every_node() {
     let admin = Caller::admin(&cluster.nodes[0]);
     let token = admin.create_token("ci", "manage", &[]);
     let session = token.create_session();
+    // A lease that a revoked poll kept would outlast the test.
+    admin
+        .send("PUT /v1/queues/mail", &json!({ "lease": "10m" }))
+        .expect(200);
     let bystander = admin.create_token("other", "read", &[]);
     let mut unaffected = follow(&on_node(&bystander, &cluster.nodes[1]), FEED);
     let (mut streams, mut polls) = (Vec::new(), Vec::new());
@@ -108,6 +112,11 @@ fn removing_a_token_ends_its_streams_and_polls_on_every_node() {
         read(&mut poll).unwrap().problem(401);
     }
     assert_receives(&mut unaffected, SECRET);
+    let poll = json!({ "worker": "next", "queues": ["mail"], "wait": "30s" });
+    assert_eq!(
+        admin.send("POST /v1/leases", &poll).json()["tasks"][0]["id"],
+        SECRET
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Workers ask for tasks.
 
+use axum::Extension;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -15,11 +16,13 @@ use crate::api::base::schema::AnyJson;
 use crate::api::base::view::{GroupView, raw};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::request::grant::Grant;
 use crate::api::request::read::stalled;
 use crate::api::request::write::json;
 use crate::model::limits::{FETCH_MAX, WORKER_BYTES_MAX};
 use crate::model::{Argument, Invoke, RunOf, Span, Spec, Time, check_queue};
 use crate::queue::{self, Fetch, Given, Gone, settings_of};
+use crate::raft::Busy;
 
 /// A worker waits for so long at most.
 const WAIT_MAX: Span = Span::seconds(30);
@@ -126,6 +129,7 @@ impl InvokeView {
 pub async fn fetch(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
+    grant: Option<Extension<Arc<Grant>>>,
     Json(asked): Json<FetchRequest>,
 ) -> Answer {
     let max = asked.max.unwrap_or(1);
@@ -177,6 +181,18 @@ pub async fn fetch(
         let detail = "this worker has said goodbye; begin again under another name";
         Problem::new(Kind::WorkerGone, detail)
     })?;
+    // The queue's owner may be ahead of this node, and past the removal of the token.
+    let has_tasks = claimed.tasks().next().is_some();
+    if let Some(grant) = grant.filter(|_| has_tasks) {
+        grant
+            .confirm()
+            .await
+            .map_err(|problem| match problem.kind {
+                Kind::Unauthorized => problem,
+                // A 503 would promise that nothing was settled.
+                _ => Busy::Unknown.into(),
+            })?;
+    }
     let task = |given| api.leased_task(given);
     let tasks = claimed
         .tasks()

@@ -6,7 +6,7 @@
 //! The grant is checked *after* a response or a chunk has been produced. The log is applied in order, so if
 //! the token is still in the local state, everything read from that state precedes its removal. Data from
 //! another node may be newer than the local state: writes and leases therefore pass a read barrier
-//! ([`Barrier`]), and the change feed waits until this node has applied the events that it relays.
+//! ([`Grant::confirm`]), and the change feed waits until this node has applied the events that it relays.
 
 use axum::body::{Body, HttpBody as _};
 use axum::http::Method;
@@ -21,13 +21,10 @@ use super::Api;
 use super::credential::Credential;
 use crate::api::base::problem::{Answer, Kind, Problem};
 use crate::model::Time;
-use crate::raft::{Busy, Cluster};
+use crate::raft::Cluster;
 
 /// Sessions expire by the wall clock, which can jump, so a single timer is not enough.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Read barriers to try before leased tasks are withheld. Each waits about a second for a leader, so together
-/// they outlast an election.
-const LEASE_BARRIER_ATTEMPTS: usize = 5;
 
 /// Where the credential of a request is stored.
 pub enum Source {
@@ -56,8 +53,6 @@ pub enum Barrier {
     Never,
     /// A lagging node must not forward the writes of a removed token.
     Before,
-    /// The response carries payloads from the queue's owner.
-    BeforeAndAfter,
     /// Like `Before`, and the grant is not checked again: a token may remove itself.
     BeforeOnly,
 }
@@ -69,7 +64,6 @@ impl Barrier {
             // These must keep working without a leader, and return no task data.
             (_, "/v1/sessions" | "/v1/leases/extend") => Barrier::Never,
             _ if path.starts_with("/v1/lifecycle/") => Barrier::Never,
-            (_, "/v1/leases") => Barrier::BeforeAndAfter,
             (&Method::DELETE, _) if path.starts_with("/v1/tokens/") => Barrier::BeforeOnly,
             _ => Barrier::Before,
         }
@@ -105,9 +99,6 @@ impl Grant {
             return Ok(handler.await);
         }
         let response = self.while_valid(handler).await?;
-        if barrier == Barrier::BeforeAndAfter && response.status().is_success() {
-            self.confirm_leases().await?;
-        }
         Ok(response.map(|body| match body.size_hint().exact() {
             Some(_) => body,
             None => self.guard_stream(body),
@@ -124,17 +115,6 @@ impl Grant {
             Box::pin(self.api.reading(false)).await?;
         }
         Ok(self.check()?)
-    }
-
-    async fn confirm_leases(&self) -> Result<(), Problem> {
-        for _ in 0..LEASE_BARRIER_ATTEMPTS {
-            match self.confirm().await {
-                Err(problem) if problem.kind == Kind::NoLeader => {}
-                verdict => return verdict,
-            }
-        }
-        // A 503 would promise that nothing has happened.
-        Err(Busy::Unknown.into())
     }
 
     /// The stream fails instead of ending, so that a truncated download cannot pass for a complete one.

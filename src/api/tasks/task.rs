@@ -177,7 +177,10 @@ mod tests {
     /// It is copied when the request begins, as large as it may ever get, and hundreds wait at once.
     #[test]
     fn a_waiting_request_holds_little() {
-        for held in [held(submit), held(fetch)] {
+        for held in [
+            held(submit),
+            held(|api, by, body| fetch(api, by, None, body)),
+        ] {
             assert!(held <= 2_048, "{held} bytes; box what is rare");
         }
     }
