@@ -24,9 +24,12 @@ impl FromRequestParts<Arc<Api>> for ScheduleId {
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<ScheduleId, Problem> {
         let Path(text) = Path::<String>::from_request_parts(parts, api).await?;
         let Principal(by) = Principal::from_request_parts(parts, api).await?;
-        let Ok(params) = Params::from_request_parts(parts, api).await;
-        let id = api.find_schedule_id(&text, &by, params.local_read()?);
-        id.await.map(ScheduleId)
+        // Extracting `Params` would take them away from the handler.
+        let params = parts.extensions.get::<Params>();
+        let local = params.map_or(Ok(false), Params::local_read)?;
+        api.find_schedule_id(&text, &by, local)
+            .await
+            .map(ScheduleId)
     }
 }
 
