@@ -296,6 +296,21 @@ fn restored_directory_opens_only_with_its_store() {
 }
 
 #[test]
+fn offline_backup_refuses_a_stale_log() {
+    let fixture = Fixture::new(&[]);
+    fixture.damage(Revert, &["log.append", WITNESS]);
+    let dir = fixture.node.dir.to_str().unwrap();
+    let saved = cli(
+        &["backup", "save", &format!("{dir}.backup"), "--dir", dir],
+        &[],
+    );
+    assert!(
+        saved.code == Some(1) && saved.err.contains("older copy"),
+        "{saved:?}"
+    );
+}
+
+#[test]
 fn convert_keeps_stale_logs_detectable() {
     let mut fixture = Fixture::new(&[]);
     let dir = fixture.node.dir.clone();

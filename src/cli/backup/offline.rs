@@ -34,7 +34,7 @@ fn copy_data(dir: &Path, scratch: &Path) -> Result<()> {
     };
     for entry in entries {
         let name = entry?.file_name();
-        if name.as_encoded_bytes().starts_with(b"log.") {
+        if name.as_encoded_bytes().starts_with(b"log.") || name == "high-water" {
             copy_entry(name.as_ref())?;
         }
     }
