@@ -58,7 +58,8 @@ impl Part {
         let executor = executor.context("the executor was not started")?;
         executor.meet(Arc::new(rim::ClusterOthers(cluster.downgrade())));
         let stop_keeper = CancellationToken::new();
-        let keeper = tokio::spawn(queue::keep(&cluster, keeps, stop_keeper.clone()));
+        let keeper = queue::keep(&cluster, keeps, stop_keeper.clone());
+        let keeper = tokio::spawn(essential("the queue loop", keeper));
         Ok(Part {
             cluster,
             executor,
