@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::server::{self, Server};
 use super::shown::{bridge, count};
 use crate::support::cluster::Cluster;
+use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
 use crate::support::work::APP;
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{deadline, now_ms, seconds, wait_for, wait_for_count};
 
 /// Partitions of a topic.
 const PARTITIONS: i32 = 3;
@@ -59,9 +60,10 @@ pub fn consume(broker: &Server, topic: &str) -> Vec<OwnedMessage> {
         .unwrap();
     let (mut all, mut left) = (TopicPartitionList::new(), 0);
     for partition in 0..PARTITIONS {
-        let (low, high) = consumer
-            .fetch_watermarks(topic, partition, seconds(10))
-            .unwrap();
+        // A new partition has no leader at first.
+        let (low, high) = wait_for("watermarks", || {
+            consumer.fetch_watermarks(topic, partition, deadline()).ok()
+        });
         left += high - low;
         all.add_partition_offset(topic, partition, Offset::Beginning)
             .unwrap();
@@ -69,7 +71,7 @@ pub fn consume(broker: &Server, topic: &str) -> Vec<OwnedMessage> {
     consumer.assign(&all).unwrap();
     let mut messages = Vec::new();
     while left > 0 {
-        let message = consumer.poll(seconds(20)).expect("all of it").unwrap();
+        let message = consumer.poll(deadline()).expect("all of it").unwrap();
         messages.push(message.detach());
         left -= 1;
     }
@@ -93,7 +95,6 @@ fn bridged(broker: &Server, nodes: u64) -> Cluster {
         r#"outcomes = {{ type = "kafka", {brokers}, topic = "outcomes", from = {{ kinds = ["submitted", "done"], begin = "oldest" }} }}"#
     );
     Cluster::new(nodes)
-        .fast()
         .set("HOROLOG_FEED_KEEP", "1d")
         .set("HOROLOG_SOURCES", orders)
         .set("HOROLOG_SINKS", outcomes)
@@ -101,7 +102,7 @@ fn bridged(broker: &Server, nodes: u64) -> Cluster {
 
 #[test]
 fn orders_become_tasks_and_their_outcomes_are_told() {
-    const TASKS: u64 = 1_000;
+    const TASKS: u64 = 300;
     let Some(broker) = server::kafka() else {
         return;
     };
@@ -129,7 +130,7 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
     for (key, value) in bad {
         produce(&producer, "orders", key, value);
     }
-    producer.flush(seconds(10)).unwrap();
+    producer.flush(deadline()).unwrap();
     wait_for("all tasks to be done", || {
         (count(&mut client, "done")? == TASKS).then_some(())
     });
@@ -176,7 +177,7 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
     assert_eq!(paused.unwrap().status, 200);
     let late = order(7, now_ms(), &receiver.url).to_string();
     produce(&producer, "orders", "late", Some(late.as_bytes()));
-    producer.flush(seconds(10)).unwrap();
+    producer.flush(deadline()).unwrap();
     let resumed = client.post("/v1/bridges/orders/resume", &json!({}));
     assert_eq!(resumed.unwrap().status, 200);
     wait_for("the late one", || {
@@ -204,8 +205,8 @@ fn committed(broker: &Server) -> BTreeMap<i32, i64> {
 
 /// `cargo test --release --features sled,kafka --test bridges -- --ignored hundred`
 #[test]
-#[ignore = "takes minutes"]
-fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
+#[ignore = "soak"]
+fn soak_a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
     const RECORDS: u64 = 100_000;
     const BAD_EACH: u64 = 1_000;
     let Some(mut broker) = server::kafka() else {
@@ -215,7 +216,7 @@ fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
     let producer: Producer = config(&broker).create().unwrap();
     let due = now_ms() + 86_400_000;
     for n in 0..RECORDS {
-        let order = order(n, due, "http://127.0.0.1:9/").to_string();
+        let order = order(n, due, closed_url()).to_string();
         let value = if n % BAD_EACH == 0 { "bad" } else { &order };
         while producer.in_flight_count() > 50_000 {
             producer.poll(seconds(1));
@@ -227,7 +228,7 @@ fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
             Some(value.as_bytes()),
         );
     }
-    producer.flush(seconds(60)).unwrap();
+    producer.flush(deadline()).unwrap();
     let mut keys: BTreeMap<i32, BTreeMap<i64, String>> = BTreeMap::new();
     for message in consume(&broker, "orders") {
         let key = String::from_utf8(message.key().unwrap().to_vec()).unwrap();
@@ -243,9 +244,7 @@ fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
     };
     let mut looked = 0;
     for kill in 1..=4 {
-        wait_for("a part of the tasks", || {
-            (tasks(&cluster)? >= good * kill / 5).then_some(())
-        });
+        wait_for_count("tasks", good * kill / 5, || tasks(&cluster).unwrap_or(0));
         match kill {
             4 => {}
             2 => {
@@ -278,7 +277,7 @@ fn a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
         looked > 500,
         "offsets were committed while it ran: {looked}"
     );
-    wait_for("all tasks", || (tasks(&cluster)? >= good).then_some(()));
+    wait_for_count("tasks", good, || tasks(&cluster).unwrap_or(0));
     let mut client = cluster.client(1);
     let bridge = wait_for("the last batch to be noted", || {
         let bridge = bridge(&mut client, "orders")?;

@@ -9,8 +9,8 @@ use rdkafka::message::Message as _;
 use redis::Commands as _;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::kafka::{Producer, config, consume, make_topics, produce};
 use super::redis::connect;
@@ -18,7 +18,7 @@ use super::server::{self, Server};
 use super::shown::bridge;
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
-use crate::support::{now_ms, pass, seconds, wait_for};
+use crate::support::{now_ms, pass, wait_for};
 
 const TRIGGER: &str = "course_mooncake_trigger";
 const PERSISTENT: &str = "course_mooncake_persistent";
@@ -26,14 +26,15 @@ const TRIGGERED: &str = "course_mooncake_triggered_persistent";
 const EXECUTOR: &str = "executor";
 /// A task is near when it is due within so long.
 const NEAR_MS: u64 = 3_000;
-/// So long before a task is due, horolog has said in Redis that it is its own.
-const CLAIMED_MS: u64 = 2_000;
+const MIN_DELAY_MS: u64 = 2_000;
 
 /// What the old services have in common.
 struct Old {
     kafka: rdkafka::ClientConfig,
     redis: String,
     stop: AtomicBool,
+    /// The tasks that have reached the consumer.
+    consumed: Mutex<BTreeSet<String>>,
 }
 
 impl Old {
@@ -99,8 +100,10 @@ impl Old {
         self.serve(EXECUTOR, |record| {
             let Some((key, record)) = record else { return };
             let stage = format!("task:{}:{key}", record["appId"].as_str().unwrap());
-            let known: Option<i64> = redis.get(&stage).unwrap();
-            if known.is_some_and(|known| known > 0) {
+            // The sink may lag, but the first value that it writes must be a claim.
+            let known = wait_for(&stage, || redis.get::<_, Option<i64>>(&stage).unwrap());
+            self.consumed.lock().unwrap().insert(key.clone());
+            if known > 0 {
                 return;
             }
             let _: () = redis.set(&stage, 1).unwrap();
@@ -113,11 +116,18 @@ impl Old {
     }
 }
 
-/// `OLD_MINUTES=10 cargo test --features kafka,redis --test bridges both_worlds`
 #[test]
 fn both_worlds_share_the_topics_and_each_task_is_called_once() {
-    #[allow(clippy::disallowed_methods)] // a test asks its caller
-    let minutes = std::env::var("OLD_MINUTES").map_or(0.25, |minutes| minutes.parse().unwrap());
+    both_worlds(150);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_both_worlds() {
+    both_worlds(30_000);
+}
+
+fn both_worlds(tasks: u64) {
     let Some((kafka, redis)) = server::kafka().zip(server::redis()) else {
         return;
     };
@@ -129,6 +139,7 @@ fn both_worlds_share_the_topics_and_each_task_is_called_once() {
         kafka: config(&kafka),
         redis: format!("redis://127.0.0.1:{}", redis.port),
         stop: AtomicBool::new(false),
+        consumed: Mutex::default(),
     });
     let services: [fn(&Old); 3] = [
         |old| {
@@ -166,13 +177,10 @@ fn both_worlds_share_the_topics_and_each_task_is_called_once() {
             .map(|_| ())
     });
 
-    let (producer, begun, mut sent) = (old.producer(), now_ms(), BTreeSet::new());
-    for n in 0.. {
-        if now_ms() > begun + (minutes * 60_000.0) as u64 {
-            break;
-        }
+    let (producer, mut sent) = (old.producer(), BTreeSet::new());
+    for n in 0..tasks {
         let id = format!("o-{n}");
-        let due = now_ms() + CLAIMED_MS + n * 37 % 4_000;
+        let due = now_ms() + MIN_DELAY_MS + n * 37 % 4_000;
         let record = json!({ "appId": "shop", "uuid": id, "expireTime": due, "url": receiver.url });
         match n % 3 {
             0 => assert!(client.post("/submit", &record).unwrap().is_ok()),
@@ -186,7 +194,13 @@ fn both_worlds_share_the_topics_and_each_task_is_called_once() {
         (stats["tasks"]["done"].as_u64()? >= sent.len() as u64).then_some(stats)
     });
     // The old ones may still be about to call.
-    pass(seconds(2));
+    wait_for("the old consumer", || {
+        old.consumed
+            .lock()
+            .unwrap()
+            .is_superset(&sent)
+            .then_some(())
+    });
     old.stop.store(true, Ordering::Relaxed);
     services
         .into_iter()

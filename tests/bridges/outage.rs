@@ -6,8 +6,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 use super::kafka::{consume, make_topics};
-use super::server::{self, Server};
-use super::shown::bridge;
+use super::server::{self};
+use super::shown::wait_healthy;
 use super::sql::{Database, digits};
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
@@ -20,17 +20,17 @@ const LATER_EACH: u64 = 50;
 
 /// `just bridges "-- --ignored --nocapture outage"`: 50,000 outcomes.
 #[test]
-#[ignore = "takes minutes"]
-fn fifty_thousand_outcomes_reach_three_servers_that_die() {
+#[ignore = "soak"]
+fn soak_fifty_thousand_outcomes_reach_three_servers_that_die() {
     outage(50_000, 90);
 }
 
 #[test]
 fn outcomes_reach_three_servers_that_die() {
-    outage(1_500, 15);
+    outage(350, 7);
 }
 
-/// `tasks`, which fall due within so many seconds.
+/// Runs `tasks` in seven phases, whose due times span `within` seconds in total.
 fn outage(tasks: u64, within: u64) {
     let servers = server::kafka().zip(server::redis()).zip(server::postgres());
     let Some(((mut kafka, mut redis), mut postgres)) = servers else {
@@ -38,7 +38,7 @@ fn outage(tasks: u64, within: u64) {
     };
     make_topics(&kafka, &["outcomes"]);
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", postgres.port);
-    let mut cluster = Cluster::new(3).fast().set("HOROLOG_FEED_KEEP", "1d");
+    let mut cluster = Cluster::new(3).set("HOROLOG_FEED_KEEP", "1d");
     let settings = format!(
         r#"
         [sinks.topic]
@@ -69,63 +69,44 @@ fn outage(tasks: u64, within: u64) {
     let receiver = Receiver::start();
     let cluster = cluster.start();
     let mut client = cluster.client(1);
-    let begin = now_ms() + 1_000 * (5 + tasks / 2_000);
-    let all: Vec<Value> = (0..tasks)
-        .map(|n| match n % LATER_EACH {
-            0 => task(&format!("t-{n}"), begin + 86_400_000, &receiver.url),
-            _ => task(
-                &format!("t-{n}"),
-                begin + n * 1_000 * within / tasks,
-                &receiver.url,
-            ),
-        })
-        .collect();
-    for tasks in all.chunks(1_000) {
-        submit_all(&mut client, tasks);
-    }
-    for n in (0..tasks).step_by(2 * LATER_EACH as usize) {
-        let cancelled = client.delete(&format!("/v1/tasks/{APP}/t-{n}"));
-        assert_eq!(cancelled.unwrap().status, 200);
-    }
-
-    // The first seventh of the calls has all servers, and so has the last.
-    let called = |sevenths: u64| {
-        let calls = usize::try_from(sevenths * (tasks - tasks / LATER_EACH) / 7).unwrap();
-        wait_for("calls", || (receiver.count() >= calls).then_some(()));
+    let per_phase = tasks.div_ceil(7);
+    let (mut numbers, mut calls) = (0..tasks, 0);
+    let mut run_phase = || {
+        let begin = now_ms();
+        let phase: Vec<u64> = numbers.by_ref().take(per_phase as usize).collect();
+        let numbered = |n: &u64| {
+            let delay = match n % LATER_EACH {
+                0 => 86_400_000,
+                _ => n % per_phase * 1_000 * within / tasks,
+            };
+            task(&format!("t-{n}"), begin + delay, &receiver.url)
+        };
+        let mut client = cluster.client(1);
+        for batch in phase.chunks(1_000) {
+            submit_all(&mut client, &batch.iter().map(numbered).collect::<Vec<_>>());
+        }
+        for n in phase.iter().filter(|n| n.is_multiple_of(2 * LATER_EACH)) {
+            client
+                .delete(&format!("/v1/tasks/{APP}/t-{n}"))
+                .unwrap()
+                .expect(200);
+        }
+        calls += phase
+            .iter()
+            .filter(|n| !n.is_multiple_of(LATER_EACH))
+            .count();
+        receiver.wait_tasks(calls);
     };
-    let mut away = Vec::new();
-    for (n, server) in [&mut kafka, &mut redis, &mut postgres]
-        .into_iter()
-        .enumerate()
-    {
-        let server: &mut Server = server;
-        let n = 2 * n as u64;
-        called(n + 1);
-        let from = now_ms();
+    run_phase();
+    for server in [&mut kafka, &mut redis, &mut postgres] {
+        // Deliveries continue while a sink is stuck.
         server.freeze();
-        called(n + 2);
+        run_phase();
         server.kill();
-        // The others hear of what happens now.
-        called(n + 2);
         server.start();
-        away.push((from, now_ms()));
+        run_phase();
     }
-    receiver.wait_tasks((tasks - tasks / LATER_EACH) as usize);
-    let late = |is_away: bool| {
-        let is_due = |due| away.iter().any(|(from, to)| (*from..*to).contains(&due));
-        let arrivals = receiver.arrivals().into_iter();
-        let mut late: Vec<u64> = arrivals
-            .filter(|arrival| arrival.attempt == 1 && is_due(arrival.due_ms) == is_away)
-            .map(|arrival| (arrival.at_us / 1_000).saturating_sub(arrival.due_ms))
-            .collect();
-        late.sort_unstable();
-        [50, 99, 100].map(|percent| late[(late.len() - 1) * percent / 100])
-    };
-    eprintln!(
-        "late by, ms at p50, p99 and most: {:?}, with a server away {:?}",
-        late(false),
-        late(true)
-    );
+    eprintln!("lateness p50, p99, max: {:?} ms", receiver.lateness_ms());
     receiver.assert_sound();
 
     let expected = wait_for("the end of all tasks", || {
@@ -196,8 +177,6 @@ fn outage(tasks: u64, within: u64) {
         (told == expected).then_some(())
     });
     for name in ["topic", "stages", "table"] {
-        let shown = bridge(&mut client, name).unwrap();
-        assert_eq!(shown.get("error"), None, "{shown}");
-        eprintln!("{shown}");
+        wait_healthy(&mut client, name);
     }
 }

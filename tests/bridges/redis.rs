@@ -4,7 +4,7 @@ use redis::{Commands as _, Connection};
 use serde_json::{Value, json};
 
 use super::server::{self, Server};
-use super::shown::{bridge, count};
+use super::shown::{bridge, count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, task};
@@ -70,8 +70,10 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
     wait_for("all tasks to be done", || {
         (count(&mut client, "done")? == 2 * EACH).then_some(())
     });
-    let rejected: Vec<String> = redis.lrange("{orders}:rejected", 0, -1).unwrap();
-    assert_eq!(rejected, ["hello"]);
+    wait_for("the rejected message", || {
+        let rejected: Vec<String> = redis.lrange("{orders}:rejected", 0, -1).unwrap();
+        (rejected == ["hello"]).then_some(())
+    });
     wait_for("nothing to be left", || {
         let [left, taken]: [u64; 2] =
             ["orders", "{orders}:horolog"].map(|l| redis.llen(l).unwrap());
@@ -121,8 +123,7 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
     });
     let ttl: i64 = redis.pttl(format!("task:{APP}:far")).unwrap();
     assert!(ttl > 86_400_000, "{ttl}");
-    let shown: Value = bridge(&mut client, "stages").unwrap();
-    assert_eq!(shown.get("error"), None, "{shown}");
+    wait_healthy(&mut client, "stages");
 }
 
 #[test]
@@ -221,6 +222,15 @@ fn a_cluster_of_three_servers() {
     let Some(servers) = server::redis_cluster() else {
         return;
     };
+    for server in &servers {
+        wait_for("all slots to be served", || {
+            let info: String = redis::cmd("CLUSTER")
+                .arg("INFO")
+                .query(&mut connect(server))
+                .ok()?;
+            info.contains("cluster_state:ok").then_some(())
+        });
+    }
     let urls = servers
         .iter()
         .map(|s| format!("redis://127.0.0.1:{}", s.port));

@@ -121,6 +121,8 @@ pub fn kafka() -> Option<Server> {
     let java = move |dir: &Path, class: &str, args: &[&str]| {
         let mut command = Command::new("java");
         command
+            // A short-lived broker gains nothing from the optimizing compiler.
+            .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
             .args(["-Xmx512m", "-cp", &format!("{}/*", libs.display()), class])
             .args(args)
             .arg(dir.join("server.properties"));
@@ -221,7 +223,16 @@ pub fn postgres_with(more: &'static [&str]) -> Option<Server> {
     give(dir.path(), "postgres");
     let data = dir.path().join("data");
     let made = as_user("postgres", &bin.join("initdb"))
-        .args(["-A", "trust", "-U", "postgres", "-E", "UTF8", "-D"])
+        .args([
+            "--no-sync",
+            "-A",
+            "trust",
+            "-U",
+            "postgres",
+            "-E",
+            "UTF8",
+            "-D",
+        ])
         .arg(&data)
         .output()
         .unwrap();

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::support::http::Client;
+use crate::support::wait_for;
 
 /// A bridge as the cluster shows it.
 pub fn bridge(client: &mut Client, name: &str) -> Option<Value> {
@@ -15,4 +16,12 @@ pub fn bridge(client: &mut Client, name: &str) -> Option<Value> {
 pub fn count(client: &mut Client, stage: &str) -> Option<u64> {
     let stats = client.get("/v1/stats").ok()?.json();
     stats["tasks"][stage].as_u64()
+}
+
+/// Waits until a bridge reports no error.
+#[track_caller]
+pub fn wait_healthy(client: &mut Client, name: &str) {
+    wait_for(&format!("bridge {name} to recover"), || {
+        bridge(client, name).filter(|shown| shown.get("error").is_none())
+    });
 }

@@ -5,9 +5,10 @@ use sqlx::{AnyConnection, AssertSqlSafe, Connection as _, Row as _};
 use std::collections::BTreeMap;
 
 use super::server;
-use super::shown::{bridge, count};
+use super::shown::{count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
+use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, list, task};
 use crate::support::{now_ms, wait_for};
@@ -83,6 +84,7 @@ fn in_both_directions(url: &str) {
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         (output.status.success(), said, output)
     };
+    drop(Database::connect(url));
     let (ok, _, output) = horolog("create");
     assert!(ok, "{output:?}");
     assert!(horolog("create").0, "twice does no harm");
@@ -159,8 +161,7 @@ fn in_both_directions(url: &str) {
         let rows = rows(&mut database);
         (rows.len() == tasks.len() && same(&rows, &tasks)).then_some(())
     });
-    let shown = bridge(&mut client, "table").unwrap();
-    assert_eq!(shown.get("error"), None, "{shown}");
+    wait_healthy(&mut client, "table");
 }
 
 #[test]
@@ -225,8 +226,8 @@ const OLD: &[&str] = &[
     "INSERT INTO xxl_job_info VALUES (3, 1, 'daily', 'FIX_RATE', '86400', 'DO_NOTHING', 'daily', '', \
      'DISCARD_LATER', 0, 1, 'BEAN', 1, 1999999999000)",
     "CREATE TABLE old_tasks (id BIGINT, due_at VARCHAR(40), url VARCHAR(200), labels VARCHAR(200))",
-    "INSERT INTO old_tasks VALUES (1, '2030-01-01 09:00:00+01', 'http://127.0.0.1:9/a', '{\"order\":\"1\"}')",
-    "INSERT INTO old_tasks VALUES (2, '2030-01-02 09:00:00+01', 'http://127.0.0.1:9/b', NULL)",
+    "INSERT INTO old_tasks VALUES (1, '2030-01-01 09:00:00+01', '$URL/a', '{\"order\":\"1\"}')",
+    "INSERT INTO old_tasks VALUES (2, '2030-01-02 09:00:00+01', '$URL/b', NULL)",
 ];
 
 fn imports(url: &str) {
@@ -235,7 +236,7 @@ fn imports(url: &str) {
         database.ask("ALTER DATABASE test CHARACTER SET utf8mb4".into());
     }
     for statement in OLD {
-        database.ask((*statement).to_owned());
+        database.ask(statement.replace("$URL", closed_url()));
     }
     let cluster = Cluster::new(1).start();
     let mut client = cluster.client(1);
@@ -285,16 +286,13 @@ fn imports(url: &str) {
     assert_eq!(schedule["overlap"], "queue_one");
     assert_eq!(schedule["target"]["queue"], "jobs", "{schedule}");
     assert!(schedule["paused"].is_object(), "{schedule}");
-    let (ok, said) = import(&["--xxl-job", url, "--call", "http://127.0.0.1:9/run"]);
+    let (ok, said) = import(&["--xxl-job", url, "--call", closed_url()]);
     assert!(ok, "{said}");
     let schedule = client
         .get("/v1/schedules/shop-executor.job-3")
         .unwrap()
         .json();
-    assert_eq!(
-        schedule["target"]["url"], "http://127.0.0.1:9/run",
-        "{schedule}"
-    );
+    assert_eq!(schedule["target"]["url"], closed_url(), "{schedule}");
 
     let query = "SELECT 'shop' AS app, id, due_at, url, labels FROM old_tasks ORDER BY id";
     let (ok, said) = import(&["--sql", url, "--query", query]);

@@ -8,8 +8,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 use super::task::{task, with};
 use crate::support::http::{Answer, connect, read, send};
 use crate::support::node::{Node, cli};
-use crate::support::ports::free_address;
-use crate::support::receiver::receiver;
+use crate::support::ports::{closed_url, free_address};
+use crate::support::receiver::{Receiver, receiver};
 use crate::support::{skip, wait_for};
 
 const TOKEN: (&str, &str) = ("HOROLOG_API_TOKEN", "t0ken");
@@ -78,10 +78,7 @@ fn each_path_asks_for_its_credential() {
     );
     ask(&node, "GET", "/v1/tasks", None, &Value::Null).problem(401);
     // The principal stands in the history.
-    let sent = with(
-        task("a-by", "a", "http://127.0.0.1:9/"),
-        json!({ "delay": "1h" }),
-    );
+    let sent = with(task("a-by", "a", closed_url()), json!({ "delay": "1h" }));
     ask(&node, "POST", "/v1/tasks", Some("t0ken"), &sent).expect(201);
     let events = ask(
         &node,
@@ -204,7 +201,7 @@ fn metrics_and_internal_paths_have_tokens_of_their_own() {
 #[test]
 fn a_page_of_somebody_else_gets_nothing_from_a_node_without_a_token() {
     let node = Node::single(&[("HOROLOG_API_HOSTS", "jobs.example.com")]);
-    let sent = task("a-page", "a", "http://127.0.0.1:9/");
+    let sent = task("a-page", "a", closed_url());
     let ask = |method: &str, path: &str, headers: &[(&str, &str)]| {
         let mut head = format!("{method} {path} HTTP/1.1\r\nconnection: close\r\n");
         for (name, value) in headers {
@@ -318,17 +315,17 @@ fn a_node_that_others_reach_calls_no_private_address() {
         assert!(detail.contains("callbacks.allow"), "{url}: {detail}");
     }
     // The old path and a change are guarded alike.
-    let old = json!({ "appId": "a-guard", "url": "http://127.0.0.1/" });
+    let old = json!({ "appId": "a-guard", "url": receiver().url("/a-guard") });
     assert_eq!(
         ask(&node, "POST", "/submit", Some("t0ken"), &old).status,
         422
     );
     let fine = with(
-        task("a-guard", "fine", "http://example.org/"),
+        task("a-guard", "fine", "http://receiver.invalid/"),
         json!({ "delay": "1h" }),
     );
     ask(&node, "POST", "/v1/tasks", Some("t0ken"), &fine).expect(201);
-    let patch = json!({ "target": { "http": { "url": "http://127.0.0.1/" } } });
+    let patch = json!({ "target": { "http": { "url": receiver().url("/a-guard") } } });
     ask(
         &node,
         "PATCH",
@@ -402,14 +399,17 @@ fn what_is_allowed_is_called() {
         ask(&node, "POST", "/v1/tasks", Some("t0ken"), &sent).expect(201);
         receiver().wait(&hook, 1);
     }
-    let other = task("a-allow", "other", "http://127.0.0.2/");
+    let elsewhere = Receiver::at("127.0.0.2:0");
+    let other = task("a-allow", "other", &elsewhere.url);
     ask(&node, "POST", "/v1/tasks", Some("t0ken"), &other).problem(422);
 }
 
 #[test]
 fn what_is_denied_is_not_called_even_from_loopback() {
-    let node = Node::single(&[("HOROLOG_CALLBACKS_DENY", "127.0.0.2,bad.example.org")]);
-    for url in ["http://127.0.0.2/", "http://bad.example.org/"] {
+    let node = Node::single(&[("HOROLOG_CALLBACKS_DENY", "127.0.0.2,localhost")]);
+    let by_address = Receiver::at("127.0.0.2:0");
+    let by_name = format!("http://localhost:{}/a-deny", receiver().address.port());
+    for url in [&by_address.url, &by_name] {
         let detail = node
             .post("/v1/tasks", &task("a-deny", "a", url))
             .problem(422);

@@ -6,13 +6,13 @@ use std::io::{BufRead, BufReader, Read, Write};
 use super::task::{task, with};
 use crate::support::http::{self, Answer, connect};
 use crate::support::node::shared;
+use crate::support::ports::closed_url;
 use crate::support::wait_for;
 
-const URL: &str = "http://127.0.0.1:9/hook";
 const NDJSON: &[(&str, &str)] = &[("content-type", "application/x-ndjson")];
 
 fn delayed(app: &str, id: &str) -> Value {
-    with(task(app, id, URL), json!({ "delay": "1h" }))
+    with(task(app, id, closed_url()), json!({ "delay": "1h" }))
 }
 
 fn batch(body: &[u8]) -> Answer {
@@ -40,7 +40,7 @@ fn a_result_a_line_in_order_and_a_bad_line_alone() {
         String::new(),
         json!({ "app": "b-order", "id": "x", "nonsense": 1 }).to_string(),
         delayed("b-order", "a").to_string(),
-        json!({ "app": "b-order", "delay": "1h", "target": { "http": { "url": URL } } })
+        json!({ "app": "b-order", "delay": "1h", "target": { "http": { "url": closed_url() } } })
             .to_string(),
         delayed("b-order", "z").to_string(),
     ];

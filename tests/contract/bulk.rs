@@ -4,12 +4,11 @@ use serde_json::{Value, json};
 
 use super::task::{task, with};
 use crate::support::node::shared;
-
-const URL: &str = "http://127.0.0.1:9/hook";
+use crate::support::ports::closed_url;
 
 fn add(app: &str, id: &str, group: &str) {
     let more = json!({ "delay": "1h", "labels": { "group": group } });
-    shared().submit(&with(task(app, id, URL), more));
+    shared().submit(&with(task(app, id, closed_url()), more));
 }
 
 fn bulk(body: &Value) -> Value {
@@ -77,7 +76,7 @@ fn a_long_walk_goes_on_where_it_ended() {
     let mut lines = String::new();
     for n in 0..1_250 {
         let one = with(
-            task("k-long", &format!("t-{n:04}"), URL),
+            task("k-long", &format!("t-{n:04}"), closed_url()),
             json!({ "delay": "1h" }),
         );
         lines += &format!("{one}\n");

@@ -4,9 +4,8 @@ use serde_json::{Value, json};
 
 use super::task::{task, with};
 use crate::support::node::{Node, cli, shared};
+use crate::support::ports::{closed_url, free_address};
 use crate::support::receiver::{Reply, receiver};
-
-const URL: &str = "http://127.0.0.1:9/hook";
 
 #[track_caller]
 fn json(node: &Node, words: &[&str]) -> Value {
@@ -26,7 +25,7 @@ fn a_task_from_submit_to_cancel() {
         "--delay",
         "1h",
         "--url",
-        URL,
+        closed_url(),
         "--method",
         "PUT",
         "--header",
@@ -98,7 +97,7 @@ fn tasks_are_explained_by_their_label() {
     let node = shared();
     for (app, id) in [("m-why", "a"), ("m-why", "b"), ("m-why-2", "c")] {
         let more = json!({ "delay": "1h", "labels": { "case": "m-why", "id": id } });
-        node.submit(&with(task(app, id, URL), more));
+        node.submit(&with(task(app, id, closed_url()), more));
     }
     node.delete("/v1/tasks/m-why/b").expect(200);
     let all = node.cli(&["task", "explain", "--label", "case=m-why"]);
@@ -137,7 +136,7 @@ fn run_and_done() {
     for id in ["a", "b", "c"] {
         node.submit(&with(task("m-run", id, &url), json!({ "delay": "1h" })));
     }
-    let ran = json(node, &["task", "run", "m-run", "a", "--wait", "10s"]);
+    let ran = json(node, &["task", "run", "m-run", "a", "--wait", "30s"]);
     assert_eq!(ran["stage"], "done");
     let refused = node.cli(&["task", "run", "m-run", "a"]);
     assert_eq!(refused.code, Some(1));
@@ -147,7 +146,7 @@ fn run_and_done() {
     );
     // An outcome that was waited for and is none to be glad of.
     let dead = node.cli(&[
-        "task", "run", "m-run", "a", "--again", "--wait", "10s", "--json",
+        "task", "run", "m-run", "a", "--again", "--wait", "30s", "--json",
     ]);
     assert_eq!(dead.code, Some(1));
     assert!(dead.out.contains("\"dead\""), "{dead:?}");
@@ -169,7 +168,7 @@ fn a_task_from_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("task.json");
     let sent = with(
-        task("m-file", "a", URL),
+        task("m-file", "a", closed_url()),
         json!({ "delay": "1h", "retry": { "max_age": "2h" } }),
     );
     std::fs::write(&file, sent.to_string()).unwrap();
@@ -185,7 +184,7 @@ fn every_page() {
     let node = shared();
     for n in 0..7 {
         node.submit(&with(
-            task("m-pages", &n.to_string(), URL),
+            task("m-pages", &n.to_string(), closed_url()),
             json!({ "delay": "1h" }),
         ));
     }
@@ -251,7 +250,12 @@ fn failures_are_1_and_wrong_usage_is_2() {
         assert!(ran.out.is_empty() && !ran.err.is_empty());
     }
     let nobody = cli(
-        &["cluster", "status", "--server", "http://127.0.0.1:1"],
+        &[
+            "cluster",
+            "status",
+            "--server",
+            &format!("http://{}", free_address()),
+        ],
         &[],
     );
     assert_eq!(nobody.code, Some(1));
@@ -295,7 +299,7 @@ fn nothing_that_was_sent_reaches_a_terminal_as_a_command() {
     let node = shared();
     let clears = "\u{1b}[2J\u{202e}x";
     let more = json!({ "delay": "1h", "labels": { "a": clears } });
-    node.submit(&with(task("m-terminal", "a", URL), more));
+    node.submit(&with(task("m-terminal", "a", closed_url()), more));
     let failed = json!({ "ok": false, "error": format!("{clears}\nforged") });
     let done = "/v1/tasks/m-terminal/a/done";
     node.post(done, &failed).expect(200);

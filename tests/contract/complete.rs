@@ -3,11 +3,10 @@
 use serde_json::{Value, json};
 
 use super::task::{path, task, with};
+use crate::support::http;
 use crate::support::node::shared;
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
-use crate::support::{http, now_ms};
-
-const URL: &str = "http://127.0.0.1:9/hook";
 
 fn done(app: &str, id: &str, body: &Value) -> http::Answer {
     shared().post(&(path(app, id) + "/done"), body)
@@ -109,8 +108,7 @@ fn accepted_and_never_done_is_tried_again() {
 fn a_done_task_never_fires() {
     let node = shared();
     let url = receiver().url("/never-fires");
-    let due = now_ms() + 400;
-    node.submit(&with(task("d-early", "a", &url), json!({ "due_at": due })));
+    node.submit(&with(task("d-early", "a", &url), json!({ "delay": "1h" })));
     let ended = done("d-early", "a", &json!({ "ok": true }))
         .expect(200)
         .json();
@@ -118,11 +116,12 @@ fn a_done_task_never_fires() {
         (&ended["stage"], &ended["attempt"]),
         (&json!("done"), &json!(0))
     );
-    // A task due later has fired: this one did not.
-    node.submit(&with(
-        task("d-early", "b", &receiver().url("/fires")),
-        json!({ "due_at": due + 200 }),
-    ));
+    // Nor does one that is already due, and only held back by a pause.
+    node.post("/v1/apps/d-early/pause", &json!({})).expect(200);
+    node.submit(&task("d-early", "due", &url));
+    done("d-early", "due", &json!({ "ok": true })).expect(200);
+    node.post("/v1/apps/d-early/resume", &json!({})).expect(200);
+    node.submit(&task("d-early", "b", &receiver().url("/fires")));
     node.wait_stage("d-early", "b", "done");
     assert!(receiver().seen("/never-fires").is_empty());
 }
@@ -132,7 +131,7 @@ fn failed_from_outside() {
     let node = shared();
     // Scheduled: dead at once.
     node.submit(&with(
-        task("d-fail", "early", URL),
+        task("d-fail", "early", closed_url()),
         json!({ "delay": "1h" }),
     ));
     let dead = done(
@@ -168,12 +167,18 @@ fn failed_from_outside() {
 #[test]
 fn other_final_stages_refuse() {
     let node = shared();
-    node.submit(&with(task("d-final", "c", URL), json!({ "delay": "1h" })));
+    node.submit(&with(
+        task("d-final", "c", closed_url()),
+        json!({ "delay": "1h" }),
+    ));
     node.delete(&path("d-final", "c")).expect(200);
     done("d-final", "c", &json!({})).problem(409);
     done("d-final", "c", &json!({ "ok": false })).problem(409);
     assert_eq!(node.task("d-final", "c")["stage"], "cancelled");
-    node.submit(&with(task("d-final", "d", URL), json!({ "delay": "1h" })));
+    node.submit(&with(
+        task("d-final", "d", closed_url()),
+        json!({ "delay": "1h" }),
+    ));
     done("d-final", "d", &json!({})).expect(200);
     done("d-final", "d", &json!({ "ok": false })).problem(409);
 }
@@ -183,7 +188,10 @@ fn unknown_tasks_are_unknown_under_v1() {
     done("d-unknown", "a", &json!({})).problem(404);
     done("d-unknown", "a", &json!({ "ok": false })).problem(404);
     // And no mark was kept.
-    let made = shared().submit(&with(task("d-unknown", "a", URL), json!({ "delay": "1h" })));
+    let made = shared().submit(&with(
+        task("d-unknown", "a", closed_url()),
+        json!({ "delay": "1h" }),
+    ));
     assert_eq!(made["stage"], "scheduled");
     done("d-unknown", "a", &json!({ "okay": true })).problem(422);
 }

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::task::{task, with};
 use crate::support::http::{Answer, send};
 use crate::support::node::Node;
+use crate::support::ports::{closed_url, free_address};
 
 fn look(node: &Node, path: &str, cookie: &str) -> Answer {
     send(node.http, "GET", path, &[("cookie", cookie)], b"")
@@ -24,9 +25,9 @@ fn pages_show_what_users_wrote_as_text_and_buttons_do_what_they_say() {
     let own = format!("http://{}", node.http);
     let script = "<script>alert(1)</script>";
     let labels = json!({ "delay": "1h", "labels": { "note": script } });
-    node.submit(&with(task("ui", "a", "http://127.0.0.1:9/"), labels));
+    node.submit(&with(task("ui", "a", closed_url()), labels));
     let daily = json!({ "id": "ui.daily", "crons": ["@daily"], "params": { "note": script },
-        "target": { "http": { "url": "http://127.0.0.1:9/" } } });
+        "target": { "http": { "url": closed_url() } } });
     node.post("/v1/schedules", &daily).expect(201);
     for path in [
         "/ui",
@@ -60,7 +61,7 @@ fn pages_show_what_users_wrote_as_text_and_buttons_do_what_they_say() {
         None,
         Some("http://evil.example"),
         Some("null"),
-        Some("http://127.0.0.1:1"),
+        Some(&format!("http://{}", free_address())),
     ] {
         press(&node, "/ui/do", "", foreign, form).expect(403);
     }
@@ -75,12 +76,7 @@ fn a_question_changes_nothing_and_yes_reaches_every_task_that_is_named() {
     const TASKS: usize = 1_200;
     let node = Node::single(&[]);
     let own = format!("http://{}", node.http);
-    let later = |app: &str, id: &str| {
-        with(
-            task(app, id, "http://127.0.0.1:9/"),
-            json!({ "delay": "1h" }),
-        )
-    };
+    let later = |app: &str, id: &str| with(task(app, id, closed_url()), json!({ "delay": "1h" }));
     node.submit(&later("one", "bulk"));
     let form = "call=DELETE+%2Fv1%2Ftasks%2Fone%2Fbulk&what=Gone";
     press(&node, "/ui/sure", "", Some(&own), form).expect(200);

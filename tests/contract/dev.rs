@@ -7,14 +7,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use tempfile::NamedTempFile;
 
 use super::task::{task, with};
 use crate::support::http::{Answer, send};
 use crate::support::node::{binary, cli};
-use crate::support::ports::free_ports;
+use crate::support::ports::{closed_url, free_ports};
 use crate::support::{deadline, wait_for};
-
-const URL: &str = "http://127.0.0.1:9/hook";
 
 pub struct Dev {
     child: Child,
@@ -23,17 +22,20 @@ pub struct Dev {
     pub lines: Receiver<String>,
     /// What it printed before.
     before: Vec<String>,
+    /// Its standard error.
+    log: NamedTempFile,
 }
 
 impl Dev {
     /// Starts it and waits for its line `ready`.
     pub fn start(port: u16, more: &[&str]) -> Dev {
+        let log = NamedTempFile::new().unwrap();
         let mut child = binary()
             .args(["dev", "--port", &port.to_string()])
             .args(more)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(log.reopen().unwrap())
             .spawn()
             .unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
@@ -48,6 +50,7 @@ impl Dev {
             port,
             lines,
             before: Vec::new(),
+            log,
         };
         loop {
             let line = dev.lines.recv_timeout(deadline()).expect("a line");
@@ -149,7 +152,10 @@ fn one_node_that_finds_everything_again() {
     let peer = dev.get(1, "/v1/cluster").expect(200).json()["nodes"][0]["peer"].clone();
     assert_eq!(peer, format!("127.0.0.1:{}", port + 100));
     let made = dev
-        .submit(&with(task("dev", "a", URL), json!({ "delay": "1h" })))
+        .submit(&with(
+            task("dev", "a", closed_url()),
+            json!({ "delay": "1h" }),
+        ))
         .expect(201)
         .json();
     let seen = cli(
@@ -177,8 +183,11 @@ fn three_nodes_of_which_a_killed_one_comes_back_when_asked_for() {
     let nodes = dev.nodes();
     assert_eq!(nodes.len(), 3);
     // Any node takes any request.
-    dev.submit(&with(task("dev3", "a", URL), json!({ "delay": "1h" })))
-        .expect(201);
+    dev.submit(&with(
+        task("dev3", "a", closed_url()),
+        json!({ "delay": "1h" }),
+    ))
+    .expect(201);
     for node in 1..=3 {
         dev.get(node, "/v1/tasks/dev3/a").expect(200);
     }
@@ -206,11 +215,14 @@ fn three_nodes_of_which_a_killed_one_comes_back_when_asked_for() {
 fn without_restart_a_killed_node_stays_away() {
     let dev = Dev::start(port(), &["--nodes", "1"]);
     kill_process(dev.nodes()[0], Signal::KILL).unwrap();
-    wait_for("the node is gone", || dev.nodes().is_empty().then_some(()));
-    wait_for("its port is closed", || {
-        TcpStream::connect(dev.address(1)).err()
+    wait_for("dev to notice the exit", || {
+        let log = std::fs::read_to_string(dev.log.path()).unwrap();
+        log.contains("node 1 has ended; --restart would start it again")
+            .then_some(())
     });
-    drop(dev);
+    // `--restart` starts the new process before it prints that line.
+    assert!(dev.nodes().is_empty());
+    assert!(TcpStream::connect(dev.address(1)).is_err());
 }
 
 #[test]

@@ -11,9 +11,11 @@ use crate::support::receiver::{Receiver, Reply, receiver};
 fn on_time() {
     let node = shared();
     let url = receiver().on("/h-ontime", |_| Reply::Body(200, b"thanks".to_vec()));
-    let due = now_ms() + 500;
-    let index =
-        node.submit(&with(task("h-ontime", "a", &url), json!({ "due_at": due })))["index"].clone();
+    let made = node.submit(&with(
+        task("h-ontime", "a", &url),
+        json!({ "delay": "500ms" }),
+    ));
+    let (due, index) = (millis(&made["due_at"]), made["index"].clone());
     let done = node.wait_stage("h-ontime", "a", "done");
     let events = node.part("h-ontime", "a", "events");
     let members = [
@@ -124,7 +126,7 @@ fn waiting_and_overdue() {
     // Submitted late: the lateness is the submitter's.
     node.submit(&with(
         task("h-wait", "b", &url),
-        json!({ "due_at": now_ms() - 5_000 }),
+        json!({ "due_at": now_ms() - 3_600_000 }),
     ));
     node.wait_stage("h-wait", "b", "done");
     let explained = node.explained("h-wait", "b");

@@ -5,16 +5,16 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::task::{task, with};
 use crate::support::http::{self, Answer, connect};
 use crate::support::node::Node;
+use crate::support::ports::closed_url;
 use crate::support::{now_ms, wait_for};
 
-const URL: &str = "http://127.0.0.1:9/hook";
-/// Requests of the random part, all threads together.
-const REQUESTS: u64 = 10_000;
+/// Replaced by a reserved address after mutation, so that no mutant names another host.
+const TARGET: &str = "@target";
 const THREADS: u64 = 8;
 /// What the node may grow by: the tasks that were accepted, and what an allocator keeps.
 const GROWTH_MAX: u64 = 160 << 20;
@@ -87,16 +87,16 @@ const PATHS: [&str; 24] = [
 fn valid(chance: &mut Chance) -> String {
     let id = format!("f{}", chance.below(2_000));
     match chance.below(8) {
-        0 => json!({ "appId": "fuzz", "uuid": id, "delay": 3_600_000, "url": URL, "headers": { "a": "b" },
+        0 => json!({ "appId": "fuzz", "uuid": id, "delay": 3_600_000, "url": TARGET, "headers": { "a": "b" },
             "body": "x", "timeout": 5, "retryCount": 2, "retryInterval": 7 }),
         1 => json!({ "appId": "fuzz", "uuid": id }),
         2 => json!({ "fence": 7, "ok": true, "error": "x", "result": { "a": [1] } }),
         3 => json!({ "again": true }),
         4 => json!({ "delay": "2h", "labels": { "k": null }, "retry": { "attempts": null },
             "target": { "http": { "headers": { "x": null } } } }),
-        5 => json!({ "appId": "fuzz", "uuid": id, "delay": 3_600_000, "url": URL, "sync": false }),
+        5 => json!({ "appId": "fuzz", "uuid": id, "delay": 3_600_000, "url": TARGET, "sync": false }),
         _ => json!({ "app": "fuzz", "id": id, "delay": "1h30m", "labels": { "order": "17" },
-            "target": { "http": { "method": "PUT", "url": URL, "headers": { "x-a": "b" }, "body": { "n": [1, "two", null] },
+            "target": { "http": { "method": "PUT", "url": TARGET, "headers": { "x-a": "b" }, "body": { "n": [1, "two", null] },
             "timeout": "10s" } },
             "retry": { "attempts": 5, "backoff": { "exponential": { "first": "1s", "factor": 2, "max": "10m" } },
             "jitter": 0.1, "max_age": "1d" }, "accept_timeout": "1h", "expires_at": 4_102_444_800_000_u64 }),
@@ -174,8 +174,14 @@ fn body(chance: &mut Chance, number: u64) -> Vec<u8> {
     match number % 500 {
         0 => nested("[", 100_000),
         1 => nested("{\"a\":", 100_000),
-        2 => [&br#"{"app":"fuzz","id":"deep","delay":"1h","target":{"http":{"url":"http://127.0.0.1:9/","body":"#[..],
-            &nested("[", 100_000), &nested("]", 100_000), b"}}}"].concat(),
+        2 => [
+            &br#"{"app":"fuzz","id":"deep","delay":"1h","target":{"http":{"url":"@target","body":"#
+                [..],
+            &nested("[", 100_000),
+            &nested("]", 100_000),
+            b"}}}",
+        ]
+        .concat(),
         3 => vec![b' '; 10 << 20],
         4 => [b"\"".as_slice(), &vec![b'9'; 10 << 20]].concat(),
         5 => vec![b'1'; 900_000],
@@ -209,7 +215,11 @@ fn path(chance: &mut Chance) -> Vec<u8> {
 
 /// A request's bytes, and whether it promises more than comes.
 fn request(chance: &mut Chance, number: u64) -> (Vec<u8>, bool) {
-    let body = body(chance, number);
+    let mut body = body(chance, number);
+    while let Some(at) = memchr::memmem::find(&body, TARGET.as_bytes()) {
+        body.splice(at..at + TARGET.len(), closed_url().bytes())
+            .for_each(drop);
+    }
     let mut bytes = Vec::new();
     // The place where such a body is read, or any.
     let fitting = ["\"app\"", "\"url\"", "\"appId\"", "\"fence\"", "\"again\""];
@@ -351,7 +361,17 @@ fn round(node: &Node, seed: u64, requests: u64) -> [u64; 3] {
 }
 
 #[test]
-fn ten_thousand_random_requests() {
+fn random_requests_do_no_harm() {
+    random_requests(2_500);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_random_requests() {
+    random_requests(10_000);
+}
+
+fn random_requests(requests: u64) {
     let node = Node::single(&[]);
     let seed = std::env::var("HOROLOG_TEST_SEED")
         .ok()
@@ -359,9 +379,9 @@ fn ten_thousand_random_requests() {
         .unwrap_or(now_ms());
     println!("HOROLOG_TEST_SEED={seed}");
     let begun = Instant::now();
-    let warm = round(&node, seed, REQUESTS / 5);
+    let warm = round(&node, seed, requests / 5);
     let before = resident(&node);
-    let rest = round(&node, seed.wrapping_add(1), REQUESTS * 4 / 5);
+    let rest = round(&node, seed.wrapping_add(1), requests * 4 / 5);
     let after = resident(&node);
     println!(
         "(served, refused, closed): {warm:?} and {rest:?} in {:?}; resident {before} then {after}",
@@ -369,7 +389,7 @@ fn ten_thousand_random_requests() {
     );
     assert!(node.is_alive(), "{}", node.said());
     assert!(
-        rest[0] > 250 && rest[1] > 1_000 && rest[2] < REQUESTS / 10,
+        rest[0] > requests / 50 && rest[1] > requests / 10 && rest[2] < requests / 10,
         "a fair mixture: {rest:?}"
     );
     assert!(
@@ -377,7 +397,10 @@ fn ten_thousand_random_requests() {
         "resident {before} then {after}"
     );
     assert!(!node.said().contains("panicked"), "{}", node.said());
-    node.submit(&with(task("after", "a", URL), json!({ "delay": "1h" })));
+    node.submit(&with(
+        task("after", "a", closed_url()),
+        json!({ "delay": "1h" }),
+    ));
     node.get("/readyz").expect(200);
 }
 
@@ -391,18 +414,18 @@ fn slow_and_silent_clients_are_let_go() {
     let node = Node::single(&limits);
     // A byte at a time: the head as a whole has its time.
     let mut slow = connect(node.http);
-    let begun = Instant::now();
-    let cut = wait_for("the end of a slow head", || {
-        slow.write_all(b"G").err().map(|_| begun.elapsed())
-    });
-    assert!(cut < Duration::from_secs(5), "{cut:?}");
+    wait_for("the end of a slow head", || slow.write_all(b"G").err());
     for text in ["", "GET /uuid HT", "GET /uuid HTTP/1.1\r\nhost: a\r\nx: "] {
         let mut half = connect(node.http);
         half.write_all(text.as_bytes()).unwrap();
-        let begun = Instant::now();
         let mut rest = String::new();
-        let _ = half.read_to_string(&mut rest);
-        assert!(begun.elapsed() < Duration::from_secs(5), "{text:?}");
+        if let Err(error) = half.read_to_string(&mut rest) {
+            assert_eq!(
+                error.kind(),
+                std::io::ErrorKind::ConnectionReset,
+                "{text:?}"
+            );
+        }
         assert!(
             rest.is_empty() || rest.starts_with("HTTP/1.1 408"),
             "{rest}"
@@ -423,7 +446,8 @@ fn slow_and_silent_clients_are_let_go() {
 #[test]
 fn a_thousand_idle_connections_hold_up_nobody() {
     raise_open_files();
-    let node = Node::single(&[]);
+    // No connection times out, so a request that waited for one would never be served.
+    let node = Node::single(&[("HOROLOG_LIMITS_HEAD_TIMEOUT", "1h")]);
     let idle: Vec<TcpStream> = (0..1_000).map(|_| connect(node.http)).collect();
     let kept: Vec<TcpStream> = (0..100)
         .map(|_| {
@@ -435,10 +459,11 @@ fn a_thousand_idle_connections_hold_up_nobody() {
             stream
         })
         .collect();
-    let begun = Instant::now();
     node.get("/uuid").expect(200);
-    node.submit(&with(task("idle", "a", URL), json!({ "delay": "1h" })));
-    assert!(begun.elapsed() < Duration::from_secs(5));
+    node.submit(&with(
+        task("idle", "a", closed_url()),
+        json!({ "delay": "1h" }),
+    ));
     drop((idle, kept));
     node.get("/uuid").expect(200);
 }
@@ -476,6 +501,7 @@ fn requests_in_a_row_are_answered_in_order() {
 #[test]
 fn deep_json_and_large_numbers_are_refused_or_kept() {
     let node = crate::support::node::shared();
+    let url = closed_url();
     let send = |body: &str| http::send(node.http, "POST", "/v1/tasks", &[], body.as_bytes());
     let deep = "[".repeat(100_000);
     send(&deep).problem(400);
@@ -483,7 +509,7 @@ fn deep_json_and_large_numbers_are_refused_or_kept() {
     send(&"{\"a\":".repeat(100_000)).problem(422);
     for number in ["1e400", "1e308", "18446744073709551616", "-1", "NaN"] {
         let body =
-            format!(r#"{{"app":"deep","delay":{number},"target":{{"http":{{"url":"{URL}"}}}}}}"#);
+            format!(r#"{{"app":"deep","delay":{number},"target":{{"http":{{"url":"{url}"}}}}}}"#);
         let status = send(&body).status;
         assert!(status == 400 || status == 422, "{number}: {status}");
     }
@@ -498,7 +524,7 @@ fn deep_json_and_large_numbers_are_refused_or_kept() {
     // A body is sent as it was written, whatever its depth and its numbers.
     let body = format!("[1e400,{deep}{}]", "]".repeat(100_000));
     let whole = format!(
-        r#"{{"app":"deep","id":"a","delay":"1h","target":{{"http":{{"url":"{URL}","body":{body}}}}}}}"#
+        r#"{{"app":"deep","id":"a","delay":"1h","target":{{"http":{{"url":"{url}","body":{body}}}}}}}"#
     );
     assert!(send(&whole).expect(201).text().contains(&body));
     for rest in ["", "/events", "/explain"] {

@@ -4,11 +4,12 @@ use serde_json::{Value, json};
 
 use super::task::{task, with};
 use crate::support::node::shared;
+use crate::support::ports::closed_url;
 
 fn tasks(n: usize) -> String {
     let line = |n| {
         with(
-            task("i-all", &format!("t-{n}"), "http://127.0.0.1:9/"),
+            task("i-all", &format!("t-{n}"), closed_url()),
             json!({ "delay": "1h" }),
         )
     };

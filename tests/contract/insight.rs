@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::task::{task, with};
 use crate::support::node::{Node, shared};
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
 use crate::support::wait_for;
 
@@ -94,9 +95,9 @@ fn a_forecast_counts_waiting_tasks_and_runs_of_schedules() {
     let node = Node::single(&[]);
     for (id, delay) in [("a", "30m"), ("b", "30m"), ("far", "3d")] {
         let later = json!({ "delay": delay });
-        node.submit(&with(task("f", id, "http://127.0.0.1:9/"), later));
+        node.submit(&with(task("f", id, closed_url()), later));
     }
-    let target = json!({ "http": { "url": "http://127.0.0.1:9/" } });
+    let target = json!({ "http": { "url": closed_url() } });
     for (id, crons) in [("f.ten", "*/10 * * * *"), ("f.paused", "* * * * *")] {
         let schedule = json!({ "id": id, "crons": [crons], "target": target });
         node.post("/v1/schedules", &schedule).expect(201);
@@ -124,10 +125,7 @@ fn tasks_are_found_by_the_beginning_of_their_ids_in_every_application() {
         ("i-two", "insight-12"),
         ("i-two", "other"),
     ] {
-        node.submit(&with(
-            task(app, id, "http://127.0.0.1:9/"),
-            json!({ "delay": "1h" }),
-        ));
+        node.submit(&with(task(app, id, closed_url()), json!({ "delay": "1h" })));
     }
     assert_eq!(
         ids(&get(node, "/v1/tasks?id=insight-1")),

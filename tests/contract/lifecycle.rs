@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use super::task::{task, with};
 use crate::support::node::{Node, shared};
+use crate::support::ports::closed_url;
 use crate::support::{http, wait_for};
 
-const URL: &str = "http://127.0.0.1:9/hook";
 const DUTIES: [&str; 4] = ["load", "watchdog", "retire", "checkpoint"];
 
 fn far(app: &str, id: &str) -> Value {
-    with(task(app, id, URL), json!({ "delay": "1h" }))
+    with(task(app, id, closed_url()), json!({ "delay": "1h" }))
 }
 
 fn run(node: &Node, duty: &str) -> Value {
@@ -141,7 +141,7 @@ fn a_sound_state_is_checked_and_has_no_findings() {
     node.post("/v1/tasks", &far("l-sound", "a")).expect(201);
     let schedule = json!({
         "id": "l-sound.tick", "every": "1h",
-        "target": { "http": { "url": "http://127.0.0.1:9/" } },
+        "target": { "http": { "url": closed_url() } },
     });
     node.post("/v1/schedules", &schedule).expect(201);
     let check = node

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 
 use super::task::{task, with};
 use crate::support::node::{Node, shared};
+use crate::support::ports::closed_url;
 use crate::support::{now_ms, wait_for};
-
-const URL: &str = "http://127.0.0.1:9/hook";
 
 fn add(app: &str, id: &str, more: Value) {
     shared().submit(&with(
-        with(task(app, id, URL), json!({ "delay": "1h" })),
+        with(task(app, id, closed_url()), json!({ "delay": "1h" })),
         more,
     ));
 }
@@ -43,7 +42,7 @@ fn in_order_and_filtered() {
         add("l-order", id, more);
     }
     for (id, at) in [("x", due), ("y", due + 1), ("z", due + 2)] {
-        let mut sent = task("l-due", id, URL);
+        let mut sent = task("l-due", id, closed_url());
         sent["due_at"] = json!(at);
         node.submit(&sent);
     }
@@ -108,7 +107,7 @@ fn a_label_finds_what_is_near_and_what_is_far() {
     let mut node = Node::single(&settings);
     let sent = |id: &str, delay: &str, labels: Value| {
         let more = json!({ "delay": delay, "labels": labels });
-        node.submit(&with(task("l-far", id, URL), more))["index"]
+        node.submit(&with(task("l-far", id, closed_url()), more))["index"]
             .as_u64()
             .unwrap()
     };
@@ -143,11 +142,14 @@ fn a_label_finds_what_is_near_and_what_is_far() {
     check(&node, &["l-far/far", "l-far/near"]);
     // The same submit is recognized on disk; labels move with a change, of far tasks too.
     let again = with(
-        task("l-far", "far", URL),
+        task("l-far", "far", closed_url()),
         json!({ "delay": "30d", "labels": { "order": "17", "all": "yes" } }),
     );
     node.post("/v1/tasks", &again).expect(200);
-    let other = with(task("l-far", "far", URL), json!({ "delay": "31d" }));
+    let other = with(
+        task("l-far", "far", closed_url()),
+        json!({ "delay": "31d" }),
+    );
     node.post("/v1/tasks", &other).problem(409);
     let moved = json!({ "labels": { "order": "18" } });
     node.patch("/v1/tasks/l-far/far", &moved).expect(200);
@@ -215,7 +217,7 @@ fn limits_and_unknown_parameters() {
     let lines: Vec<String> = (0..120)
         .map(|n| {
             with(
-                task("l-limit", &format!("{n}"), URL),
+                task("l-limit", &format!("{n}"), closed_url()),
                 json!({ "delay": "1h" }),
             )
             .to_string()

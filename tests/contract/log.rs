@@ -4,11 +4,12 @@ use serde_json::{Value, json};
 
 use super::task::{task, with};
 use crate::support::node::{Node, cli};
+use crate::support::ports::closed_url;
 
 #[test]
 fn a_killed_nodes_log_is_exported_and_checked() {
     let mut node = Node::single(&[]);
-    let mut sent = task("o-log", "a", "http://127.0.0.1:9/hook");
+    let mut sent = task("o-log", "a", closed_url());
     sent["target"]["http"]["headers"] = json!({ "authorization": "Bearer s3cret", "x-shop": "h" });
     sent["target"]["http"]["body"] = json!("what the task carries");
     node.submit(&with(sent, json!({ "delay": "1h" })));
@@ -46,7 +47,7 @@ fn a_killed_nodes_log_is_exported_and_checked() {
     assert_eq!(submit["event"]["key"], json!({ "app": "o-log", "id": "a" }));
     assert_eq!(submit["event"]["when"], json!({ "after": "1h" }));
     let http = &submit["event"]["spec"]["target"]["http"];
-    assert_eq!(http["url"], "http://127.0.0.1:9/hook");
+    assert_eq!(http["url"], closed_url());
     assert_eq!(http["body"], json!({ "text": "*** (21 bytes)" }));
     assert_eq!(http["headers"]["x-shop"], "***");
     let whole = cli(&["log", "export", dir, "--with-payloads"], &[]);
@@ -72,7 +73,7 @@ fn a_killed_nodes_log_is_exported_and_checked() {
     // The checksum catches a bit flipped within the url of the submit.
     let path = format!("{dir}/log.append");
     let mut bytes = std::fs::read(&path).unwrap();
-    let url = b"127.0.0.1:9/hook";
+    let url = closed_url().as_bytes();
     let places: Vec<usize> = (0..bytes.len() - url.len())
         .filter(|at| bytes[*at..].starts_with(url))
         .collect();
@@ -87,7 +88,7 @@ fn a_killed_nodes_log_is_exported_and_checked() {
 #[test]
 fn a_log_is_moved_to_another_engine_and_back() {
     let mut node = Node::single(&[]);
-    node.submit(&task("o-move", "a", "http://127.0.0.1:9/"));
+    node.submit(&task("o-move", "a", closed_url()));
     let dir = node.crash();
     for (engine, file) in [("redb", "log.redb"), ("append", "log.append")] {
         let before = cli(&["log", "export", dir.to_str().unwrap()], &[]).out;
@@ -108,7 +109,8 @@ fn a_log_is_moved_to_another_engine_and_back() {
                 .all(|name| name == file || name == "log.witness"),
             "{logs:?}"
         );
-        node.crash_and_restart();
+        node.start();
+        node.wait_ready();
         assert_eq!(node.task("o-move", "a")["app"], "o-move");
         node.crash();
     }

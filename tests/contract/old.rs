@@ -6,6 +6,7 @@ use super::task::{millis, task, with};
 use crate::support::http::{self, Answer};
 use crate::support::node::{Node, shared};
 use crate::support::now_ms;
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
 
 /// A success in the envelope; its data.
@@ -65,7 +66,7 @@ fn submit_fires_and_repeats_are_the_same_task() {
 #[test]
 fn a_delay_and_a_made_id() {
     let node = shared();
-    let sent = json!({ "appId": "o-delay", "delay": 3_600_000, "url": "http://127.0.0.1:9/" });
+    let sent = json!({ "appId": "o-delay", "delay": 3_600_000, "url": closed_url() });
     let id = data(&node.post("/submit", &sent))["uuid"]
         .as_str()
         .unwrap()

@@ -3,7 +3,6 @@
 
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use super::dev::Dev;
 use crate::support::http::{Answer, send};
@@ -66,7 +65,7 @@ fn carry_out(post: &dyn Fn(&str, &Value) -> Answer, tasks: &Value) {
         let calls = task["target"]["http"].is_object();
         if calls && !["done", "cancelled"].contains(&stage) {
             let (app, id) = (task["app"].as_str().unwrap(), task["id"].as_str().unwrap());
-            let path = format!("/v1/tasks/{app}/{id}/run?wait=20s");
+            let path = format!("/v1/tasks/{app}/{id}/run?wait=30s");
             let ended = post(&path, &json!({ "again": true })).expect(200).json();
             assert_eq!(ended["stage"], "done", "{ended}");
         }
@@ -109,6 +108,6 @@ fn what_they_print_works() {
     let shown = |line: &String| line.contains("POST /hook  shop/order-17  attempt 1  ");
     let within = |()| dev.lines.recv_timeout(deadline()).expect("the call");
     assert!(std::iter::repeat(()).map(within).any(|line| shown(&line)));
-    let body = dev.lines.recv_timeout(Duration::ZERO).unwrap();
+    let body = dev.lines.recv_timeout(deadline()).unwrap();
     assert_eq!(body.trim(), r#"{ "order": 17 }"#);
 }

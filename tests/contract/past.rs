@@ -123,7 +123,10 @@ fn it_ends_when_it_takes_too_much_the_oldest_first() {
     let ids: Vec<String> = (0..20).map(|n| format!("t{n:02}")).collect();
     for id in &ids {
         node.submit(&task("past-bytes", id, &url));
-        node.wait_stage("past-bytes", id, "done");
+        wait_for("its completion", || {
+            let found = node.get(&path("past-bytes", id));
+            (found.status == 404 || found.json()["stage"] == "done").then_some(())
+        });
     }
     ids.iter()
         .for_each(|id| wait_retired(&node, "past-bytes", id));

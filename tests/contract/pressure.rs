@@ -1,11 +1,10 @@
 //! What holds work back: paused applications, breakers, rates, full disks.
 
 use serde_json::{Value, json};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::task::{path, task, with};
 use crate::support::node::{Node, shared};
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Receiver, Reply, receiver};
 use crate::support::{now_ms, wait_for};
 
@@ -97,16 +96,11 @@ fn an_hour_east(millis: u64) -> String {
 fn a_failing_target_is_left_alone_and_nothing_fails_meanwhile() {
     let node = Node::single(&[
         ("HOROLOG_CALLBACKS_BREAKER_CALLS", "4"),
-        ("HOROLOG_CALLBACKS_BREAKER_OPEN", "10s"),
-        ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "10s"),
+        ("HOROLOG_CALLBACKS_BREAKER_OPEN", "1h"),
+        ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "1h"),
     ]);
     let (ill, well) = (Receiver::start(), Receiver::start());
-    let healed = Arc::new(AtomicBool::new(false));
-    let heals = healed.clone();
-    let url = ill.on("/", move |_| match heals.load(Ordering::SeqCst) {
-        true => Reply::Status(200),
-        false => Reply::Status(500),
-    });
+    let url = ill.on("/", |_| Reply::Status(500));
     let once = |id: &str| with(task("ill", id, &url), json!({ "retry": { "attempts": 1 } }));
     for id in ["a", "b", "c", "d"] {
         node.submit(&once(id));
@@ -142,17 +136,36 @@ fn a_failing_target_is_left_alone_and_nothing_fails_meanwhile() {
         metrics.contains("horolog_targets{breaker=\"open\"} 1"),
         "{metrics}"
     );
-    healed.store(true, Ordering::SeqCst);
 
     node.wait_stage("ill", "hurried", "dead");
     assert!(node.kinds("ill", "hurried").contains(&"expired".to_owned()));
-    node.wait_stage("ill", "waits", "done");
-    assert_eq!(
-        ill.seen("/").len(),
-        5,
-        "the one that expired was never called"
-    );
-    let told = node.part("ill", "waits", "explain").to_string();
+    assert_eq!(node.task("ill", "waits")["stage"], "triggered");
+    assert_eq!(ill.seen("/").len(), 4, "no call passes an open breaker");
+}
+
+#[test]
+fn tasks_held_by_a_breaker_run_when_the_target_recovers() {
+    let node = Node::single(&[
+        ("HOROLOG_CALLBACKS_BREAKER_CALLS", "4"),
+        ("HOROLOG_CALLBACKS_BREAKER_OPEN", "1s"),
+        ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "1s"),
+    ]);
+    let target = Receiver::start();
+    let url = target.on("/", |n| Reply::Status(if n < 4 { 500 } else { 200 }));
+    let once = |id: &str| with(task("ill", id, &url), json!({ "retry": { "attempts": 1 } }));
+    for id in ["a", "b", "c", "d"] {
+        node.submit(&once(id));
+        node.wait_stage("ill", id, "dead");
+    }
+    // More tasks than probes: the others are held until the breaker closes.
+    let held = ["e", "f", "g", "h", "i", "j"];
+    batch(&node, &held.map(once));
+    let told = held
+        .map(|id| {
+            node.wait_stage("ill", id, "done");
+            node.explained("ill", id)
+        })
+        .join("\n");
     assert!(told.contains("whose circuit breaker was open"), "{told}");
 }
 
@@ -248,7 +261,7 @@ fn without_room_on_disk_no_tasks_are_taken_and_all_else_is() {
     });
     assert!(warned.contains("nearly full"), "{warned}");
     let refused = wait_for("a refusal", || {
-        let answer = node.post("/v1/tasks", &task("full", "a", "http://127.0.0.1:9/"));
+        let answer = node.post("/v1/tasks", &task("full", "a", closed_url()));
         (answer.status == 503).then_some(answer)
     });
     let detail = refused.problem(503);

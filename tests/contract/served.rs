@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::task::{task, with};
 use crate::support::node::{Node, shared};
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
 
 #[test]
@@ -156,7 +157,7 @@ fn the_committed_position_stands_before_what_is_open() {
         (open, least.unwrap())
     };
     let far = with(
-        task("progress", "far", "http://127.0.0.1:9/hook"),
+        task("progress", "far", closed_url()),
         json!({ "delay": "1h" }),
     );
     let submitted = node.post("/v1/tasks", &far).expect(201).index();

@@ -7,16 +7,14 @@ use std::collections::BTreeSet;
 use super::task::{task, with};
 use crate::support::node::Node;
 use crate::support::now_ms;
+use crate::support::ports::closed_url;
 
 const APP: &str = "shards";
 
 fn submit(node: &Node, name: &str, count: usize, due: u64) -> BTreeSet<String> {
     let ids: BTreeSet<String> = (0..count).map(|n| format!("{name}-{n:03}")).collect();
     for id in &ids {
-        let task = with(
-            task(APP, id, "http://127.0.0.1:9/"),
-            json!({ "due_at": due }),
-        );
+        let task = with(task(APP, id, closed_url()), json!({ "due_at": due }));
         node.post("/v1/tasks", &task).expect(201);
     }
     ids
@@ -36,7 +34,7 @@ fn put(node: &Node, name: &str, total: u32) -> (u16, Value) {
 #[test]
 fn a_set_is_made_resized_filled_and_handed_out_while_tasks_come() {
     let mut node = Node::single(&[]);
-    let due = now_ms() + 60_000;
+    let due = now_ms() + horolog::model::limits::SHARD_FILL_WINDOW.0 - 1;
     let near = submit(&node, "near", 150, due);
     // Beyond the window.
     submit(&node, "far", 20, due + 3_600_000);
@@ -152,7 +150,12 @@ fn the_default_set_and_bad_input_are_refused_with_what_to_do() {
 #[test]
 fn the_old_paths_speak_the_old_envelope() {
     let node = Node::single(&[]);
-    submit(&node, "a", 1, now_ms() + 60_000);
+    submit(
+        &node,
+        "a",
+        1,
+        now_ms() + horolog::model::limits::SHARD_FILL_WINDOW.0 - 1,
+    );
     let data = |node: &Node, path: &str, body: &Value| -> Value {
         let (status, envelope) = post(node, path, body);
         assert_eq!((status, &envelope["code"]), (200, &json!(0)), "{envelope}");

@@ -8,6 +8,7 @@ use std::process::Stdio;
 use super::task::{task, with};
 use crate::support::http::send;
 use crate::support::node::{binary, shared};
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
 use crate::support::wait_for;
 
@@ -108,7 +109,7 @@ fn many_tasks_are_counted_before_anything_is_done() {
     let node = shared();
     for id in ["a", "b", "c"] {
         let later = json!({ "delay": "1h", "labels": { "order": id } });
-        node.submit(&with(task("s-bulk", id, "http://127.0.0.1:9/"), later));
+        node.submit(&with(task("s-bulk", id, closed_url()), later));
     }
     let done = node.cli(&["task", "done", "s-bulk", "c"]);
     assert_eq!(done.code, Some(0), "{done:?}");

@@ -105,11 +105,13 @@ fn a_task_without_a_trace_gets_one_and_an_unrecorded_one_stays_so() {
 }
 
 #[test]
-fn what_the_collector_does_not_take_is_counted_and_delays_no_call() {
+fn a_stuck_collector_delays_no_call() {
     const TASKS: usize = 200;
     let collector = Receiver::start();
-    collector.on(TRACES, |_| Reply::Status(400));
+    collector.on(TRACES, |_| Reply::Hang);
     let node = node(&collector, &[]);
+    node.submit(&task("shop", "first", &receiver().url("/p-first")));
+    collector.wait(TRACES, 1);
     let lines: String = (0..TASKS)
         .map(|n| {
             format!(
@@ -128,6 +130,24 @@ fn what_the_collector_does_not_take_is_counted_and_delays_no_call() {
     )
     .expect(200);
     receiver().wait("/p-many", TASKS);
+    for n in 0..TASKS {
+        node.wait_stage("shop", &n.to_string(), "done");
+    }
+}
+
+#[test]
+fn spans_that_the_collector_rejects_are_counted() {
+    const TASKS: usize = 20;
+    let collector = Receiver::start();
+    collector.on(TRACES, |_| Reply::Status(400));
+    let node = node(&collector, &[]);
+    for n in 0..TASKS {
+        node.submit(&task(
+            "shop",
+            &n.to_string(),
+            &receiver().url("/p-rejected"),
+        ));
+    }
     let dropped = format!("horolog_spans_total{{result=\"dropped\"}} {TASKS}");
     wait_for("they are counted", || {
         let metrics = node.get("/metrics").expect(200);

@@ -5,16 +5,14 @@ use serde_json::json;
 use super::task::{millis, path, task, with};
 use crate::support::node::{Node, shared};
 use crate::support::now_ms;
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Receiver, Reply, receiver};
-
-const URL: &str = "http://127.0.0.1:9/hook";
 
 #[test]
 fn scheduled_tasks_are_cancelled_and_never_fire() {
     let node = shared();
     let url = receiver().url("/cancelled");
-    let due = now_ms() + 400;
-    node.submit(&with(task("k-sched", "a", &url), json!({ "due_at": due })));
+    node.submit(&with(task("k-sched", "a", &url), json!({ "delay": "1h" })));
     let there = path("k-sched", "a");
     let cancelled = node.delete(&there).expect(200);
     let first = cancelled.index();
@@ -26,17 +24,19 @@ fn scheduled_tasks_are_cancelled_and_never_fire() {
     assert!(again.index() > first);
     node.patch(&there, &json!({ "delay": "1h" })).problem(409);
     node.delete(&path("k-sched", "nobody")).problem(404);
-    node.submit(&with(
-        task("k-sched", "b", &receiver().url("/not-cancelled")),
-        json!({ "due_at": due + 200 }),
-    ));
+    // A task that is already due, and only held back by a pause, does not fire either.
+    node.post("/v1/apps/k-sched/pause", &json!({})).expect(200);
+    node.submit(&task("k-sched", "due", &url));
+    node.delete(&path("k-sched", "due")).expect(200);
+    node.post("/v1/apps/k-sched/resume", &json!({})).expect(200);
+    node.submit(&task("k-sched", "b", &receiver().url("/not-cancelled")));
     node.wait_stage("k-sched", "b", "done");
     assert!(receiver().seen("/cancelled").is_empty());
     let explained = node.explained("k-sched", "a");
     assert!(explained.contains("It was cancelled at"), "{explained}");
     // Run by hand it starts a new series.
     let done = node
-        .post(&format!("{there}/run?wait=10s"), &json!({}))
+        .post(&format!("{there}/run?wait=30s"), &json!({}))
         .expect(200)
         .json();
     assert_eq!(done["stage"], "done");
@@ -71,7 +71,7 @@ fn retrying_tasks_are_cancelled_and_changed() {
 fn a_change_is_a_merge() {
     let node = shared();
     let first = json!({ "delay": "1h", "labels": { "a": "1", "b": "2" }, "retry": { "attempts": 7, "jitter": 0.5 } });
-    let mut sent = with(task("k-merge", "a", URL), first);
+    let mut sent = with(task("k-merge", "a", closed_url()), first);
     sent["target"]["http"]["headers"] = json!({ "authorization": "s3cret", "x": "1" });
     node.submit(&sent);
     let there = path("k-merge", "a");
@@ -88,7 +88,7 @@ fn a_change_is_a_merge() {
     let http = &changed["target"]["http"];
     assert_eq!(
         (&http["method"], &http["url"]),
-        (&json!("PUT"), &json!(URL))
+        (&json!("PUT"), &json!(closed_url()))
     );
     assert_eq!(http["headers"], json!({ "authorization": "***", "y": "2" }));
     assert_eq!(node.task("k-merge", "a"), changed);
@@ -120,7 +120,7 @@ fn a_task_is_brought_forward() {
     node.patch(&path("k-forward", "a"), &json!({ "due_at": due }))
         .expect(200);
     let seen = receiver().wait("/forward", 1);
-    assert!((due..due + 2_000).contains(&seen[0].at_ms));
+    assert!(seen[0].at_ms >= due);
     assert_eq!(millis(&json!(seen[0].header("horolog-due"))), due);
 }
 

@@ -4,16 +4,17 @@ use serde_json::{Value, json};
 
 use super::task::{millis, path, task, with};
 use crate::support::node::shared;
+use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
 use crate::support::{http, now_ms};
-
-/// Nobody listens there, and nothing in these cases is due.
-const URL: &str = "http://127.0.0.1:9/hook";
 
 #[test]
 fn new_is_201_same_is_200_other_is_409() {
     let node = shared();
-    let sent = with(task("s-same", "order-17", URL), json!({ "delay": "1h" }));
+    let sent = with(
+        task("s-same", "order-17", closed_url()),
+        json!({ "delay": "1h" }),
+    );
     let first = node.post("/v1/tasks", &sent).expect(201);
     assert_eq!(first.header("location"), Some("/v1/tasks/s-same/order-17"));
     assert!(first.index() > 0);
@@ -39,7 +40,7 @@ fn new_is_201_same_is_200_other_is_409() {
     for spelled in [
         json!({ "retry": { "attempts": 10, "jitter": 0.1 } }),
         json!({ "accept_timeout": "1h", "labels": {}, "expires_at": null }),
-        json!({ "target": { "http": { "url": URL, "method": "POST", "timeout": "10s", "headers": {} } } }),
+        json!({ "target": { "http": { "url": closed_url(), "method": "POST", "timeout": "10s", "headers": {} } } }),
         json!({ "retry": made["retry"], "target": made["target"] }),
     ] {
         let same = node.post("/v1/tasks", &with(sent.clone(), spelled));
@@ -53,7 +54,7 @@ fn new_is_201_same_is_200_other_is_409() {
     other(json!({ "labels": { "a": "b" } }));
     other(json!({ "retry": { "attempts": 3 } }));
     other(json!({ "accept_timeout": "2h" }));
-    other(json!({ "target": { "http": { "url": URL, "method": "PUT" } } }));
+    other(json!({ "target": { "http": { "url": closed_url(), "method": "PUT" } } }));
     let mut at = sent.clone();
     at.as_object_mut().unwrap().remove("delay");
     node.post("/v1/tasks", &at).problem(409);
@@ -69,7 +70,7 @@ fn new_is_201_same_is_200_other_is_409() {
 #[test]
 fn a_problem_of_a_write_says_where_it_was_decided() {
     let node = shared();
-    let sent = with(task("s-index", "a", URL), json!({ "delay": "1h" }));
+    let sent = with(task("s-index", "a", closed_url()), json!({ "delay": "1h" }));
     let first = node.post("/v1/tasks", &sent).expect(201).index();
     let changed = with(sent.clone(), json!({ "delay": "2h" }));
     let refused = node.post("/v1/tasks", &changed);
@@ -83,7 +84,7 @@ fn a_problem_of_a_write_says_where_it_was_decided() {
 #[test]
 fn the_answer_to_a_repeated_submit_shows_the_task_as_it_is() {
     let node = shared();
-    let sent = with(task("s-now", "a", URL), json!({ "delay": "1h" }));
+    let sent = with(task("s-now", "a", closed_url()), json!({ "delay": "1h" }));
     node.submit(&sent);
     node.delete(&path("s-now", "a")).expect(200);
     assert_eq!(
@@ -136,7 +137,7 @@ fn an_id_is_planned_anew_as_the_refusal_says() {
 #[test]
 fn a_missing_id_becomes_a_uuid_of_version_7() {
     let node = shared();
-    let mut sent = with(task("s-uuid", "x", URL), json!({ "delay": "1h" }));
+    let mut sent = with(task("s-uuid", "x", closed_url()), json!({ "delay": "1h" }));
     sent.as_object_mut().unwrap().remove("id");
     let ids: Vec<uuid::Uuid> = (0..3)
         .map(|_| node.submit(&sent)["id"].as_str().unwrap().parse().unwrap())
@@ -173,7 +174,7 @@ fn instants_have_two_spellings_and_one_form() {
     {
         let id = format!("t{n}");
         let sent = with(
-            task("s-instant", &id, URL),
+            task("s-instant", &id, closed_url()),
             json!({ "due_at": given, "expires_at": given }),
         );
         assert_eq!(node.submit(&sent)["due_at"], answered, "{given}");
@@ -190,7 +191,10 @@ fn instants_have_two_spellings_and_one_form() {
         json!(true),
         json!([]),
     ] {
-        let sent = with(task("s-instant", "bad", URL), json!({ "due_at": given }));
+        let sent = with(
+            task("s-instant", "bad", closed_url()),
+            json!({ "due_at": given }),
+        );
         let detail = node.post("/v1/tasks", &sent).problem(422);
         assert!(detail.contains("due_at"), "{given}: {detail}");
     }
@@ -217,7 +221,7 @@ fn durations_have_many_spellings_and_one_form() {
         let id = format!("d{n}");
         let more =
             json!({ "delay": "1h", "retry": { "max_age": given, "backoff": { "fixed": given } } });
-        let made = node.submit(&with(task("s-span", &id, URL), more));
+        let made = node.submit(&with(task("s-span", &id, closed_url()), more));
         assert_eq!(made["retry"]["max_age"], answered, "{given}");
         assert_eq!(made["retry"]["backoff"]["fixed"], answered, "{given}");
     }
@@ -234,7 +238,10 @@ fn durations_have_many_spellings_and_one_form() {
         json!(u64::MAX),
         json!(null),
     ] {
-        let sent = with(task("s-span", "bad", URL), json!({ "delay": given }));
+        let sent = with(
+            task("s-span", "bad", closed_url()),
+            json!({ "delay": given }),
+        );
         if given.is_null() {
             // JSON's null is absence.
             continue;
@@ -249,7 +256,7 @@ fn due_at_and_delay_say_when() {
     let node = shared();
     let before = now_ms();
     let made = node.submit(&with(
-        task("s-when", "delay", URL),
+        task("s-when", "delay", closed_url()),
         json!({ "delay": "10m" }),
     ));
     let due = millis(&made["due_at"]);
@@ -259,19 +266,22 @@ fn due_at_and_delay_say_when() {
     );
     assert_eq!(due, millis(&made["created_at"]) + 600_000);
     let both = with(
-        task("s-when", "both", URL),
+        task("s-when", "both", closed_url()),
         json!({ "delay": 1, "due_at": 0 }),
     );
     node.post("/v1/tasks", &both).problem(422);
     // Neither: now.
-    let made = node.submit(&task("s-when", "neither", URL));
+    let made = node.submit(&task("s-when", "neither", closed_url()));
     assert_eq!(made["due_at"], made["created_at"]);
 }
 
 #[test]
 fn defaults_are_filled_in() {
     let node = shared();
-    let made = node.submit(&with(task("s-default", "a", URL), json!({ "delay": "1h" })));
+    let made = node.submit(&with(
+        task("s-default", "a", closed_url()),
+        json!({ "delay": "1h" }),
+    ));
     let http = &made["target"]["http"];
     assert_eq!(http["method"], "POST");
     assert_eq!(http["timeout"], "10s");
@@ -294,9 +304,9 @@ fn defaults_are_filled_in() {
 fn secret_headers_are_masked() {
     let node = shared();
     let headers = json!({ "Authorization": "Bearer s3cret", "cookie": "s3cret", "X-Api-Key": "s3cret", "x-other": "plain" });
-    let http = json!({ "http": { "url": URL, "headers": headers } });
+    let http = json!({ "http": { "url": closed_url(), "headers": headers } });
     let sent = with(
-        task("s-mask", "a", URL),
+        task("s-mask", "a", closed_url()),
         json!({ "delay": "1h", "target": http }),
     );
     let first = node.post("/v1/tasks", &sent).expect(201);
@@ -327,7 +337,7 @@ fn bodies_come_back_as_they_were_written() {
         ("json", json!({ "body": { "n": [1, null] } })),
         ("bytes", json!({ "body_base64": "AP8=" })),
     ] {
-        let mut sent = with(task("s-body", id, URL), json!({ "delay": "1h" }));
+        let mut sent = with(task("s-body", id, closed_url()), json!({ "delay": "1h" }));
         for (name, value) in body.as_object().unwrap() {
             sent["target"]["http"][name] = value.clone();
         }
@@ -341,7 +351,7 @@ fn bodies_come_back_as_they_were_written() {
 #[test]
 fn names_are_checked_and_kept_to_the_byte() {
     let node = shared();
-    let delayed = |app: &str, id: &str| with(task(app, id, URL), json!({ "delay": "1h" }));
+    let delayed = |app: &str, id: &str| with(task(app, id, closed_url()), json!({ "delay": "1h" }));
     let (app, id) = ("A".repeat(64), "i".repeat(128));
     node.submit(&delayed(&app, &id));
     for id in ["a.b_c~d:e-1", "ABC", "abc"] {
@@ -386,29 +396,29 @@ fn what_is_not_acceptable_is_named() {
             "target.http.url",
         ),
         (
-            json!({ "target": { "http": { "url": URL, "timeout": "16m" } } }),
+            json!({ "target": { "http": { "url": closed_url(), "timeout": "16m" } } }),
             "target.http.timeout",
         ),
         (
-            json!({ "target": { "http": { "url": URL, "method": "G E T" } } }),
+            json!({ "target": { "http": { "url": closed_url(), "method": "G E T" } } }),
             "target.http.method",
         ),
         (
-            json!({ "target": { "http": { "url": URL, "headers": { "host": "x" } } } }),
+            json!({ "target": { "http": { "url": closed_url(), "headers": { "host": "x" } } } }),
             "target.http.headers",
         ),
         (
-            json!({ "target": { "http": { "url": URL, "body": 1, "body_base64": "" } } }),
+            json!({ "target": { "http": { "url": closed_url(), "body": 1, "body_base64": "" } } }),
             "target.http.body",
         ),
         (
-            json!({ "target": { "http": { "url": URL, "body_base64": "?" } } }),
+            json!({ "target": { "http": { "url": closed_url(), "body_base64": "?" } } }),
             "target.http.body_base64",
         ),
         (json!({ "labels": { "": "x" } }), "labels"),
         (json!({ "labels": { "k": 7 } }), "labels"),
     ] {
-        let sent = with(task("s-bad", "a", URL), more);
+        let sent = with(task("s-bad", "a", closed_url()), more);
         let detail = node.post("/v1/tasks", &sent).problem(422);
         assert!(detail.contains(named), "{named}: {detail}");
     }
@@ -431,7 +441,8 @@ fn what_is_not_acceptable_is_named() {
 #[test]
 fn a_large_task_is_413_and_the_client_sees_it() {
     let node = shared();
-    let head = br#"{"app":"s-large","id":"a","delay":"1h","target":{"http":{"url":"http://127.0.0.1:9/","body":""#;
+    let head = r#"{"app":"s-large","id":"a","delay":"1h","target":{"http":{"url":"URL","body":""#;
+    let head = head.replace("URL", closed_url()).into_bytes();
     let body = |size: usize| {
         let fill = vec![b'x'; size - head.len() - 4];
         [&head[..], &fill, b"\"}}}"].concat()
@@ -446,7 +457,7 @@ fn a_large_task_is_413_and_the_client_sees_it() {
 #[test]
 fn if_match_guards_changes() {
     let node = shared();
-    let sent = with(task("s-etag", "a", URL), json!({ "delay": "1h" }));
+    let sent = with(task("s-etag", "a", closed_url()), json!({ "delay": "1h" }));
     let first = node.post("/v1/tasks", &sent).expect(201);
     let tag = first.header("etag").unwrap();
     let path = path("s-etag", "a");

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::task::{task, with};
 use crate::support::http::{connect, read};
 use crate::support::node::{Node, cli, shared};
+use crate::support::ports::free_address;
 use crate::support::wait_for;
 
 fn certs(dir: &Path, more: &[&str]) -> String {
@@ -60,7 +61,7 @@ fn clients_speak_https_when_there_is_a_certificate() {
         // As Kubernetes sets them for a service called horolog, and people for their tools.
         ("HOROLOG_PORT", "tcp://10.0.0.7:7400"),
         ("HOROLOG_SERVICE_HOST", "10.0.0.7"),
-        ("HTTPS_PROXY", "http://127.0.0.1:9"),
+        ("HTTPS_PROXY", &format!("http://{}", free_address())),
     ]);
 
     let request = b"GET /readyz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
@@ -100,7 +101,7 @@ fn clients_speak_https_when_there_is_a_certificate() {
     ];
     let made = node.cli(&[&submit[..], &["--url", &own, "--delay", "1h"]].concat());
     assert_eq!(made.code, Some(0), "{made:?}");
-    let ran = node.cli(&["task", "run", "c-tls", "own", "--wait", "20s"]);
+    let ran = node.cli(&["task", "run", "c-tls", "own", "--wait", "30s"]);
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let once = json!({ "retry": { "attempts": 1 } });
     shared().submit(&with(task("c-tls", "own", &own), once));

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::task::{task, with};
 use crate::support::http::{Answer, send};
 use crate::support::node::Node;
+use crate::support::ports::closed_url;
 
 const OPERATOR: &str = "t0ken";
 
@@ -35,10 +36,7 @@ fn node() -> Node {
 }
 
 fn due_later(id: &str, app: &str) -> Value {
-    with(
-        task(app, id, "http://127.0.0.1:9/"),
-        json!({ "delay": "1h" }),
-    )
+    with(task(app, id, closed_url()), json!({ "delay": "1h" }))
 }
 
 #[test]
@@ -86,9 +84,9 @@ fn a_token_for_one_application_changes_nothing_of_others() {
 
     let follows = with(
         due_later("c", "shop"),
-        json!({ "on_success": { "app": "bank", "target": { "http": { "url": "http://127.0.0.1:9/" } } } }),
+        json!({ "on_success": { "app": "bank", "target": { "http": { "url": closed_url() } } } }),
     );
-    let schedule = |id: &str| json!({ "id": id, "every": "1h", "target": { "http": { "url": "http://127.0.0.1:9/" } } });
+    let schedule = |id: &str| json!({ "id": id, "every": "1h", "target": { "http": { "url": closed_url() } } });
     for (method, path, body) in [
         ("POST", "/v1/tasks", due_later("b2", "bank")),
         ("POST", "/v1/tasks", follows),

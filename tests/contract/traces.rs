@@ -86,7 +86,7 @@ fn batches_chains_workers_and_the_old_paths_have_it_and_schedules_do_not() {
 
     let work = json!({ "app": "w-trace", "id": "work", "target": { "queue": "w-trace" } });
     assert_eq!(submit(node, PARENT, &work), 201);
-    let ask = json!({ "worker": "w", "queues": ["w-trace"], "max": 1, "wait": "10s" });
+    let ask = json!({ "worker": "w", "queues": ["w-trace"], "max": 1, "wait": "30s" });
     let fetched = node.post("/v1/leases", &ask).expect(200).json();
     assert_eq!(fetched["tasks"][0]["traceparent"], PARENT, "{fetched}");
 

@@ -5,22 +5,26 @@ use serde_json::{Value, json};
 use super::task::{path, task, with};
 use crate::support::http;
 use crate::support::node::shared;
+use crate::support::ports::closed_url;
 use crate::support::receiver::receiver;
 
-const URL: &str = "http://127.0.0.1:9/hook";
 /// 2030-01-01T00:00:00Z.
 const SECONDS: u64 = 1_893_456_000;
 
 #[test]
 fn seconds_in_place_of_milliseconds_are_refused_everywhere() {
     let node = shared();
-    let there = with(task("v-seconds", "a", URL), json!({ "delay": "1h" }));
+    let there = with(
+        task("v-seconds", "a", closed_url()),
+        json!({ "delay": "1h" }),
+    );
     node.submit(&there);
-    let sent = |more: Value| with(task("v-seconds", "b", URL), more);
-    let old = json!({ "appId": "v-seconds", "uuid": "b", "url": URL, "expireTime": SECONDS });
+    let sent = |more: Value| with(task("v-seconds", "b", closed_url()), more);
+    let old =
+        json!({ "appId": "v-seconds", "uuid": "b", "url": closed_url(), "expireTime": SECONDS });
     let bulk = json!({ "filter": { "app": "v-seconds", "due_from": SECONDS }, "action": "cancel" });
     let schedule = json!({ "id": "v.seconds", "every": "1h", "start": SECONDS,
-        "target": { "http": { "url": URL } } });
+        "target": { "http": { "url": closed_url() } } });
     let list = format!("/v1/tasks?due_from={SECONDS}");
     for answer in [
         node.post("/v1/tasks", &sent(json!({ "due_at": SECONDS }))),
@@ -56,7 +60,7 @@ fn seconds_in_place_of_milliseconds_are_refused_everywhere() {
         "--app",
         "v-seconds",
         "--url",
-        URL,
+        closed_url(),
         "--at",
         &at,
     ];
@@ -75,7 +79,7 @@ fn a_task_that_ends_before_it_is_due_is_refused() {
     );
     let sent = |due: &str, end: &str| {
         let more = json!({ "due_at": due, "expires_at": end });
-        with(task("v-ends", "a", URL), more)
+        with(task("v-ends", "a", closed_url()), more)
     };
     node.post("/v1/tasks", &sent(due, early)).problem(422);
     node.submit(&sent(early, due));
@@ -107,7 +111,7 @@ fn a_url_goes_out_as_it_is_shown_and_the_same_text_is_the_same_task() {
     for (url, part) in [
         ("http://127.0.0.1:99999/", "99999"),
         ("http://bücher.example/", "xn--"),
-        ("http://127.0.0.1:9/a b", "%20"),
+        (format!("{}/a b", closed_url()).as_str(), "%20"),
     ] {
         let detail = node
             .post("/v1/tasks", &task("v-url", "b", url))
@@ -119,7 +123,8 @@ fn a_url_goes_out_as_it_is_shown_and_the_same_text_is_the_same_task() {
 #[test]
 fn a_schedule_may_be_one_of_several_versions() {
     let node = shared();
-    let made = json!({ "id": "v.tags", "every": "1h", "target": { "http": { "url": URL } } });
+    let made =
+        json!({ "id": "v.tags", "every": "1h", "target": { "http": { "url": closed_url() } } });
     node.post("/v1/schedules", &made).expect(201);
     let delete = |tags: &str| {
         let tags = [("if-match", tags)];
@@ -132,7 +137,8 @@ fn a_schedule_may_be_one_of_several_versions() {
 #[test]
 fn text_comes_as_programs_save_it() {
     let node = shared();
-    let line = |id: &str| with(task("v-text", id, URL), json!({ "delay": "1h" })).to_string();
+    let line =
+        |id: &str| with(task("v-text", id, closed_url()), json!({ "delay": "1h" })).to_string();
     let send = |path: &str, headers: &[(&str, &str)], body: &[u8]| {
         http::send(node.http, "POST", path, headers, body)
     };

@@ -6,7 +6,7 @@ use crate::support::cluster::Cluster;
 use crate::support::fake_clock::{fake, faketime};
 use crate::support::receiver::Receiver;
 use crate::support::work::{self, APP, spread, task};
-use crate::support::{now_ms, pass_until, wait_for};
+use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -26,14 +26,14 @@ fn assert_delays(cluster: &Cluster, prefix: &str, url: &str) -> u64 {
     let ids: Vec<u64> = running.map(|node| node.id).collect();
     for &id in &ids {
         let body = json!({
-            "app": APP, "id": format!("{prefix}-{id}"), "delay": "3s",
+            "app": APP, "id": format!("{prefix}-{id}"), "delay": "1s",
             "target": { "http": { "url": url } }
         });
         let sent = now_ms();
         let mut client = cluster.client(id);
         let answer = work::submit_surely(&mut client, &body);
         let due = instant(&answer.json()["due_at"]);
-        let (least, most) = (sent + 3_000 - 600, now_ms() + 3_000 + 600);
+        let (least, most) = (sent + 1_000 - 600, now_ms() + 1_000 + 600);
         assert!(
             (least..=most).contains(&due),
             "through node {id}: due {} ms after it was sent",
@@ -52,7 +52,7 @@ fn instant(text: &Value) -> u64 {
 fn a_node_that_starts_an_hour_ahead() {
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast();
+    let mut cluster = Cluster::new(3);
     // It writes the first membership, and so is the first to stand for election.
     fake(cluster.node(1), &library, &[("FAKETIME", "+3600s")]);
     let cluster = cluster.start();
@@ -64,14 +64,14 @@ fn a_node_that_starts_an_hour_ahead() {
         (skew.abs() > 3_590_000).then_some(skew)
     });
     let from = now_ms() + 2_000;
-    let tasks: Vec<Value> = (0..600)
-        .map(|n| task(&format!("t-{n}"), from + n * 10, &receiver.url))
+    let tasks: Vec<Value> = (0..100)
+        .map(|n| task(&format!("t-{n}"), from + n * 50, &receiver.url))
         .collect();
     spread(cluster.clients(), &tasks);
     let far = task("far", now_ms() + 1_800_000, &receiver.url);
     work::submit_surely(&mut cluster.client(1), &far);
     let delayed = assert_delays(&cluster, "delayed", &receiver.url);
-    receiver.wait_tasks(600 + delayed as usize);
+    receiver.wait_tasks(100 + delayed as usize);
     assert_eq!(receiver.times().get("far"), None, "I-11");
     let cancelled = cluster.client(1).delete(&format!("/v1/tasks/{APP}/far"));
     assert_eq!(cancelled.unwrap().status, 200);
@@ -89,7 +89,7 @@ fn a_node_that_starts_an_hour_ahead() {
 fn the_schedules_of_a_node_alone_fire_again_when_its_clock_is_right() {
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(1).fast();
+    let mut cluster = Cluster::new(1);
     let clock = cluster.root().join("clock");
     fs::write(&clock, "+3600s\n").unwrap();
     let settings = [
@@ -127,7 +127,7 @@ fn the_schedules_of_a_node_alone_fire_again_when_its_clock_is_right() {
 fn jump(offset: &str) {
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast();
+    let mut cluster = Cluster::new(3);
     let file = |cluster: &Cluster, id: u64| cluster.root().join(format!("clock-{id}"));
     let set = |path: &Path, offset: &str| {
         let part = path.with_extension("part");
@@ -146,13 +146,13 @@ fn jump(offset: &str) {
     let mut cluster = cluster.start();
     let old = cluster.wait_ready();
     let from = now_ms() + 1_500;
-    let tasks: Vec<Value> = (0..800)
-        .map(|n| task(&format!("t-{n}"), from + n * 10, &receiver.url))
+    let tasks: Vec<Value> = (0..160)
+        .map(|n| task(&format!("t-{n}"), from + n * 50, &receiver.url))
         .collect();
     spread(cluster.clients(), &tasks);
     let far = task("far", now_ms() + 1_800_000, &receiver.url);
     work::submit_surely(&mut cluster.client(old), &far);
-    pass_until(from + 2_000);
+    receiver.wait_tasks(10);
     let jumped = now_ms();
     set(&file(&cluster, old), offset);
     let new = wait_for("another leader", || {
@@ -160,7 +160,7 @@ fn jump(offset: &str) {
     });
     let took = now_ms() - jumped;
     let delayed = assert_delays(&cluster, "delayed", &receiver.url);
-    receiver.wait_tasks(800 + delayed as usize);
+    receiver.wait_tasks(160 + delayed as usize);
     assert_eq!(receiver.times().get("far"), None, "I-11");
     receiver.assert_sound();
     let gap = receiver.longest_gap_ms(jumped, from + 8_000);
@@ -180,7 +180,7 @@ fn jump(offset: &str) {
         cluster.agreed_leader().filter(|leader| *leader != new)
     });
     let after = assert_delays(&cluster, "after", &receiver.url);
-    let done = 800 + delayed + after;
+    let done = 160 + delayed + after;
     receiver.wait_tasks(done as usize);
     assert_eq!(receiver.times().get("far"), None, "I-11");
     receiver.assert_sound();

@@ -6,7 +6,8 @@
 use crate::support::cluster::Cluster;
 use crate::support::http::{Answer, Client};
 use crate::support::node::{Node, binary};
-use crate::support::work::{APP, read, submit, task};
+use crate::support::ports::closed_url;
+use crate::support::work::{APP, read, submit, submit_all, task};
 use crate::support::{now_ms, skip, wait_for};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -14,8 +15,6 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Nothing listens there, and nothing is due so soon.
-const URL: &str = "http://127.0.0.1:9/";
 const DAY_MS: u64 = 86_400_000;
 
 /// See the module. It is unmounted when this goes.
@@ -135,7 +134,11 @@ fn fill_with_tasks(client: &mut Client) -> (usize, Value) {
     loop {
         let mut lines = String::new();
         for n in 0..200 {
-            let mut task = task(&format!("{}-{n}", now_ms()), now_ms() + DAY_MS, URL);
+            let mut task = task(
+                &format!("{}-{n}", now_ms()),
+                now_ms() + DAY_MS,
+                closed_url(),
+            );
             task["target"]["http"]["body"] = json!(body);
             lines.push_str(&format!("{task}\n"));
         }
@@ -169,7 +172,7 @@ fn cancel_all(client: &mut Client) -> u64 {
 }
 
 fn submitted(client: &mut Client, id: &str) -> Option<Answer> {
-    let answer = submit(client, &task(id, now_ms() + DAY_MS, URL)).ok()?;
+    let answer = submit(client, &task(id, now_ms() + DAY_MS, closed_url())).ok()?;
     (answer.status == 201).then_some(answer)
 }
 
@@ -201,7 +204,7 @@ fn a_full_disk_takes_tasks_again_when_the_old_ones_are_cancelled_and_retired() {
         submitted(&mut client, "again")
     });
     // Not for a moment only, and a start changes nothing.
-    for n in 0..500 {
+    for n in 0..100 {
         submitted(&mut client, &format!("more-{n}")).unwrap();
     }
     node.kill();
@@ -220,8 +223,11 @@ fn a_node_starts_on_a_disk_without_a_free_byte_and_has_all_it_acknowledged() {
     ready(&node);
     let mut client = node.client();
     let ids: Vec<String> = (0..200).map(|n| n.to_string()).collect();
-    for id in &ids {
-        submitted(&mut client, id).unwrap();
+    for ids in ids.chunks(20) {
+        let tasks = ids
+            .iter()
+            .map(|id| task(id, now_ms() + DAY_MS, closed_url()));
+        submit_all(&mut client, &tasks.collect::<Vec<_>>());
     }
     let others = disk.fill();
     for _ in 0..2 {
@@ -251,7 +257,7 @@ fn a_node_starts_on_a_disk_without_a_free_byte_and_has_all_it_acknowledged() {
 /// That its disk is nearly full is said by its setting: nothing is ever entirely free.
 #[test]
 fn a_leader_without_room_gives_the_lead_to_a_node_that_has_some() {
-    let mut cluster = Cluster::new(3).fast();
+    let mut cluster = Cluster::new(3);
     let full = ("HOROLOG_DISK_REFUSE_BELOW".to_owned(), "100%".to_owned());
     cluster.node(1).env.push(full.clone());
     let mut cluster = cluster.start();
@@ -263,14 +269,16 @@ fn a_leader_without_room_gives_the_lead_to_a_node_that_has_some() {
     wait_for("a submit through the full node", || {
         submitted(&mut client, "a")
     });
-    assert_ne!(cluster.agreed_leader(), Some(1));
+    wait_for("a leader with free space", || {
+        cluster.agreed_leader().filter(|leader| *leader != 1)
+    });
 
     // With two of three there is no majority, and the answer names both.
     cluster.node(2).kill();
     cluster.node(2).env.push(full);
     cluster.node(2).start();
     let refused = wait_for("a refusal", || {
-        let answer = submit(&mut client, &task("b", now_ms() + DAY_MS, URL)).ok()?;
+        let answer = submit(&mut client, &task("b", now_ms() + DAY_MS, closed_url())).ok()?;
         let text = answer.text();
         (text.contains("no-room") && text.contains("node 2 at")).then_some(text)
     });

@@ -10,6 +10,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::{Node, without_settings};
 use crate::support::wait_for;
+use crate::support::work::submit_surely;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -20,6 +21,7 @@ const EMBEDDED: u64 = 3;
 
 /// Does nothing unless it is the program.
 #[test]
+#[ignore = "entry point of a subprocess"]
 #[allow(clippy::disallowed_methods)] // The parent says so this way.
 fn the_program() {
     if std::env::var(PROGRAM).is_ok() {
@@ -30,7 +32,12 @@ fn the_program() {
 fn embedded(node: &Node) -> Command {
     let mut command = without_settings(Command::new(std::env::current_exe().unwrap()));
     command
-        .args(["embedded::the_program", "--exact", "--nocapture"])
+        .args([
+            "embedded::the_program",
+            "--exact",
+            "--ignored",
+            "--nocapture",
+        ])
         .env(PROGRAM, "yes")
         .env("HOROLOG_NODE_ID", node.id.to_string())
         .env("HOROLOG_NODE_DIR", &node.dir)
@@ -42,15 +49,14 @@ fn embedded(node: &Node) -> Command {
 
 fn get(client: &mut Client, id: &str, what: &str) -> Value {
     let path = format!("/v1/tasks/shop/{id}{what}");
-    client.get(&path).unwrap().json()
+    client.query(&path).json()
 }
 
 #[track_caller]
 fn submit(client: &mut Client, id: &str, invoke: &str) {
     let retry = json!({ "attempts": 3, "backoff": { "fixed": "50ms" } });
     let task = json!({ "app": "shop", "id": id, "target": { "invoke": invoke }, "retry": retry });
-    let answer = client.post("/v1/tasks", &task).unwrap();
-    assert_eq!(answer.status, 201, "{}", answer.text());
+    let answer = submit_surely(client, &task);
     assert_eq!(answer.json()["target"]["invoke"], invoke);
 }
 
@@ -70,7 +76,7 @@ fn story(client: &mut Client, id: &str) -> String {
 
 #[test]
 fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
-    let mut cluster = Cluster::new(3).fast();
+    let mut cluster = Cluster::new(3);
     cluster.node(EMBEDDED).embedded = Some(embedded);
     let mut cluster = cluster.start();
     let client = &mut cluster.client(1);
@@ -123,6 +129,9 @@ fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
 
     // Nobody has it: it waits, and says for what.
     cluster.node(EMBEDDED).kill();
+    for id in [1, 2] {
+        cluster.wait_seen_down(id, EMBEDDED);
+    }
     submit(client, "waits", typed);
     let told = wait_for("the reason", || {
         Some(story(client, "waits")).filter(|told| told.contains("No live node has the handler"))

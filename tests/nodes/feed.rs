@@ -5,8 +5,9 @@ use crate::support::cluster::Cluster;
 use crate::support::feed::{Events, is_bookmark, sequence};
 use crate::support::http::Client;
 use crate::support::node::{Node, binary};
+use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
-use crate::support::work::{APP, is_purged, spread, submit_all, task};
+use crate::support::work::{APP, is_purged, spread, submit_all, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ use std::net::SocketAddr;
 
 /// A cluster that keeps a feed.
 fn cluster(nodes: u64) -> Cluster {
-    Cluster::new(nodes).fast().set("HOROLOG_FEED_KEEP", "1d")
+    Cluster::new(nodes).set("HOROLOG_FEED_KEEP", "1d")
 }
 
 /// All that a node tells behind a position, up to now; bookmarks left out.
@@ -41,13 +42,21 @@ fn in_feed(events: &[Value]) -> BTreeSet<(String, u64, String)> {
 
 #[test]
 fn a_reader_that_is_cut_off_sees_each_event_once() {
-    const TASKS: u64 = 1_000;
-    const CUTS: u64 = 50;
+    cut_off_reader(200, 12);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_cut_off_reader() {
+    cut_off_reader(1_000, 50);
+}
+
+fn cut_off_reader(count: u64, cuts: u64) {
     let receiver = Receiver::start();
     let mut cluster = cluster(3).start();
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
     let due = now_ms() + 500;
-    let tasks: Vec<Value> = (0..TASKS)
+    let tasks: Vec<Value> = (0..count)
         .map(|n| task(&format!("t-{n}"), due + n * 5, &receiver.url))
         .collect();
     spread(cluster.clients(), &tasks);
@@ -56,17 +65,13 @@ fn a_reader_that_is_cut_off_sees_each_event_once() {
         let (mut seen, mut from, mut ended) = (Vec::new(), "0".to_owned(), 0);
         for cut in 0u64.. {
             let node = addresses[(cut % 3) as usize];
-            // It may be down.
-            let Ok(events) = Events::ask(node, &format!("/v1/feed?from={from}"), "") else {
-                continue;
-            };
-            // 503: it is starting.
-            if events.status != 200 {
-                assert_eq!(events.status, 503, "{}", events.headers);
-                continue;
-            }
+            let events = wait_for("a restarted node to serve the feed", || {
+                let events = Events::ask(node, &format!("/v1/feed?from={from}"), "").ok();
+                events.filter(|events| events.status != 503)
+            });
+            assert_eq!(events.status, 200, "{}", events.headers);
             // At the end there are as many events as are wanted and no more.
-            for event in events.take(if cut < CUTS {
+            for event in events.take(if cut < cuts {
                 1 + 7 * cut as usize % 90
             } else {
                 usize::MAX
@@ -76,7 +81,7 @@ fn a_reader_that_is_cut_off_sees_each_event_once() {
                     ended += u64::from(event["type"] == "horolog.task.done.v1");
                     seen.push(event);
                 }
-                if ended >= TASKS && cut >= CUTS {
+                if ended >= count && cut >= cuts {
                     return seen;
                 }
             }
@@ -86,6 +91,10 @@ fn a_reader_that_is_cut_off_sees_each_event_once() {
     let leader = cluster.wait_ready();
     cluster.node(leader).kill();
     cluster.node(leader).start();
+    wait_all_done(cluster.clients(), count);
+    wait_for("the reader to see every task complete", || {
+        reader.is_finished().then_some(())
+    });
     let seen = reader.join().unwrap();
 
     let places: Vec<String> = seen.iter().map(sequence).collect();
@@ -93,9 +102,9 @@ fn a_reader_that_is_cut_off_sees_each_event_once() {
     cluster.wait_ready();
     let mut client = cluster.client(leader);
     let mut truth = BTreeSet::new();
-    for n in 0..TASKS {
+    for n in 0..count {
         let id = format!("t-{n}");
-        let events = client.get(&format!("/v1/tasks/{APP}/{id}/events")).unwrap();
+        let events = client.query(&format!("/v1/tasks/{APP}/{id}/events"));
         let events = events.json()["events"].as_array().unwrap().clone();
         truth.extend(events.iter().map(|event| named(&id, event)));
     }
@@ -126,11 +135,7 @@ fn large(n: u64, bytes: usize) -> Value {
         number ^= number << 17;
         write!(body, "{number:016x}").unwrap();
     }
-    let mut task = task(
-        &format!("large-{n}"),
-        now_ms() + 86_400_000,
-        "http://127.0.0.1:9/",
-    );
+    let mut task = task(&format!("large-{n}"), now_ms() + 86_400_000, closed_url());
     task["target"]["http"]["body"] = json!(body);
     task
 }
@@ -163,10 +168,12 @@ fn what_is_gone_is_said_and_a_new_node_asks_the_others() {
     cluster.nodes.push(second);
     cluster.wait_ready();
     let second = cluster.nodes[1].http;
-    assert!(
-        cluster.nodes[1].said().contains("took in a snapshot"),
-        "it was to be tried with one"
-    );
+    wait_for("a snapshot", || {
+        cluster.nodes[1]
+            .said()
+            .contains("took in a snapshot")
+            .then_some(())
+    });
     let all = told(first, "0");
     assert!(all.len() >= 100 && told(second, "0")[..all.len()] == all);
 

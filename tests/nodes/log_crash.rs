@@ -49,6 +49,7 @@ struct Acknowledged {
 
 /// Writes for ever. Does nothing unless it is the child.
 #[test]
+#[ignore = "entry point of a subprocess"]
 #[allow(clippy::disallowed_methods)] // The parent hands its settings down this way.
 fn child() {
     let (Ok(dir), Ok(engine)) = (std::env::var(DIR), std::env::var(ENGINE)) else {
@@ -103,6 +104,7 @@ fn start(dir: &Path, engine: &str) -> Child {
         .args([
             "log_crash::child",
             "--exact",
+            "--ignored",
             "--nocapture",
             "--test-threads=1",
         ])
@@ -202,16 +204,25 @@ fn survives_kills(engine: &str, rounds: u32) {
 
 #[test]
 fn an_appended_log_survives_kill_9() {
-    survives_kills("append", 250);
+    survives_kills("append", 25);
 }
 
 #[test]
 fn redb_survives_kill_9() {
-    survives_kills("redb", 100);
+    survives_kills("redb", 15);
 }
 
 #[cfg(feature = "sled")]
 #[test]
 fn sled_survives_kill_9() {
+    survives_kills("sled", 5);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_every_engine_survives_kill_9() {
+    survives_kills("append", 250);
+    survives_kills("redb", 100);
+    #[cfg(feature = "sled")]
     survives_kills("sled", 20);
 }

@@ -3,14 +3,14 @@
 
 use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
+use crate::support::explained::assert_explained;
 use crate::support::node::{Node, binary};
-use crate::support::ports::free_address;
+use crate::support::ports::{closed_url, free_address};
 use crate::support::receiver::Receiver;
 use crate::support::work::{is_purged, spread, submit_surely, task, wait_all_done};
-use crate::support::{now_ms, seconds, wait_for};
+use crate::support::{now_ms, wait_for};
 use horolog::model::Level;
 use serde_json::Value;
-use std::time::Duration;
 
 /// Asserts that a cluster takes a task through a node, and delivers it.
 #[track_caller]
@@ -23,7 +23,7 @@ fn assert_works(cluster: &Cluster, through: u64, id: &str, receiver: &Receiver) 
 #[test]
 fn a_wiped_and_a_foreign_directory_are_refused() {
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().start();
+    let mut cluster = Cluster::new(3).start();
     assert_works(&cluster, 2, "before", &receiver);
 
     cluster.node(2).kill();
@@ -61,7 +61,7 @@ fn a_wiped_and_a_foreign_directory_are_refused() {
 #[test]
 fn a_directory_is_used_once_at_a_time() {
     let receiver = Receiver::start();
-    let cluster = Cluster::new(1).fast().start();
+    let cluster = Cluster::new(1).start();
     let mut second = Node::new(cluster.root(), 1);
     second.start();
     assert_eq!(second.exits().code(), Some(1));
@@ -75,19 +75,18 @@ fn a_directory_is_used_once_at_a_time() {
 
 #[test]
 fn nodes_join_while_tasks_go_on() {
-    const COUNT: u64 = 600;
+    const COUNT: u64 = 120;
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().start();
+    let mut cluster = Cluster::new(3).start();
     let from = now_ms() + 1_500;
     let url = &receiver.url;
     let tasks: Vec<_> = (0..COUNT)
-        .map(|n| task(&format!("t-{n}"), from + n * 10, url))
+        .map(|n| task(&format!("t-{n}"), from + n * 40, url))
         .collect();
     spread(cluster.clients(), &tasks);
 
     let mut fourth = Node::new(cluster.root(), 4);
     fourth.args = vec!["--join".into(), cluster.nodes[1].peer.to_string()];
-    fourth.env = vec![("HOROLOG_RAFT_TIMING".into(), "fast".into())];
     fourth.start();
     cluster.nodes.push(fourth);
     wait_for("node 4 as a voter", || {
@@ -112,7 +111,6 @@ fn nodes_join_while_tasks_go_on() {
         .collect();
     list.push(format!("5={}", fifth.peer));
     fifth.args = vec!["--cluster".into(), list.join(",")];
-    fifth.env = vec![("HOROLOG_RAFT_TIMING".into(), "fast".into())];
     fifth.start();
     let peer = fifth.peer.to_string();
     cluster.nodes.push(fifth);
@@ -135,7 +133,7 @@ fn nodes_join_while_tasks_go_on() {
     assert_works(&cluster, 4, "through-4", &receiver);
     assert_works(&cluster, 5, "through-5", &receiver);
     wait_all_done(cluster.clients(), COUNT + 2);
-    assert_eq!(receiver.count() as u64, COUNT + 2, "nobody was disturbed");
+    assert_explained(&cluster, &receiver).assert_graceful();
     receiver.assert_sound();
     assert_same_state(&cluster);
 
@@ -150,8 +148,7 @@ fn nodes_join_while_tasks_go_on() {
 fn a_node_that_was_away_catches_up_by_snapshot() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3)
-        .fast()
-        .set("HOROLOG_RAFT_SNAPSHOT_ENTRIES", 200)
+        .set("HOROLOG_RAFT_SNAPSHOT_ENTRIES", 60)
         .set("HOROLOG_RAFT_KEPT_ENTRIES", 20)
         .start();
     let leader = cluster.wait_ready();
@@ -159,30 +156,30 @@ fn a_node_that_was_away_catches_up_by_snapshot() {
     cluster.node(away).kill();
     let mut client = cluster.client(leader);
     let mut count = 0;
-    let mut submit_for = |client: &mut crate::support::http::Client, span: Duration| {
-        let until = now_ms() + span.as_millis() as u64;
-        while now_ms() < until {
+    let mut submit_more = |client: &mut crate::support::http::Client, tasks: usize| {
+        for _ in 0..tasks {
             // Half of them fire while the node is away, half later.
-            let due = now_ms() + if count % 2 == 0 { 100 } else { 6_000 };
+            let due = now_ms() + if count % 2 == 0 { 100 } else { 3_000 };
             submit_surely(client, &task(&format!("t-{count}"), due, &receiver.url));
             count += 1;
         }
         count
     };
-    submit_for(&mut client, seconds(2));
+    submit_more(&mut client, 15);
     wait_for("a purged log", || {
-        submit_for(&mut client, seconds(1));
+        submit_more(&mut client, 15);
         is_purged(&mut client).then_some(())
     });
     cluster.node(away).start();
-    let count = submit_for(&mut client, seconds(2));
+    let count = submit_more(&mut client, 15);
     cluster.wait_ready();
     let view = cluster.view(away);
     println!("{count} tasks; node {away} is back");
     receiver.wait_tasks(count);
     wait_all_done(cluster.clients(), count as u64);
     assert_same_state(&cluster);
-    assert_eq!(receiver.count(), count, "nobody was disturbed");
+    assert_explained(&cluster, &receiver).assert_graceful();
+    let delivered = receiver.times();
     let said = cluster.node(away).said();
     assert!(said.contains("took in a snapshot"), "{view}: {said}");
 
@@ -198,22 +195,19 @@ fn a_node_that_was_away_catches_up_by_snapshot() {
     wait_all_done(cluster.clients(), count as u64 + 1);
     let compared = assert_same_state(&cluster);
     println!("after a restart from snapshots: equal at {compared} indexes");
-    assert_eq!(
-        receiver.count(),
-        count + 1,
-        "nothing that was done fires again"
-    );
+    let mut times = receiver.times();
+    times.remove("after");
+    assert_eq!(times, delivered, "nothing that was done fires again");
     receiver.assert_sound();
 }
 
 /// The log of a node ends where its checkpoint and the margin say, whoever is behind.
 #[test]
 fn a_stopped_follower_does_not_make_the_log_grow() {
-    const KEPT: u64 = 50;
-    const ROUND: u64 = 150;
-    const ROUNDS: u64 = 5;
+    const KEPT: u64 = 20;
+    const ROUND: u64 = 80;
+    const ROUNDS: u64 = 2;
     let mut cluster = Cluster::new(3)
-        .fast()
         .set("HOROLOG_RAFT_KEPT_ENTRIES", KEPT)
         .start();
     let leader = cluster.wait_ready();
@@ -230,7 +224,7 @@ fn a_stopped_follower_does_not_make_the_log_grow() {
     let far = now_ms() + 3_600_000;
     for round in 0..ROUNDS {
         for n in 0..ROUND {
-            let task = task(&format!("t-{round}-{n}"), far, "http://127.0.0.1:9/");
+            let task = task(&format!("t-{round}-{n}"), far, closed_url());
             submit_surely(&mut client, &task);
         }
         let ran = client.post("/v1/lifecycle/checkpoint", &serde_json::json!({}));

@@ -5,19 +5,14 @@
 
 use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
-use crate::support::http::{Answer, Client};
+use crate::support::explained::assert_explained;
+use crate::support::load::{Load, SMALL};
 use crate::support::node::{Node, binary};
 use crate::support::receiver::{Receiver, Reply};
-use crate::support::work::{stages, submit, submit_all, submit_surely, task, wait_all_done};
-use crate::support::{now_ms, pass, seconds, wait_for};
-use serde_json::Value;
+use crate::support::work::{submit_all, submit_surely, task, wait_all_done};
+use crate::support::{now_ms, wait_for};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
-
-/// A submit may be refused for one election; this is that with a good margin for a busy machine.
-const REFUSED_AT_MOST: Duration = seconds(5);
 
 /// What a `horolog cluster …` line said through a node: its answer, or its complaint.
 fn cluster_verb(through: &Node, args: &[&str]) -> Result<Value, String> {
@@ -39,178 +34,67 @@ fn ids(view: &Value) -> Vec<u64> {
     nodes.iter().map(|n| n["id"].as_u64().unwrap()).collect()
 }
 
-/// A machine that runs and waits to be taken in, with an id and a directory of its own.
-fn newcomer(cluster: &mut Cluster, id: u64) -> String {
-    let mut node = Node::new(cluster.root(), id);
-    let peer = node.peer.to_string();
-    let known = cluster.nodes.iter().map(|n| format!("{}={}", n.id, n.peer));
-    let list: Vec<String> = known.chain([format!("{id}={peer}")]).collect();
-    node.args = vec!["--cluster".into(), list.join(",")];
-    node.env = cluster.nodes[0].env.clone();
-    node.start();
-    cluster.nodes.push(node);
-    peer
-}
-
-/// Submits a task after the other, due soon, through whoever answers, until told to stop.
-struct Load {
-    stop: AtomicBool,
-    clients: Mutex<Vec<Client>>,
-}
-
-/// Ends the load whatever happens, so that a failed assertion is told.
-struct Ends<'a>(&'a Load);
-
-impl Drop for Ends<'_> {
-    fn drop(&mut self) {
-        self.0.stop.store(true, Ordering::SeqCst);
-    }
-}
-
-fn since(ms: u64) -> Duration {
-    Duration::from_millis(now_ms().saturating_sub(ms))
-}
-
-/// What came of it.
-struct Sent {
-    count: u64,
-    /// The longest that one submit was refused.
-    refused: Duration,
-}
-
-impl Load {
-    fn new(cluster: &Cluster) -> Load {
-        Load {
-            stop: AtomicBool::new(false),
-            clients: Mutex::new(cluster.clients()),
-        }
-    }
-
-    fn clients(&self) -> MutexGuard<'_, Vec<Client>> {
-        self.clients.lock().unwrap()
-    }
-
-    /// Goes through the nodes that run now.
-    fn use_nodes_of(&self, cluster: &Cluster) {
-        *self.clients() = cluster.clients();
-    }
-
-    fn run(&self, url: &str) -> Sent {
-        let mut sent = Sent {
-            count: 0,
-            refused: Duration::ZERO,
-        };
-        while !self.stop.load(Ordering::SeqCst) {
-            let task = task(&format!("t-{:05}", sent.count), now_ms() + 300, url);
-            let began = now_ms();
-            let mut turn = sent.count as usize;
-            let mut tries = 0;
-            while !self.send(turn, &task) {
-                assert!(now_ms() < began + 60_000, "nobody takes {task}");
-                (turn, tries) = (turn + 1, tries + 1);
-                pass(Duration::from_millis(5));
-            }
-            if tries > 0 {
-                sent.refused = sent.refused.max(since(began));
-            }
-            sent.count += 1;
-            pass(Duration::from_millis(5));
-        }
-        sent
-    }
-
-    fn send(&self, turn: usize, task: &Value) -> bool {
-        let mut clients = self.clients();
-        let count = clients.len();
-        submit(&mut clients[turn % count], task).is_ok_and(|a: Answer| a.is_ok())
-    }
-}
-
-/// Asserts that all that was sent was delivered, nothing early, and on every node the same.
-#[track_caller]
-fn assert_all_delivered(cluster: &Cluster, receiver: &Receiver, sent: &Sent) {
-    receiver.wait_tasks(sent.count as usize);
-    wait_all_done(cluster.clients(), sent.count);
-    receiver.assert_sound();
-    assert_same_state(cluster);
-    assert!(
-        sent.refused <= REFUSED_AT_MOST,
-        "a submit was refused for {:?}",
-        sent.refused
-    );
-}
-
 #[test]
 fn every_machine_is_replaced_by_a_new_one_under_load() {
-    let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().start();
-    let load = Load::new(&cluster);
-    let sent = std::thread::scope(|scope| {
-        let sending = scope.spawn(|| load.run(&receiver.url));
-        let ends = Ends(&load);
-        for old in 1..=3 {
-            let new = old + 3;
-            let peer = newcomer(&mut cluster, new);
-            // The second one is dead when it is replaced; it is the leader, if that can be had.
-            if old == 2 {
-                let _ = cluster_verb(&cluster.nodes[2], &["lead", "2"]);
-                cluster.node(2).kill();
-                load.use_nodes_of(&cluster);
-            }
-            let through = cluster.nodes.iter().rfind(|n| n.runs() && n.id != new);
-            let words = [old.to_string(), new.to_string(), peer];
-            let words: Vec<&str> = ["replace"]
-                .into_iter()
-                .chain(words.iter().map(String::as_str))
-                .collect();
-            let through = through.unwrap();
-            let view = wait_for("the change", || {
-                // While a leader is being elected it is refused, and says to try again.
-                cluster_verb(through, &words)
-                    .inspect_err(|why| println!("    {why}"))
-                    .ok()
-            });
-            assert!(
-                ids(&view).contains(&new) && !ids(&view).contains(&old),
-                "{view}"
-            );
-            let node = cluster.nodes.iter().position(|n| n.id == old).unwrap();
-            let mut gone = cluster.nodes.remove(node);
-            load.use_nodes_of(&cluster);
-            if gone.runs() {
-                assert_eq!(gone.exits().code(), Some(1));
-                let said = gone.said();
-                assert!(said.contains("no member of its cluster any more"), "{said}");
-            }
-            let leader = cluster.wait_ready();
-            load.use_nodes_of(&cluster);
-            println!("node {old} was replaced by node {new}; node {leader} leads");
+    let receiver = Receiver::slow();
+    let mut cluster = Cluster::new(3).start();
+    for id in 4..=6 {
+        cluster.nodes.push(Node::new(cluster.root(), id));
+    }
+    let load = Load::start(&cluster, &receiver, SMALL);
+    for old in 1..=3 {
+        // The new node lists the members and itself, and waits to be added.
+        let new = old + 3;
+        let list: Vec<String> = (old..=new)
+            .map(|id| format!("{id}={}", cluster.node(id).peer))
+            .collect();
+        cluster.node(new).args = vec!["--cluster".into(), list.join(",")];
+        cluster.node(new).start();
+        // The second one is replaced after it has died as the leader.
+        if old == 2 {
+            cluster.operate(3, &["lead", "2"]);
+            cluster.node(2).kill();
         }
-        drop(ends);
-        sending.join().unwrap()
-    });
-    println!(
-        "{} submits, the longest refused for {:?}",
-        sent.count, sent.refused
-    );
-    assert_all_delivered(&cluster, &receiver, &sent);
+        let peer = cluster.node(new).peer.to_string();
+        let view = cluster.operate(
+            new - 1,
+            &["replace", &old.to_string(), &new.to_string(), &peer],
+        );
+        assert!(
+            ids(&view).contains(&new) && !ids(&view).contains(&old),
+            "{view}"
+        );
+        let gone = cluster.node(old);
+        if gone.runs() {
+            assert_eq!(gone.exits().code(), Some(1));
+            let said = gone.said();
+            assert!(said.contains("no member of its cluster any more"), "{said}");
+        }
+        cluster.wait_ready();
+    }
+    load.advance();
+    load.finish(&cluster);
+    receiver.assert_sound();
 }
 
 #[test]
 fn nodes_are_removed_as_long_as_a_majority_answers() {
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().start();
+    let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     let (away, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.node(away).kill();
     let at = |cluster: &Cluster, id: u64| cluster.nodes.iter().position(|n| n.id == id).unwrap();
 
     let through = at(&cluster, leader);
-    let why = wait_for("a refusal that counts who answers", || {
-        // Until it is noticed that a node is silent the removal of another would be granted.
-        pass(seconds(1));
-        cluster_verb(&cluster.nodes[through], &["remove", &other.to_string()]).err()
+    // The leader would grant the removal until it has noticed the loss.
+    wait_for("the shards of the lost node to move", || {
+        cluster.view(leader)["shards"]["owned"][away.to_string()]
+            .is_null()
+            .then_some(())
     });
+    cluster.wait_seen_down(leader, away);
+    let why = cluster_verb(&cluster.nodes[through], &["remove", &other.to_string()]).unwrap_err();
     assert!(why.contains("only 1 answer"), "{why}");
     let why = cluster_verb(&cluster.nodes[through], &["remove", "9"]).unwrap_err();
     assert!(why.contains("node 9 is no member"), "{why}");
@@ -251,7 +135,7 @@ fn nodes_are_removed_as_long_as_a_majority_answers() {
 fn what_a_removed_node_had_begun_is_begun_elsewhere() {
     const COUNT: usize = 24;
     let receiver = Receiver::start();
-    let hangs = Reply::Status(200).after(seconds(600));
+    let hangs = Reply::Hang;
     let tasks: Vec<Value> = (0..COUNT)
         .map(|n| {
             let id = format!("t-{n}");
@@ -261,8 +145,9 @@ fn what_a_removed_node_had_begun_is_begun_elsewhere() {
             task
         })
         .collect();
-    let cluster = Cluster::new(3).fast().start();
+    let cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
+    crate::spread::wait_spread(&cluster, 1, &[1, 2, 3]);
     submit_all(&mut cluster.client(leader), &tasks);
     receiver.wait_tasks(COUNT);
     let arrivals = receiver.arrivals().into_iter();
@@ -285,45 +170,34 @@ fn what_a_removed_node_had_begun_is_begun_elsewhere() {
 
 #[test]
 fn the_lead_is_moved_to_each_node_under_load() {
-    const ROUNDS: usize = 6;
+    const ROUNDS: u64 = 6;
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).start();
-    let load = Load::new(&cluster);
-    let sent = std::thread::scope(|scope| {
-        let sending = scope.spawn(|| load.run(&receiver.url));
-        let ends = Ends(&load);
-        let mut leader = cluster.wait_ready();
-        for round in 0..ROUNDS {
-            let to = leader % 3 + 1;
-            let through = &cluster.nodes[round % 3];
-            let began = now_ms();
-            let view = cluster_verb(through, &["lead", &to.to_string()]).unwrap();
-            assert_eq!(view["leader"], to, "{view}");
-            println!("from {leader} to {to} in {:?}", since(began));
-            leader = cluster.wait_ready();
-            assert_eq!(leader, to);
-        }
-        let view = cluster_verb(&cluster.nodes[0], &["lead"]).unwrap();
-        assert_ne!(view["leader"], leader, "to the fittest other");
-        drop(ends);
-        sending.join().unwrap()
-    });
-    println!(
-        "{} submits, the longest refused for {:?}",
-        sent.count, sent.refused
+    let load = Load::start(&cluster, &receiver, SMALL);
+    for round in 0..ROUNDS {
+        let to = cluster.wait_ready() % 3 + 1;
+        let view = cluster.operate(round % 3 + 1, &["lead", &to.to_string()]);
+        assert_eq!(view["leader"], to, "{view}");
+    }
+    let leader = cluster.wait_ready();
+    assert_ne!(
+        cluster.operate(1, &["lead"])["leader"],
+        leader,
+        "to the fittest other"
     );
-    cluster.wait_ready();
-    assert_all_delivered(&cluster, &receiver, &sent);
+    load.advance();
+    load.finish(&cluster);
+    receiver.assert_sound();
 }
 
 /// There is no way back within a term: another one must take it.
 #[test]
 fn a_lead_that_nobody_takes_comes_back() {
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().start();
+    let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     let to = leader % 3 + 1;
-    cluster.node(to).pause();
+    cluster.node(to).freeze();
     // Heard a moment ago, so that it is tried.
     let through = cluster.nodes.iter().find(|n| n.id == leader).unwrap();
     let why = cluster_verb(through, &["lead", &to.to_string()]).unwrap_err();
@@ -340,29 +214,26 @@ fn a_lead_that_nobody_takes_comes_back() {
 
 #[test]
 fn one_survivor_goes_on_alone_and_grows_again() {
-    const TASKS: u64 = 200;
+    const TASKS: u64 = 60;
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().start();
+    let mut cluster = Cluster::new(3).start();
     let url = &receiver.url;
-    // A third is done before, a third falls due while nobody runs, a third later.
-    let from = now_ms();
+    // Half of the tasks complete before the loss. A pause holds the others until after it.
     let tasks: Vec<Value> = (0..TASKS)
-        .map(|n| {
-            task(
-                &format!("t-{n:03}"),
-                from + [100, 4_000, 15_000][n as usize % 3],
-                url,
-            )
-        })
+        .map(|n| task(&format!("t-{n:03}"), now_ms(), url))
         .collect();
-    submit_all(&mut cluster.client(1), &tasks);
-    let first = TASKS.div_ceil(3);
-    receiver.wait_tasks(first as usize);
-    wait_for("the outcomes on every node", || {
-        let done = |mut c: Client| stages(&mut c).get("done") == Some(&first);
-        cluster.clients().into_iter().all(done).then_some(())
-    });
+    let (early, held) = tasks.split_at(tasks.len() / 2);
     let survivor = 1;
+    submit_all(&mut cluster.client(survivor), early);
+    wait_all_done(cluster.clients(), TASKS / 2);
+    let delivered = receiver.times();
+    cluster
+        .node(survivor)
+        .post("/v1/apps/test/pause", &json!({}))
+        .expect(200);
+    submit_all(&mut cluster.client(survivor), held);
+    assert_same_state(&cluster);
+    cluster.operate(survivor, &["run", "checkpoint"]);
     for id in 1..=3 {
         cluster.node(id).kill();
     }
@@ -396,8 +267,8 @@ fn one_survivor_goes_on_alone_and_grows_again() {
         let said = cluster.node(3).said();
         said.contains("belongs to another cluster").then_some(())
     });
-    let ready = cluster.client(3).get("/readyz");
-    assert!(ready.is_ok_and(|a| a.status == 503));
+    let ready = wait_for("its API", || cluster.client(3).get("/readyz").ok());
+    assert_eq!(ready.status, 503);
     cluster.node(3).kill();
     cluster.nodes.truncate(1);
 
@@ -417,13 +288,18 @@ fn one_survivor_goes_on_alone_and_grows_again() {
             .filter(|n| n["role"] != "learner");
         (voters.count() == 3).then_some(())
     });
+    cluster
+        .node(survivor)
+        .post("/v1/apps/test/resume", &json!({}))
+        .expect(200);
     receiver.wait_tasks(TASKS as usize);
     wait_all_done(cluster.clients(), TASKS);
     receiver.assert_sound();
     assert_same_state(&cluster);
-    assert_eq!(
-        receiver.count() as u64,
-        TASKS,
+    assert_explained(&cluster, &receiver);
+    let times = receiver.times();
+    assert!(
+        delivered.iter().all(|(id, count)| times[id] == *count),
         "what was done before is not done again"
     );
 }

@@ -43,9 +43,9 @@ fn move_all(cluster: &mut Cluster, args: impl Fn(u64, &[SocketAddr]) -> Vec<Stri
 /// Containers that were made anew over their volumes: nobody is where the membership says.
 #[test]
 fn all_nodes_come_back_elsewhere_at_once() {
-    const COUNT: u64 = 90;
+    const COUNT: u64 = 30;
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().set(SECRET, "s").start();
+    let mut cluster = Cluster::new(3).set(SECRET, "s").start();
     let later = now_ms() + 3_600_000;
     let tasks: Vec<_> = (0..COUNT)
         .map(|n| task(&format!("t-{n}"), later, &receiver.url))
@@ -78,7 +78,7 @@ fn all_nodes_come_back_elsewhere_at_once() {
 /// Whoever connects and says nothing takes nobody's place.
 #[test]
 fn silent_connections_keep_no_node_out() {
-    let mut cluster = Cluster::new(3).fast().set(SECRET, "s").start();
+    let mut cluster = Cluster::new(3).set(SECRET, "s").start();
     let door = cluster.nodes[0].peer;
     let crowd = || -> Vec<TcpStream> {
         let silent = (0..600).map(|_| TcpStream::connect(door).unwrap());
@@ -122,7 +122,7 @@ fn old(node: &Node) -> Command {
 #[ignore = "needs a binary of feature level 2 in OLD_BINARY"]
 fn nodes_that_do_not_sign_are_members_until_the_last_one_does() {
     let receiver = Receiver::start();
-    let mut cluster = Cluster::new(3).fast().set(SECRET, "s");
+    let mut cluster = Cluster::new(3).set(SECRET, "s");
     for node in &mut cluster.nodes {
         node.embedded = Some(old);
     }

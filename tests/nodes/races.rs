@@ -1,6 +1,7 @@
 //! Many clients that want something at the same moment, through all nodes.
 
 use crate::support::cluster::Cluster;
+use crate::support::explained::assert_explained;
 use crate::support::http::Client;
 use crate::support::receiver::Receiver;
 use crate::support::work::{self, APP, kinds, task};
@@ -12,7 +13,7 @@ use std::sync::Barrier;
 #[test]
 fn a_hundred_submits_of_one_task() {
     let receiver = Receiver::start();
-    let cluster = Cluster::new(3).fast().start();
+    let cluster = Cluster::new(3).start();
     let together = Barrier::new(100);
     let body = json!({
         "app": APP, "id": "same", "delay": "1s", "target": { "http": { "url": receiver.url } }
@@ -23,17 +24,20 @@ fn a_hundred_submits_of_one_task() {
             let (together, body) = (&together, &body);
             scope.spawn(move || {
                 together.wait();
-                work::submit(&mut client, body).unwrap().status
+                work::submit_surely(&mut client, body).status
             })
         });
         let submits: Vec<_> = submits.collect();
         submits.into_iter().map(|s| s.join().unwrap()).collect()
     });
-    let count = |status: u16| statuses.iter().filter(|s| **s == status).count();
-    assert_eq!((count(201), count(200)), (1, 99), "I-3: {statuses:?}");
+    // An election can swallow the one 201.
+    let created = statuses.iter().filter(|status| **status == 201).count();
+    assert!(created <= 1, "I-3: {statuses:?}");
+    let events = kinds(&mut cluster.client(1), "same");
+    assert_eq!(events.iter().filter(|kind| *kind == "submitted").count(), 1);
     receiver.wait_tasks(1);
     work::wait_all_done(cluster.clients(), 1);
-    assert_eq!(receiver.count(), 1);
+    assert_explained(&cluster, &receiver).assert_graceful();
     receiver.assert_sound();
 }
 
@@ -43,8 +47,7 @@ fn race(client: &mut Client, url: &str, id: &str, ahead: &mut u64) -> u16 {
     let due = now_ms() + 100 + *ahead * 2;
     work::submit_surely(client, &task(id, due, url));
     pass_until(due.saturating_sub(*ahead));
-    let status = client.delete(&format!("/v1/tasks/{APP}/{id}"));
-    let status = status.unwrap().status;
+    let status = cancel(client, id);
     *ahead = match status {
         200 => *ahead * 2 / 3,
         _ => *ahead * 3 / 2 + 2,
@@ -52,19 +55,34 @@ fn race(client: &mut Client, url: &str, id: &str, ahead: &mut u64) -> u16 {
     status
 }
 
+fn cancel(client: &mut Client, id: &str) -> u16 {
+    wait_for("the outcome of a cancel", || {
+        let response = client.delete(&format!("/v1/tasks/{APP}/{id}")).ok()?;
+        response.is_definite().then_some(response.status)
+    })
+}
+
 #[test]
-fn a_thousand_cancels_at_the_due_instant() {
-    const COUNT: u64 = 1_000;
-    const WORKERS: u64 = 24;
+fn a_cancel_at_the_due_instant_either_wins_or_is_refused() {
+    cancel_races(120, 6);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_cancel_races() {
+    cancel_races(1_000, 24);
+}
+
+fn cancel_races(count: u64, threads: u64) {
     let receiver = Receiver::start();
-    let cluster = Cluster::new(3).fast().start();
+    let cluster = Cluster::new(3).start();
     let id = |n: u64| format!("c-{n:04}");
     let answers: BTreeMap<u64, u16> = std::thread::scope(|scope| {
-        let workers = (0..WORKERS).map(|worker| {
+        let workers = (0..threads).map(|worker| {
             let (mut client, url) = (cluster.client(worker % 3 + 1), &receiver.url);
             scope.spawn(move || {
                 let mut ahead = 16;
-                let own = (worker..COUNT).step_by(WORKERS as usize);
+                let own = (worker..count).step_by(threads as usize);
                 own.map(|n| (n, race(&mut client, url, &id(n), &mut ahead)))
                     .collect::<Vec<_>>()
             })
@@ -78,22 +96,29 @@ fn a_thousand_cancels_at_the_due_instant() {
     let cancelled = answers.values().filter(|s| **s == 200).count();
     let late = answers.values().filter(|s| **s == 409).count();
     println!("cancelled {cancelled}, too late {late}");
-    assert_eq!(cancelled + late, COUNT as usize, "{answers:?}");
-    assert!(cancelled > 50 && late > 50, "there was no race");
+    assert_eq!(cancelled + late, count as usize, "{answers:?}");
 
     let mut client = cluster.client(1);
+    // Both outcomes are covered however the races went.
+    work::submit_surely(
+        &mut client,
+        &task("far", now_ms() + 3_600_000, &receiver.url),
+    );
+    assert_eq!(cancel(&mut client, "far"), 200);
+    work::submit_surely(&mut client, &task("due", now_ms(), &receiver.url));
+    wait_for("a delivery", || receiver.times().remove("due"));
+    assert_eq!(cancel(&mut client, "due"), 409);
     wait_for("every task in a final stage", || {
         let stages = work::stages(&mut client);
         let is_final = |stage: &String| stage == "done" || stage == "cancelled";
         stages.keys().all(is_final).then_some(())
     });
+    assert_explained(&cluster, &receiver).assert_graceful();
     let times = receiver.times();
     for (n, status) in answers {
-        let times = times.get(&id(n)).copied().unwrap_or(0);
-        let expected = usize::from(status == 409);
         assert_eq!(
-            times,
-            expected,
+            times.contains_key(&id(n)),
+            status == 409,
             "I-18: {} was answered {status}: {:?}",
             id(n),
             kinds(&mut client, &id(n))

@@ -41,9 +41,10 @@ fn without_a_majority_nobody_is_ready_and_no_leader_is_named() {
     cluster.node(second).kill();
     cluster.node(third).kill();
     let killed = now_ms();
-    let why = wait_for("a leader alone to say so", || unready(cluster.node(leader)));
+    let why = wait_for("a leader alone to say so", || {
+        unready(cluster.node(leader)).filter(|why| why.contains("does not hear a majority"))
+    });
     println!("after {} ms: {why}", now_ms() - killed);
-    assert!(why.contains("does not hear a majority"), "{why}");
     assert_names_nobody(&cluster, leader);
 
     cluster.node(second).start();
@@ -58,15 +59,15 @@ fn without_a_majority_nobody_is_ready_and_no_leader_is_named() {
 
     // A follower without a leader.
     cluster.node(leader).kill();
-    let why = wait_for("a follower alone to say so", || {
-        unready(cluster.node(follower))
+    wait_for("a follower alone to say so", || {
+        unready(cluster.node(follower)).filter(|why| why.contains("no leader is heard"))
     });
-    assert!(why.contains("no leader is heard"), "{why}");
     assert_names_nobody(&cluster, follower);
 
     // A node that is started alone: it remembers who led last, and is never ready.
     cluster.node(follower).kill();
     cluster.node(leader).start();
+    wait_for("its API", || unready(cluster.node(leader)));
     let began = now_ms();
     wait_for("five seconds of a node alone", || {
         assert!(!is_ready(cluster.node(leader)));
@@ -169,7 +170,7 @@ fn an_older_copy_of_a_directory_is_refused_and_the_newest_is_taken() {
 
 #[test]
 fn an_empty_directory_founds_a_cluster_only_where_that_is_meant() {
-    let mut cluster = Cluster::new(1).fast();
+    let mut cluster = Cluster::new(1);
     cluster.nodes[0].id = 9;
     assert_refused(&mut cluster.nodes[0], "its volume is not mounted");
     let said = cluster.nodes[0].said();
@@ -192,7 +193,12 @@ fn an_empty_directory_founds_a_cluster_only_where_that_is_meant() {
     wait_for("the first node to be ready", || {
         is_ready(&first).then_some(())
     });
-    assert!(first.said().contains("A NEW CLUSTER of node 1 alone"));
+    wait_for("its warning", || {
+        first
+            .said()
+            .contains("A NEW CLUSTER of node 1 alone")
+            .then_some(())
+    });
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, binary};
+use crate::support::ports::closed_url;
 use crate::support::work::{read, submit_all, submit_surely, task};
 use crate::support::{now_ms, wait_for};
 use redb::{Database, TableDefinition};
@@ -17,14 +18,12 @@ use std::process::Output;
 /// Tasks of a cluster before anything is done to it.
 const TASKS: u64 = 300;
 const BLOCK: usize = 4_096;
-const URL: &str = "http://127.0.0.1:9/hook";
 
 /// A cluster that holds tasks for tomorrow, checkpoints every second, and scrubs all the time.
 fn cluster() -> Cluster {
     let cluster = Cluster::new(3)
-        .fast()
         .set("HOROLOG_STORE_CHECKPOINT_AGE", "500ms")
-        .set("HOROLOG_SCRUB_EVERY", "200ms")
+        .set("HOROLOG_SCRUB_EVERY", "1s")
         .set("HOROLOG_SCRUB_BYTES_PER_SECOND", 64 << 20)
         .start();
     submit_far(&cluster, 1, 0..TASKS);
@@ -38,7 +37,9 @@ fn id(n: u64) -> String {
 
 fn submit_far(cluster: &Cluster, through: u64, numbers: std::ops::Range<u64>) {
     let due = now_ms() + 86_400_000;
-    let tasks: Vec<_> = numbers.map(|n| task(&id(n), due + n, URL)).collect();
+    let tasks: Vec<_> = numbers
+        .map(|n| task(&id(n), due + n, closed_url()))
+        .collect();
     submit_all(&mut cluster.client(through), &tasks);
 }
 
@@ -52,6 +53,8 @@ fn own(cluster: &Cluster, id: u64) -> Option<serde_json::Value> {
 /// Has a node write everything submitted so far to its store.
 #[track_caller]
 fn write_checkpoint(cluster: &Cluster, id: u64) {
+    // A linearizable read makes a follower apply all that was acknowledged.
+    cluster.client(id).query("/v1/stats");
     wait_for("a checkpoint", || {
         let ran = cluster
             .client(id)
@@ -73,7 +76,7 @@ fn log(node: &Node) -> PathBuf {
 fn bend(path: &Path, text: &str) {
     let bytes = fs::read(path).unwrap();
     let text = text.as_bytes();
-    let places = (0..bytes.len() - text.len()).filter(|at| bytes[*at..].starts_with(text));
+    let places = memchr::memmem::find_iter(&bytes, text);
     let file = File::options().write(true).open(path).unwrap();
     let mut bent = 0;
     for at in places {
@@ -135,7 +138,7 @@ fn others_go_on(cluster: &Cluster, without: u64, name: &str) {
         let mut client = node.client();
         let due = now_ms() + 86_400_000;
         let new = format!("{name}-{}", node.id);
-        submit_surely(&mut client, &task(&new, due, URL));
+        submit_surely(&mut client, &task(&new, due, closed_url()));
         for n in (0..TASKS).step_by(37) {
             assert_eq!(read(&mut client, &id(n)).status, 200, "{}", id(n));
         }
@@ -158,7 +161,7 @@ fn follower(cluster: &Cluster) -> u64 {
 #[test]
 fn a_sound_cluster_is_scrubbed_and_has_no_findings() {
     let mut cluster = cluster();
-    for round in 1..=5 {
+    for round in 1..=2 {
         submit_far(&cluster, round % 3 + 1, round * 1_000..round * 1_000 + 200);
         let rounds = |node: u64| own(&cluster, node)?["scrub"]["passes"].as_u64();
         let before = wait_for("the node", || rounds(2));
@@ -190,7 +193,7 @@ fn a_sound_cluster_is_scrubbed_and_has_no_findings() {
     let dir = cluster.node(2).dir.clone();
     assert_eq!(findings(&dir), "");
     let histories = export(&dir, &["--history"]);
-    assert_eq!(histories.len() as u64, TASKS + 5 * 200);
+    assert_eq!(histories.len() as u64, TASKS + 2 * 200);
     for told in &histories {
         assert_eq!(
             (&told["stage"], &told["event"]["kind"]),

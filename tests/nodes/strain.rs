@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
 use crate::support::http::{Answer, Client};
+use crate::support::load::StopOnDrop;
 use crate::support::node::{Node, binary, without_settings};
-use crate::support::receiver::Receiver;
+use crate::support::ports::closed_url;
+use crate::support::receiver::{Receiver, Reply};
+use crate::support::work::{submit_all, task};
 use crate::support::{now_ms, pass, pass_until, seconds, wait_for};
 
-const HERD: usize = 20_000;
 /// Tasks that are submitted together.
 const LINES: usize = 1_000;
 /// Between two requests of one who uses the node meanwhile.
@@ -39,7 +41,7 @@ impl Seen {
 /// Asks at a steady pace until told to stop.
 fn ask(stop: &AtomicBool, mut one: impl FnMut(usize) -> io::Result<Answer>) -> Seen {
     let mut seen = Seen::default();
-    while !stop.load(Ordering::Relaxed) {
+    while seen.asked == 0 || !stop.load(Ordering::Relaxed) {
         #[allow(clippy::disallowed_methods)] // as a client counts
         let begun = Instant::now();
         match one(seen.asked) {
@@ -54,16 +56,10 @@ fn ask(stop: &AtomicBool, mut one: impl FnMut(usize) -> io::Result<Answer>) -> S
     seen
 }
 
-/// Submits the herd, and says when it is due: when the rest is likely to be there, too, by what the
-/// first of it took.
-fn load(client: &mut Client, url: &str) -> u64 {
-    let begun = now_ms();
-    let mut due_ms = begun + 3_600_000;
-    for first in (0..HERD + 5 * LINES).step_by(LINES) {
-        if first == 5 * LINES {
-            let took = now_ms() - begun;
-            due_ms = now_ms() + took * (HERD / LINES) as u64 / 4 + 1_000;
-        }
+/// Submits a herd and returns its due time. On a slow machine part of it is overdue on arrival.
+fn load(client: &mut Client, url: &str, herd: usize) -> u64 {
+    let due_ms = now_ms() + herd as u64;
+    for first in (0..herd).step_by(LINES) {
         let line = |n: usize| {
             let target = json!({ "http": { "url": url } });
             json!({ "app": "herd", "id": n.to_string(), "due_at": due_ms, "target": target })
@@ -86,35 +82,40 @@ fn load(client: &mut Client, url: &str) -> u64 {
 
 #[test]
 fn a_herd_holds_up_nobody_else() {
+    serve_during_herd(2_000);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_serve_during_herd() {
+    serve_during_herd(20_000);
+}
+
+fn serve_during_herd(herd: usize) {
     let cluster = Cluster::new(1).start();
     let receiver = Receiver::start();
-    let due_ms = load(&mut cluster.client(1), &receiver.url);
+    let due_ms = load(&mut cluster.client(1), &receiver.url, herd);
     pass_until(due_ms - 300);
     let stop = AtomicBool::new(false);
     let (reads, submits) = std::thread::scope(|scope| {
         let reads = scope.spawn(|| {
             let mut client = cluster.client(1);
             ask(&stop, |n| {
-                client.get(&format!("/v1/tasks/herd/{}", n * 37 % HERD))
+                client.get(&format!("/v1/tasks/herd/{}", n * 37 % herd))
             })
         });
         let submits = scope.spawn(|| {
             let mut client = cluster.client(1);
             ask(&stop, |n| {
-                let target = json!({ "http": { "url": "http://127.0.0.1:9/" } });
+                let target = json!({ "http": { "url": closed_url() } });
                 let task =
                     json!({ "app": "calm", "id": n.to_string(), "delay": "1h", "target": target });
                 client.post("/v1/tasks", &task)
             })
         });
-        // Told first, so that a herd that does not arrive leaves nobody behind.
-        let arrived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            wait_for("the whole herd", || {
-                (receiver.count() >= HERD).then_some(())
-            });
-        }));
-        stop.store(true, Ordering::Relaxed);
-        arrived.unwrap();
+        let guard = StopOnDrop(&stop);
+        receiver.wait_tasks(herd);
+        drop(guard);
         (reads.join().unwrap(), submits.join().unwrap())
     });
     for (who, seen) in [("reads", &reads), ("submits", &submits)] {
@@ -158,31 +159,38 @@ fn a_node_without_descriptors_loses_no_try() {
     let cluster = cluster.start();
     let (receiver, node) = (Receiver::start(), &cluster.nodes[0]);
     let mut client = node.client();
-    for n in 0..DUE {
-        let target = json!({ "http": { "url": receiver.url } });
-        let retry = json!({ "attempts": 1 });
-        let delay = format!("{}ms", 3_000 + 30 * n);
-        let task = json!({
-            "app": "few", "id": n.to_string(), "delay": delay, "target": target, "retry": retry
-        });
-        assert_eq!(client.post("/v1/tasks", &task).unwrap().status, 201);
-    }
-    // Peers that say nothing are let go after five seconds: the crowd stands there until then.
-    let crowds = (crowd(node.peer), crowd(node.http));
-    wait_for("files are short", || {
-        node.said().contains("cannot accept a peer").then_some(())
+    // Without keep-alive every call needs a new descriptor.
+    receiver.on("/", |_| Reply::With(200, "connection", "close".into()));
+    let mut submitted = 0;
+    wait_for("a call to run out of descriptors", || {
+        let from = now_ms() + 500;
+        let single_try = |n: usize| {
+            let mut task = task(
+                &(submitted + n).to_string(),
+                from + 30 * n as u64,
+                &receiver.url,
+            );
+            task["retry"] = json!({ "attempts": 1 });
+            task
+        };
+        submit_all(
+            &mut node.client(),
+            &(0..DUE).map(single_try).collect::<Vec<_>>(),
+        );
+        submitted += DUE;
+        let _crowds = (crowd(node.peer), crowd(node.http));
+        pass_until(from + 30 * DUE as u64);
+        let said = node.said();
+        (said.contains("cannot accept a peer") && said.contains("no try is lost")).then_some(())
     });
-    pass(seconds(3));
-    drop(crowds);
-    receiver.wait_tasks(DUE);
+    receiver.wait_tasks(submitted);
     wait_for("all are done at the first try", || {
-        let stats = client.get("/v1/stats?app=few").ok()?.json();
-        (stats["tasks"]["done"] == DUE).then_some(())
+        let stats = client.get("/v1/stats?app=test").ok()?.json();
+        (stats["tasks"]["done"] == submitted).then_some(())
     });
     assert!(receiver.arrivals().iter().all(|call| call.attempt == 1));
     let said = node.said();
     assert!(said.contains("may open 160 files"), "{said}");
-    assert!(said.contains("no try is lost"), "{said}");
     assert!(said.lines().count() < 30, "{said}");
 }
 
@@ -193,8 +201,14 @@ fn a_node_that_is_gone_is_told_once_and_once_when_it_is_back() {
     let lost = leader % 3 + 1;
     let before = cluster.node(leader).said();
     cluster.node(lost).kill();
-    pass(seconds(10));
     let text = format!("node {lost} at {}", cluster.node(lost).peer);
+    wait_for("the loss to be logged", || {
+        cluster.node(leader).said()[before.len()..]
+            .contains(&text)
+            .then_some(())
+    });
+    // Many reconnection attempts fail meanwhile.
+    pass(seconds(4));
     let meanwhile = cluster.node(leader).said().split_off(before.len());
     assert_eq!(meanwhile.matches(&text).count(), 1, "{meanwhile}");
     assert!(meanwhile.lines().count() <= 6, "{meanwhile}");

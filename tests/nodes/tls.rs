@@ -39,7 +39,7 @@ fn equip(node: &mut Node, dir: &Path, id: u64) {
 
 /// Three nodes with certificates that are good for so long.
 fn cluster(days: &str) -> (Cluster, PathBuf) {
-    let mut cluster = Cluster::new(3).fast();
+    let mut cluster = Cluster::new(3);
     let dir = certs(cluster.root().join("certs"), &["--days", days]);
     for node in &mut cluster.nodes {
         let id = node.id;
@@ -50,12 +50,12 @@ fn cluster(days: &str) -> (Cluster, PathBuf) {
 
 #[test]
 fn certificates_are_renewed_while_tasks_fire() {
-    const COUNT: u64 = 500;
+    const COUNT: u64 = 100;
     let receiver = Receiver::start();
     let (mut cluster, dir) = cluster("10");
     let from = now_ms() + 1_000;
     let tasks: Vec<_> = (0..COUNT)
-        .map(|n| task(&format!("t-{n}"), from + n * 10, &receiver.url))
+        .map(|n| task(&format!("t-{n}"), from + n * 30, &receiver.url))
         .collect();
     spread(cluster.clients(), &tasks);
 
@@ -125,11 +125,12 @@ fn strangers_are_told_why() {
         let said = node.said();
         assert!(said.contains(words), "{name}: {said}");
     }
-    let refused = cluster.nodes[0].said();
-    assert!(
-        refused.contains("a peer at 127.0.0.1 is refused"),
-        "{refused}"
-    );
+    wait_for("the refusal to be logged", || {
+        cluster.nodes[0]
+            .said()
+            .contains("a peer at 127.0.0.1 is refused")
+            .then_some(())
+    });
 
     let mut fourth = joining(Some((&dir, 4)), "good");
     wait_for("node 4 among the others", || {
@@ -141,7 +142,7 @@ fn strangers_are_told_why() {
 
 #[test]
 fn a_listed_node_without_tls_hears_that_the_others_have_it() {
-    let mut cluster = Cluster::new(3).fast();
+    let mut cluster = Cluster::new(3);
     let dir = certs(cluster.root().join("certs"), &[]);
     for node in &mut cluster.nodes {
         let id = node.id;
@@ -166,9 +167,9 @@ fn a_listed_node_without_tls_hears_that_the_others_have_it() {
 
 #[test]
 fn the_cluster_secret_is_changed_while_tasks_fire() {
-    const COUNT: u64 = 200;
+    const COUNT: u64 = 100;
     let receiver = Receiver::start();
-    let cluster = Cluster::new(3).fast();
+    let cluster = Cluster::new(3);
     let file = cluster.root().join("secret");
     std::fs::write(&file, "the-old-secret-of-all\n").unwrap();
     let mut cluster = cluster
@@ -176,7 +177,7 @@ fn the_cluster_secret_is_changed_while_tasks_fire() {
         .start();
     let from = now_ms() + 1_000;
     let tasks: Vec<_> = (0..COUNT)
-        .map(|n| task(&format!("t-{n}"), from + n * 20, &receiver.url))
+        .map(|n| task(&format!("t-{n}"), from + n * 30, &receiver.url))
         .collect();
     spread(cluster.clients(), &tasks);
     let read_by_all = |cluster: &Cluster, times: usize| {

@@ -275,18 +275,18 @@ fn run(plan: &Plan) {
 #[test]
 fn workers_and_nodes_come_and_go() {
     run(&Plan {
-        tasks: 1_500,
+        tasks: 400,
         keys: 7,
         workers: 6,
         foreigners: 0,
-        life: 40,
+        life: 20,
         kills: 3,
     });
 }
 
 #[test]
-#[ignore = "200,000 tasks, for some minutes"]
-fn workers_and_nodes_come_and_go_for_long() {
+#[ignore = "soak"]
+fn soak_workers_and_nodes_come_and_go_for_long() {
     run(&Plan {
         tasks: 200_000,
         keys: 60,

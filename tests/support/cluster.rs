@@ -42,7 +42,8 @@ impl Cluster {
         self
     }
 
-    /// Notices a leader's loss quickly: for tests that are not about how quickly.
+    /// Fails over in half a second. A busy machine then causes elections too: the test must
+    /// tolerate one at any point.
     pub fn fast(self) -> Cluster {
         self.set("HOROLOG_RAFT_TIMING", "fast")
     }
@@ -90,10 +91,35 @@ impl Cluster {
         let running = self.nodes.iter().filter(|node| node.runs());
         let mut named: Vec<Option<u64>> = running.map(leader_says).collect();
         named.dedup();
+        // Followers name a dead leader until they time out.
+        let is_down = |id| self.nodes.iter().any(|node| node.id == id && !node.runs());
         match named[..] {
-            [Some(leader)] => Some(leader),
+            [Some(leader)] if !is_down(leader) => Some(leader),
             _ => None,
         }
+    }
+
+    /// Waits until node `observer` reports node `id` as not alive.
+    #[track_caller]
+    pub fn wait_seen_down(&self, observer: u64, id: u64) {
+        wait_for(&format!("node {id} to be reported down"), || {
+            let view = self.view(observer);
+            let mut nodes = view["nodes"].as_array()?.iter();
+            nodes
+                .any(|node| node["id"] == id && node["alive"] == false)
+                .then_some(())
+        });
+    }
+
+    /// Runs `horolog cluster ARGS` against a node until it succeeds, and returns its JSON output.
+    #[track_caller]
+    pub fn operate(&self, id: u64, args: &[&str]) -> Value {
+        let node = self.nodes.iter().find(|node| node.id == id).unwrap();
+        wait_for(&args.join(" "), || {
+            let ran = node.cli(&[&["cluster", "--json"], args].concat());
+            eprint!("{}", ran.err);
+            (ran.code == Some(0)).then(|| ran.json())
+        })
     }
 
     /// What `/v1/cluster` of a node says.

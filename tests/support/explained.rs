@@ -46,6 +46,20 @@ pub struct Explained {
     pub again: Vec<Again>,
 }
 
+impl Explained {
+    /// Asserts that only tasks whose owner lost its lease were delivered again.
+    #[track_caller]
+    pub fn assert_graceful(&self) {
+        let taken = self.again.iter().filter(|task| task.was_taken());
+        let allowed: usize = taken.map(|task| task.count("redispatched")).sum();
+        assert!(
+            self.second <= allowed,
+            "{} redeliveries, {allowed} of them forced",
+            self.second
+        );
+    }
+}
+
 /// Asserts that every task that came more than once has events that say why, one each (I-17), that
 /// none has two outcomes that were believed (I-15), and that what moved as planned came once.
 #[track_caller]
@@ -56,9 +70,7 @@ pub fn assert_explained(cluster: &Cluster, receiver: &Receiver) -> Explained {
         .into_keys()
         .map(|id| {
             let path = format!("/v1/tasks/{APP}/{id}/events");
-            let events = client.get(&path).unwrap().json()["events"]
-                .as_array()
-                .cloned();
+            let events = client.query(&path).json()["events"].as_array().cloned();
             let events = events.unwrap_or_default();
             Again { id, events }
         })

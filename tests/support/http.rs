@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use super::deadline;
+use super::{deadline, wait_for};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
@@ -91,6 +91,11 @@ impl Answer {
             .collect()
     }
 
+    /// Neither "unavailable" nor "outcome unknown", which any election can cause.
+    pub fn is_definite(&self) -> bool {
+        !matches!(self.status, 503 | 504)
+    }
+
     pub fn is_ok(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -117,6 +122,12 @@ impl Client {
             Err(_) if kept => self.send("GET", path, "", b""),
             answer => answer,
         }
+    }
+
+    /// Sends a GET until the cluster can serve it, for example after an election.
+    #[track_caller]
+    pub fn query(&mut self, path: &str) -> Answer {
+        wait_for(path, || self.get(path).ok().filter(Answer::is_definite))
     }
 
     pub fn post(&mut self, path: &str, body: &Value) -> io::Result<Answer> {

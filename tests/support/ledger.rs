@@ -58,7 +58,7 @@ pub fn lines(client: &mut Client, id: &str) -> Vec<Line> {
     let (mut lines, mut before) = (Vec::new(), String::new());
     loop {
         let path = format!("/v1/schedules/{id}/fires?limit=1000{before}");
-        let page = ok(client.get(&path));
+        let page = client.query(&path).expect(200).json();
         let told = page["fires"].as_array().unwrap().iter();
         lines.extend(told.filter(|line| line["cause"] == "planned").map(line));
         match page["next"].as_u64() {

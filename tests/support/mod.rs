@@ -13,26 +13,21 @@ pub mod fake_clock;
 pub mod feed;
 pub mod http;
 pub mod ledger;
+pub mod load;
 pub mod node;
 pub mod ports;
 pub mod receiver;
 pub mod schedules;
+mod timeout;
 pub mod told;
 pub mod work;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub use timeout::deadline;
 
-/// The only timeout of the tests: 60 s times `TEST_TIMEOUT_SCALE`. It detects a hang, not slowness.
-pub fn deadline() -> Duration {
-    let scale = std::env::var("TEST_TIMEOUT_SCALE").map_or(1.0, |text| {
-        let scale = text.parse().ok().filter(|scale: &f64| *scale > 0.0);
-        scale.expect("TEST_TIMEOUT_SCALE must be a positive number")
-    });
-    seconds(60).mul_f64(scale)
-}
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `poll` returns a value. Panics after [`deadline`].
 #[track_caller]

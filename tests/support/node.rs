@@ -155,7 +155,7 @@ impl Node {
     fn is_ready(&self) -> bool {
         match self.speaks_tls() {
             true => self.cli(&["cluster", "status"]).code == Some(0),
-            false => self.get("/readyz").status == 200,
+            false => self.client().get("/readyz").is_ok_and(|a| a.is_ok()),
         }
     }
 
@@ -293,6 +293,19 @@ impl Node {
     /// SIGSTOP.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+    }
+
+    /// Sends SIGSTOP and waits until every thread has stopped.
+    pub fn freeze(&self) {
+        self.pause();
+        let is_stopped = |thread: fs::DirEntry| {
+            let stat = fs::read_to_string(thread.path().join("stat"));
+            stat.ok().is_none_or(|stat| stat.contains(") T "))
+        };
+        wait_for("all threads to stop", || {
+            let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
+            threads.flatten().all(is_stopped).then_some(())
+        });
     }
 
     /// SIGCONT.

@@ -5,12 +5,18 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 use tokio::net::TcpSocket;
 
 const PORTS: Range<u16> = 10_000..32_000;
 /// Large enough for the ports of `horolog dev`.
 const BLOCK: u16 = 200;
+
+/// A URL on a reserved port that nothing listens on.
+pub fn closed_url() -> &'static str {
+    static URL: LazyLock<String> = LazyLock::new(|| format!("http://{}/hook", free_address()));
+    &URL
+}
 
 pub fn free_address() -> SocketAddr {
     loopback(free_port())

@@ -110,6 +110,16 @@ impl Receiver {
         Receiver::at("127.0.0.1:0")
     }
 
+    /// Responds after 100 ms, so that a fault under load finds attempts in flight.
+    pub fn slow() -> Receiver {
+        let receiver = Receiver::start();
+        receiver.script(
+            OTHERWISE,
+            vec![Reply::Status(200).after(Duration::from_millis(100))],
+        );
+        receiver
+    }
+
     /// One at an address that is known beforehand.
     pub fn at(address: &str) -> Receiver {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -234,6 +244,18 @@ impl Receiver {
             assert!(
                 arrival.at_us >= arrival.due_ms * 1_000,
                 "I-7, early: {arrival:?}"
+            );
+        }
+    }
+
+    /// Asserts that a node began no superseded attempt after it was frozen. One that was already
+    /// being sent may arrive after its successor: that is what the fencing token is for.
+    #[track_caller]
+    pub fn assert_fenced(&self, node: u64, frozen_ms: u64) {
+        for arrival in self.stale().iter().filter(|arrival| arrival.node == node) {
+            assert!(
+                arrival.due_ms <= frozen_ms,
+                "I-15: begun without a lease: {arrival:?}"
             );
         }
     }

@@ -14,10 +14,10 @@ pub fn task(id: &str, due_ms: u64, url: &str) -> Value {
     json!({ "app": APP, "id": id, "due_at": due_ms, "target": { "http": { "url": url } } })
 }
 
-/// Submits tasks as one batch; asserts that each was taken as new. What is answered 503 has
-/// surely not happened (a busy machine has cost a leader its place), and is sent again.
+/// Submits new tasks as one batch. Resends those that an election rejected or left unknown.
 #[track_caller]
 pub fn submit_all(client: &mut Client, tasks: &[Value]) {
+    let mut may_exist = false;
     let mut left: Vec<&Value> = tasks.iter().collect();
     wait_for("all submits to be taken", || {
         let body: String = left.iter().map(|task| format!("{task}\n")).collect();
@@ -31,13 +31,18 @@ pub fn submit_all(client: &mut Client, tasks: &[Value]) {
         assert_eq!(answer.status, 200, "{}", answer.text());
         let lines = answer.lines();
         assert_eq!(lines.len(), left.len());
-        let busy = |line: &Value| match line["status"].as_u64() {
+        let mut busy = |line: &Value| match line["status"].as_u64() {
             Some(201) => false,
+            Some(200) if may_exist => false,
             Some(503) => true,
+            Some(504) => {
+                may_exist = true;
+                true
+            }
             _ => panic!("{line}"),
         };
         let mut lines = lines.iter();
-        left.retain(|_| lines.next().is_some_and(busy));
+        left.retain(|_| lines.next().is_some_and(&mut busy));
         left.is_empty().then_some(())
     });
 }
@@ -66,12 +71,12 @@ pub fn submit_surely(client: &mut Client, task: &Value) -> Answer {
 }
 
 pub fn read(client: &mut Client, id: &str) -> Answer {
-    client.get(&format!("/v1/tasks/{APP}/{id}")).unwrap()
+    client.query(&format!("/v1/tasks/{APP}/{id}"))
 }
 
 /// The kinds of a task's events, oldest first.
 pub fn kinds(client: &mut Client, id: &str) -> Vec<String> {
-    let answer = client.get(&format!("/v1/tasks/{APP}/{id}/events")).unwrap();
+    let answer = client.query(&format!("/v1/tasks/{APP}/{id}/events"));
     assert_eq!(answer.status, 200, "{}", answer.text());
     let events = answer.json()["events"].as_array().cloned();
     let kind = |event: Value| event["kind"].as_str().unwrap_or_default().to_owned();
@@ -84,7 +89,7 @@ pub fn list(client: &mut Client, filter: &str) -> BTreeMap<String, Value> {
     let mut cursor = String::new();
     loop {
         let path = format!("/v1/tasks?app={APP}&limit=1000{filter}{cursor}");
-        let page = client.get(&path).unwrap();
+        let page = client.query(&path);
         assert_eq!(page.status, 200, "{}", page.text());
         let page = page.json();
         for task in page["tasks"].as_array().unwrap() {

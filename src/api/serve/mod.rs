@@ -254,8 +254,15 @@ mod tests {
         assert!(TcpStream::connect(address).await.is_err());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_clients_are_let_go() {
+        // A paused clock jumps to the next timer even while I/O is pending: keep its steps small.
+        tokio::spawn(async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+
         let (address, _stop, _server) = start().await;
         // No byte at all, half a version, half a head: closed.
         for text in ["", "P", "PRI * HT", "GET /slow HT"] {
@@ -320,7 +327,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_oversized_body_is_read_so_that_the_answer_is_seen() {
-        let (address, _stop, _server) = start().await;
+        let never = Duration::from_secs(3_600);
+        let (address, _stop, _server) = start_with(Limits {
+            head: never,
+            body: never,
+            ..limits()
+        })
+        .await;
         let body = "x".repeat(4 << 20);
         let head = format!(
             "POST /read HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",

@@ -195,7 +195,7 @@ async fn a_call_that_outlives_the_node_is_dropped() {
     rig.executor.changed(&[change]);
     until(|| rig.executor.in_flight() == 1).await;
     let stopped = rig.executor.stop(Duration::from_millis(10));
-    tokio::time::timeout(THREADS, stopped)
+    tokio::time::timeout(deadline(), stopped)
         .await
         .expect("a stop");
 }

@@ -12,4 +12,6 @@ mod report;
 mod rig;
 mod secure;
 mod time;
+#[path = "../../../tests/support/timeout.rs"]
+mod timeout;
 mod wire;

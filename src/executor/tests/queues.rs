@@ -166,7 +166,7 @@ async fn stopping_gives_up_after_the_grace() {
     rig.trigger(1, START, "http://slow/");
     rig.begun(vec![1]).await;
     let stopping = rig.executor.stop(Duration::from_millis(20));
-    tokio::time::timeout(THREADS, stopping)
+    tokio::time::timeout(deadline(), stopping)
         .await
         .expect("it ends");
     assert_eq!(rig.executor.in_flight(), 0);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc};
 
+pub use super::timeout::deadline;
 use crate::executor::*;
 use crate::model::*;
 pub use crate::raft::Rim;
@@ -315,7 +316,7 @@ impl Rig {
 
     /// The next outcome, folded: the attempt is closed.
     pub async fn outcome(&mut self) -> Event {
-        let event = tokio::time::timeout(Duration::from_secs(10), self.outcomes.recv());
+        let event = tokio::time::timeout(deadline(), self.outcomes.recv());
         let event = event
             .await
             .expect("an outcome in time")
@@ -352,9 +353,9 @@ impl Rig {
     }
 }
 
-/// Waits for a condition, for ten seconds at most.
+/// Waits for a condition until the deadline.
 pub async fn until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + deadline();
     while !condition() {
         assert!(Instant::now() < deadline, "the condition did not come true");
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -73,7 +73,7 @@ async fn a_thousand_instants_with_a_wavering_clock_are_never_early() {
             tokio::time::sleep(Duration::from_micros(200)).await;
         }
     });
-    tokio::time::timeout(THREADS * 4, drain).await.unwrap();
+    tokio::time::timeout(deadline(), drain).await.unwrap();
     drive.abort();
     let calls = rig.script.calls.lock().unwrap();
     assert_eq!(calls.len(), 1_000);

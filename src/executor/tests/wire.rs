@@ -220,8 +220,15 @@ async fn a_redirect_is_an_answer_and_is_not_followed() {
     assert_eq!(server.requests.lock().unwrap().len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_time_out_covers_the_answer_to_its_end() {
+    // A paused clock jumps to the next timer even while I/O is pending: keep its steps small.
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+
     let server = Server::start(|path| match path {
         "/silent" => Reply::Hang,
         _ => Reply::Bytes(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf".into()),
@@ -229,11 +236,13 @@ async fn the_time_out_covers_the_answer_to_its_end() {
     .await;
     for (path, status) in [("/silent", 0), ("/half", 200)] {
         let mut target = http(&server.url(path));
-        target.timeout = Some(Span::millis(60));
+        target.timeout = Some(Span::seconds(5));
+        let start = tokio::time::Instant::now();
         let delivered = deliver(target).await;
+        assert!((5_000..5_010).contains(&start.elapsed().as_millis()));
         assert_eq!(
             failure(&delivered),
-            (FailureKind::Timeout, "timed out after 60ms")
+            (FailureKind::Timeout, "timed out after 5s")
         );
         assert_eq!(delivered.status, status);
     }

@@ -76,8 +76,8 @@ fn cases() -> Vec<Case> {
 }
 
 #[test]
-#[ignore = "minutes; just endurance"]
-fn after_ten_minutes_without_nodes_the_policy_decides_what_runs() {
+#[ignore = "soak"]
+fn soak_after_ten_minutes_without_nodes_the_policy_decides_what_runs() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let client = &mut cluster.client(1);

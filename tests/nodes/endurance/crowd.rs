@@ -24,8 +24,8 @@ fn size(name: &str, usual: u64) -> u64 {
 }
 
 #[test]
-#[ignore = "minutes; just endurance"]
-fn four_thousand_schedules_lose_nothing_while_two_leaders_die() {
+#[ignore = "soak"]
+fn soak_four_thousand_schedules_lose_nothing_while_two_leaders_die() {
     let (count, span_ms) = (size("SCHEDULES", 4_000), size("MINUTES", 10) * 60_000);
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();

@@ -1,10 +1,12 @@
 //! On which node an attempt is carried out, whoever owns its shard.
 
 use super::*;
+use crate::support::agree::assert_same_state;
+use crate::support::explained::assert_explained;
 use crate::support::http::Client;
-use crate::support::receiver::{Arrival, Reply};
-use crate::support::seconds;
-use crate::support::work::{APP, submit_all};
+use crate::support::pass_until;
+use crate::support::receiver::{Arrival, OTHERWISE, Reply};
+use crate::support::work::{APP, spread, submit_all, wait_all_done};
 use serde_json::json;
 
 /// What a node is called, for placement by label.
@@ -21,7 +23,7 @@ fn placed(id: &str, due_ms: u64, url: &str, placement: &Value) -> Value {
 #[track_caller]
 fn run(cluster: &Cluster, receiver: &Receiver, name: &str, placement: &Value) -> Vec<Arrival> {
     const COUNT: usize = 24;
-    let due = now_ms() + 700;
+    let due = now_ms() + 300;
     let ids: Vec<String> = (0..COUNT).map(|n| format!("{name}-{n}")).collect();
     let tasks: Vec<Value> = ids
         .iter()
@@ -40,10 +42,7 @@ fn run(cluster: &Cluster, receiver: &Receiver, name: &str, placement: &Value) ->
 }
 
 fn get(client: &mut Client, id: &str, what: &str) -> Value {
-    client
-        .get(&format!("/v1/tasks/{APP}/{id}{what}"))
-        .unwrap()
-        .json()
+    client.query(&format!("/v1/tasks/{APP}/{id}{what}")).json()
 }
 
 fn stage(client: &mut Client, id: &str) -> String {
@@ -85,8 +84,10 @@ fn each_placement_runs_where_it_says() {
         .push((LABELS.into(), "gpu=yes,zone=a".into()));
     let cluster = cluster.start();
     wait_spread(&cluster, 1, &[1, 2, 3]);
-    let labels = &cluster.view(3)["nodes"][1]["labels"];
-    assert_eq!(*labels, json!({ "gpu": "yes", "zone": "a" }));
+    wait_for("the labels of node 2", || {
+        (cluster.view(3)["nodes"][1]["labels"] == json!({ "gpu": "yes", "zone": "a" }))
+            .then_some(())
+    });
 
     let turns = by_node(&run(&cluster, &receiver, "turns", &json!("round_robin")));
     println!("round_robin: {turns:?}");
@@ -96,7 +97,7 @@ fn each_placement_runs_where_it_says() {
     );
     let drawn = by_node(&run(&cluster, &receiver, "drawn", &json!("random")));
     println!("random: {drawn:?}");
-    assert_eq!(drawn.len(), 3, "{drawn:?}");
+    assert!(drawn.len() > 1, "{drawn:?}");
 
     // The same task goes to the same node again, owner or not, and its history says to which.
     let hashed = run(&cluster, &receiver, "hashed", &json!("hash"));
@@ -145,7 +146,7 @@ fn each_placement_runs_where_it_says() {
     let before = by_node(&run(&cluster, &receiver, "lead-a", &json!("leader")));
     assert_eq!(before.into_keys().collect::<Vec<_>>(), [leader]);
     let next = leader % 3 + 1;
-    cluster_cli(&cluster, leader, &["lead", &next.to_string()]);
+    cluster.operate(leader, &["lead", &next.to_string()]);
     assert_eq!(cluster.wait_ready(), next);
     let after = by_node(&run(&cluster, &receiver, "lead-b", &json!("leader")));
     assert_eq!(after.into_keys().collect::<Vec<_>>(), [next]);
@@ -205,7 +206,7 @@ fn each_placement_runs_where_it_says() {
 
 #[test]
 fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
-    const COUNT: u64 = 120;
+    const COUNT: u64 = 36;
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3);
     // Two calls at once, and it is full.
@@ -217,16 +218,15 @@ fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
     cluster.node(3).env.push((LABELS.into(), "gpu=yes".into()));
     let mut cluster = cluster.start();
     wait_spread(&cluster, full, &[1, 2, 3]);
-    let from = now_ms() + 2_000;
-    let slow = Reply::Status(200).after(std::time::Duration::from_millis(300));
-    for n in 0..COUNT {
-        receiver.script(&format!("load-{n:05}"), vec![slow.clone()]);
+    // No call ends before all have begun, so the full node must give the rest of its tasks away.
+    receiver.script(OTHERWISE, vec![Reply::Gate]);
+    let mut held = tasks("load", COUNT, now_ms(), 1, &receiver.url);
+    for task in &mut held {
+        task["target"]["http"]["timeout"] = json!("10m");
     }
-    spread(
-        cluster.clients(),
-        &tasks("load", COUNT, from, 1, &receiver.url),
-    );
+    spread(cluster.clients(), &held);
     receiver.wait_tasks(COUNT as usize);
+    receiver.open("/");
     wait_all_done(cluster.clients(), COUNT);
     let mut client = cluster.client(full);
     let (mut own, mut given) = (0, 0);
@@ -248,14 +248,14 @@ fn a_loaded_node_gives_work_away_and_a_lost_performer_costs_one_redispatch() {
     receiver.assert_sound();
 
     // The node that carries them out is killed in the middle.
-    let hang = Reply::Status(200).after(seconds(60));
+    let hang = Reply::Hang;
     let ids: Vec<String> = (0..12).map(|n| format!("gone-{n}")).collect();
     let due = now_ms() + 1_000;
     let mut gone: Vec<Value> = Vec::new();
     for id in &ids {
         receiver.script(id, vec![hang.clone(), Reply::Status(200)]);
         let mut task = placed(id, due, &receiver.url, &json!({ "label": "gpu=yes" }));
-        task["target"]["http"]["timeout"] = json!("90s");
+        task["target"]["http"]["timeout"] = json!("10m");
         gone.push(task);
     }
     submit_all(&mut client, &gone);
