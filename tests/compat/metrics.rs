@@ -3,7 +3,7 @@
 use serde_json::json;
 use std::net::TcpListener;
 
-use crate::support::node::{BINARY, binary};
+use crate::support::node::binary;
 use crate::surface::{Item, assert_compatible, breaking_changes, is_built};
 
 const SPANS: &str = "horolog_spans";
@@ -52,8 +52,7 @@ fn metrics_are_compatible() {
          cluster.tls = {{ ca = '{root}/ca.pem', cert = '{root}/node-1.pem', key = '{root}/node-1-key.pem' }}\n"
     );
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
-    // The features of another binary are unknown.
-    if is_built("otlp") && std::env::var_os(BINARY).is_none() {
+    if is_built("otlp") {
         config += &format!(
             "telemetry.otlp.url = 'http://{}'",
             collector.local_addr().unwrap()
