@@ -197,7 +197,7 @@ fn every_feature_has_its_row_and_its_state() {
 
 #[test]
 fn every_invariant_has_its_row() {
-    assert_rows("docs/testing.md", (1..=37).map(|n| format!("I-{n}")));
+    assert_rows("docs/testing.md", (1..=42).map(|n| format!("I-{n}")));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The checkers of the fault harness, checked: runs written by hand, good and bad, and a real one.
 
-use crate::alone;
 use crate::check;
 use crate::support::cluster::Cluster;
 use crate::support::http::{Answer, Client};
@@ -193,7 +192,6 @@ fn write(path: &Path, lines: &[Value]) {
 /// The end-to-end proof that the formats fit: a real cluster keeps its promises, by all checkers.
 #[test]
 fn a_real_run_passes() {
-    let _one = alone();
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).fast().start();
     let book = Book::default();
@@ -274,7 +272,7 @@ fn a_real_run_passes() {
     write(&dir.path().join("sink.ndjson"), &deliveries(&receiver));
     write(&dir.path().join("faults.ndjson"), &faults);
 
-    let verdicts = check::check(dir.path());
+    let verdicts = check::check(dir.path(), check::Clock::Real);
     for verdict in &verdicts {
         println!(
             "{}: ok {}, checked {}, undecided {}\n{}\n",
@@ -387,7 +385,7 @@ fn assert_found(dir: &Path, (file, words, bend, finders): &Bend) {
         false => String::new(),
     };
     fs::write(&path, good.replacen(&format!("{line}\n"), &bent, 1)).unwrap();
-    for verdict in check::check(dir) {
+    for verdict in check::check(dir, check::Clock::Real) {
         let must = finders.contains(&verdict.name);
         assert!(
             !must || !verdict.ok,

@@ -2,23 +2,12 @@
 
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::fault::own_hashes;
 use crate::site::Site;
 use crate::support::http::Client;
-use crate::support::{now_ms, seconds};
+use crate::support::{deadline, now_ms};
 use crate::verdict::Verdict;
-
-/// One leader and all nodes ready: the 15 s that are promised, and what starting costs a debug
-/// build on a busy machine.
-pub const READY_WITHIN: Duration = seconds(45);
-/// What was due, with its retries and time-outs, has ended by then.
-const DRAINED_WITHIN: Duration = seconds(90);
-/// Nobody pauses an application any more, and every schedule is paused.
-const SETTLED_WITHIN: Duration = seconds(20);
-const SERVED_WITHIN: Duration = seconds(15);
-const EQUAL_WITHIN: Duration = seconds(30);
 
 /// The application of the write that shows that the cluster serves.
 pub const APP: &str = "fresh";
@@ -36,7 +25,7 @@ pub fn heal(site: &mut Site, mut settle: impl FnMut(&Site) -> bool) -> Vec<Verdi
     }
     let mut verdicts = Vec::new();
     let began = now_ms();
-    let ready = site.wait(READY_WITHIN, |site| site.is_ready().then_some(()));
+    let ready = site.wait(|site| site.is_ready().then_some(()));
     let leader = site.agreed_leader();
     verdicts.push(said("I-32 one leader", ready, || {
         format!(
@@ -44,15 +33,15 @@ pub fn heal(site: &mut Site, mut settle: impl FnMut(&Site) -> bool) -> Vec<Verdi
             now_ms() - began
         )
     }));
-    let settled = site.wait(SETTLED_WITHIN, |site| settle(site).then_some(()));
+    let settled = site.wait(|site| settle(site).then_some(()));
     verdicts.push(said("schedules and pauses end", settled, || {
         format!("after {} ms", now_ms() - began)
     }));
-    let drained = site.wait(DRAINED_WITHIN, |site| is_drained(site).then_some(()));
+    let drained = site.wait(|site| is_drained(site).then_some(()));
     verdicts.push(said("I-32 due work ends", drained, || {
         format!("after {} ms", now_ms() - began)
     }));
-    let equal = site.wait(EQUAL_WITHIN, |site| equal_hashes(site).transpose());
+    let equal = site.wait(|site| equal_hashes(site).transpose());
     verdicts.push(match equal {
         Some(Ok(count)) => Verdict::of(
             "I-27 equal hashes",
@@ -74,10 +63,10 @@ pub fn heal(site: &mut Site, mut settle: impl FnMut(&Site) -> bool) -> Vec<Verdi
 /// A task goes in through each node, and comes out. The caller has recorded the submits.
 pub fn served(site: &mut Site, ids: &[String]) -> Verdict {
     let began = now_ms();
-    let served = site.wait(SERVED_WITHIN, |site| {
+    let served = site.wait(|site| {
         let leader = site.leader()?;
         let node = site.nodes.iter().find(|node| node.id == leader)?;
-        let mut client = Client::within(node.http, seconds(2));
+        let mut client = Client::within(node.http, deadline());
         let done = ids.iter().all(|id| {
             let answer = client.send("GET", &format!("/v1/tasks/{APP}/{id}"), "", b"");
             answer.is_ok_and(|answer| answer.json()["stage"] == "done")

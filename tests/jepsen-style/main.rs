@@ -12,7 +12,7 @@
 //! `work/call.rs`; what makes a run dishonest, and so fail, in `run.rs`: a fault that could not be
 //! installed, a fault or a kind of operation that never happened.
 //!
-//! * `cargo test --test jepsen-style`: two short, fixed runs.
+//! * `cargo test --test jepsen-style`: three short, fixed runs.
 //! * `just jepsen --minutes 60 --seed 7 --nemesis kill,pause`: a long one.
 //! * `just seeded-bugs`: whether it notices mistakes that are made on purpose.
 
@@ -25,7 +25,9 @@ mod bugs;
 mod chance;
 mod check;
 mod checkers;
+mod clients;
 mod disks;
+mod driver;
 mod fault;
 mod heal;
 mod machine;
@@ -53,7 +55,6 @@ const ASKED: &str = "JEPSEN";
 /// As many runs as are asked for; goes on after one that failed.
 #[track_caller]
 fn hold(options: Options) {
-    let _one = alone();
     let seeds = options.seed..options.seed.saturating_add(options.runs);
     let failed = seeds.filter_map(|seed| {
         hold_one(Options {
@@ -107,11 +108,31 @@ fn fixed(text: &str) {
     hold(Options::parse(text, 1).unwrap());
 }
 
-/// A fault of each family, but for those that purge the log: so the whole log is there to be replayed.
+/// The families of the run that damages storage.
+const STORAGE: [&str; 7] = [
+    "bitrot",
+    "disk",
+    "full-disk",
+    "files",
+    "power",
+    "restart",
+    "clock",
+];
+
 #[test]
-fn a_fault_of_each_family() {
-    let other = ["snapshot", fault::NETNS];
-    let families: Vec<&str> = fault::families().filter(|f| !other.contains(f)).collect();
+fn faults_of_storage_and_clocks() {
+    fixed(&format!(
+        "--seconds 0 --seed 3 --nemesis {}",
+        STORAGE.join(",")
+    ));
+}
+
+/// One fault of every family that the other two runs leave out.
+#[test]
+fn faults_of_networks_load_and_membership() {
+    let elsewhere =
+        |f: &&str| STORAGE.contains(f) || ["snapshot", fault::NETNS, "kill"].contains(f);
+    let families: Vec<&str> = fault::families().filter(|f| !elsewhere(f)).collect();
     fixed(&format!(
         "--seconds 0 --seed 1 --nemesis {}",
         families.join(",")
@@ -137,7 +158,7 @@ fn sums() {
 #[ignore = "judges a folder that it is told"]
 fn again() {
     let folder = std::env::var("JEPSEN_FOLDER").expect("JEPSEN_FOLDER says which folder");
-    let verdicts = check::check(folder.as_ref());
+    let verdicts = check::check(folder.as_ref(), check::Clock::Real);
     let failed = verdicts.iter().filter(|verdict| !verdict.ok).count();
     for verdict in verdicts {
         println!("{} {}: {}", verdict.ok, verdict.name, verdict.text);
@@ -158,12 +179,5 @@ fn long() {
 #[test]
 #[ignore = "breaks the product on purpose, and takes an hour"]
 fn seeded_bugs() {
-    let _one = alone();
     bugs::table(&std::env::var(bugs::ASKED).unwrap_or_default());
-}
-
-/// Serializes the tests of this binary: they share the machine's network and the clients' token.
-fn alone() -> std::sync::MutexGuard<'static, ()> {
-    static LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    LOCK.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }

@@ -121,6 +121,7 @@ fn settings(chance: &mut Chance, purges: bool, is_long: bool) -> Vec<(String, St
     let settings = [
         // Receivers go mad and get well again; who waits for a breaker then is not late for long.
         ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "1s"),
+        ("HOROLOG_FEED_KEEP", "1d"),
         ("HOROLOG_RAFT_TIMING", timing),
         ("HOROLOG_RAFT_SNAPSHOT_ENTRIES", every),
         ("HOROLOG_RAFT_KEPT_ENTRIES", kept),

@@ -21,10 +21,10 @@ pub fn runs() -> PathBuf {
 }
 
 /// A file of NDJSON that many threads write to.
-struct Lines(Mutex<BufWriter<File>>);
+pub struct Lines(Mutex<BufWriter<File>>);
 
 impl Lines {
-    fn create(path: &Path) -> Lines {
+    pub fn create(path: &Path) -> Lines {
         let file = File::create(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         Lines(Mutex::new(BufWriter::new(file)))
     }
@@ -34,7 +34,7 @@ impl Lines {
     }
 
     /// The instant is read under the lock, so that lines stand in order of time.
-    fn write_now(&self, mut line: Value) -> u64 {
+    pub fn write_now(&self, mut line: Value) -> u64 {
         let mut file = self.lock();
         let t = now_us();
         line["t"] = json!(t);
@@ -46,7 +46,7 @@ impl Lines {
         writeln!(self.lock(), "{line}").expect("the run's folder takes lines");
     }
 
-    fn flush(&self) {
+    pub fn flush(&self) {
         self.lock()
             .flush()
             .expect("the run's folder takes the lines");
@@ -171,7 +171,11 @@ impl Deliveries {
 /// The values of a file's lines.
 pub fn read(path: &Path) -> Vec<Value> {
     let text = fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let parsed = text.lines().map(|line| {
+    // A writer may be in the middle of the last line.
+    let complete = text
+        .split_inclusive('\n')
+        .filter(|line| line.ends_with('\n'));
+    let parsed = complete.map(|line| {
         serde_json::from_str(line).unwrap_or_else(|e| panic!("{}: {e}: {line}", path.display()))
     });
     parsed.collect()

@@ -6,13 +6,16 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::chance::Chance;
 use crate::check;
+use crate::clients::Phase;
 use crate::disks::Disk;
+use crate::driver::Driver;
 use crate::fault::{Begun, Kind, NETNS, Trouble};
-use crate::heal::{self, READY_WITHIN};
+use crate::heal;
 use crate::machine::Machine;
 use crate::net::Net;
 use crate::options::Options;
@@ -22,25 +25,19 @@ use crate::report;
 use crate::sink::Sink;
 use crate::site::Site;
 use crate::support::node::binary;
-use crate::support::{now_ms, now_us, schedules, seconds};
+use crate::support::{now_ms, now_us, schedules, skip};
 use crate::verdict::Verdict;
 use crate::wires::Wires;
 use crate::work::{self, Caller, Crew};
 
-/// A new cluster serves by then.
-const FORMED_WITHIN: Duration = seconds(60);
 /// Of each kind of operation at least so many must have been answered well.
 const ANSWERED_MIN: u64 = 3;
-/// A short plan can end before that: clients go on for so long at most.
-const ANSWERED_WITHIN: Duration = seconds(60);
 const OPERATIONS: [&str; 12] = [
     "submit", "cancel", "change", "run", "complete", "read", "list", "bulk", "schedule", "pause",
     "resume", "shards",
 ];
 /// The client that comes when all others have gone.
 const LAST: u64 = 900;
-/// Final looks and fresh writes are tried so often.
-const TRIES: u32 = 5;
 
 /// What came of a run.
 pub struct Outcome {
@@ -81,7 +78,7 @@ pub fn run(plan: &Plan) -> Outcome {
     let mut site = Site::new(&dir, plan, wires, sink.clone(), net);
     let began = now_ms();
     site.nodes.iter_mut().for_each(|node| node.start());
-    let formed = site.wait(FORMED_WITHIN, |site| site.is_ready().then_some(()));
+    let formed = site.wait(|site| site.is_ready().then_some(()));
     assert!(
         formed.is_some(),
         "the cluster did not form; see {}",
@@ -97,22 +94,28 @@ pub fn run(plan: &Plan) -> Outcome {
         site.pressure.clone(),
     );
     let shared = Arc::new(shared);
-    let crew = Crew::start(shared.clone(), Chance::new(work_seed));
+    site.work = Arc::downgrade(&shared);
+    let mut chance = Chance::new(work_seed);
+    let clients = Driver::start(&site, shared.clone(), chance.branch());
+    let crew = Crew::start(shared.clone(), chance);
     let faults = Arc::new(Faults::create(&dir));
     let machine = Machine::watch(faults.clone());
     let mut done = disturb(&mut site, plan, &faults);
-    let _ = site.wait(ANSWERED_WITHIN, |_| {
+    let _ = site.wait(|_| {
         shared.history.flush();
         let history = record::read(&dir.join("history.ndjson"));
-        rare(&history).next().is_none().then_some(())
+        let leased = shared.grants.load(Ordering::Relaxed) >= ANSWERED_MIN;
+        (leased && rare(&history).next().is_none()).then_some(())
     });
+    clients.set_phase(Phase::Drain);
     if let Err(why) = crew.stop() {
         done.failed.push(why);
     }
     let mut last = Caller::new(shared.clone(), LAST, Chance::new(0), Default::default());
     let mut verdicts = heal::heal(&mut site, |site| settle(site, &mut last));
+    clients.finish(&site);
     verdicts.push(look(&mut site, &shared, &mut last));
-    verdicts.push(hear_schedules(&site, &mut last, &dir));
+    verdicts.push(hear_schedules(&mut site, &mut last, &dir));
     drop(last);
     shared.history.flush();
     verdicts.push(honest(
@@ -133,7 +136,7 @@ pub fn run(plan: &Plan) -> Outcome {
     let sink = Arc::into_inner(sink).expect("nobody else has the sink any more");
     verdicts.push(well_called(&sink));
     sink.close();
-    verdicts.extend(check::check(&dir));
+    verdicts.extend(check::check(&dir, check::Clock::Real));
     drop(disks);
     let outcome = Outcome {
         repeat: format!("just jepsen {}", plan.options.shown()),
@@ -175,12 +178,9 @@ fn disturb(site: &mut Site, plan: &Plan, faults: &Faults) -> Done {
     for step in &plan.steps {
         site.pass(Duration::from_millis(step.rest_ms), &[]);
         // Each fault meets a cluster that works.
-        if site
-            .wait(READY_WITHIN, |site| site.is_ready().then_some(()))
-            .is_none()
-        {
+        if site.wait(|site| site.is_ready().then_some(())).is_none() {
             let late = format!(
-                "I-32: before {}: not ready {READY_WITHIN:?} after the last fault ended",
+                "I-32: before {}: not ready after the last fault ended",
                 step.kind.name()
             );
             println!("    {late}");
@@ -228,7 +228,10 @@ fn begin(
         }
         Err(Trouble::Skipped(why)) => {
             if done.skipped.insert(name.clone(), why.clone()).is_none() {
-                println!("    {name} is skipped: {why}");
+                skip(
+                    &format!("{name}: {why}"),
+                    "apt-get install e2fsprogs iproute2 faketime, and run as root",
+                );
             }
             None
         }
@@ -292,11 +295,11 @@ fn settle(site: &Site, caller: &mut Caller) -> bool {
 }
 
 /// Writes down the ledger of every schedule, as each node tells it.
-fn hear_schedules(site: &Site, caller: &mut Caller, dir: &Path) -> Verdict {
+fn hear_schedules(site: &mut Site, caller: &mut Caller, dir: &Path) -> Verdict {
     let mut wrong = Vec::new();
     let doors: Vec<_> = site.doors.read().unwrap().clone();
     for (node, door) in &doors {
-        match (0..TRIES).find_map(|_| work::told(caller, *door)) {
+        match site.wait(|_| work::told(caller, *door)) {
             Some(told) => {
                 fs::write(dir.join(format!("schedules-{node}.json")), told.to_string()).unwrap();
             }
@@ -312,18 +315,19 @@ fn look(site: &mut Site, shared: &Arc<work::Shared>, caller: &mut Caller) -> Ver
     let doors: Vec<_> = site.doors.read().unwrap().clone();
     let mut ids = Vec::new();
     for (node, door) in &doors {
-        for _ in 0..TRIES {
+        ids.extend(site.wait(|_| {
             let id = shared.id("f");
-            if caller.submit_at(*node, *door, heal::APP, &id).is_ok() {
-                ids.push(id);
-                break;
-            }
-        }
+            caller
+                .submit_at(*node, *door, heal::APP, &id)
+                .is_ok()
+                .then_some(id)
+        }));
     }
     let mut verdict = heal::served(site, &ids);
     for (node, door) in &doors {
-        let walked = (0..TRIES).any(|_| work::walk(caller, (*node, *door), None, "&limit=1000"));
-        if !walked {
+        let walked =
+            site.wait(|_| work::walk(caller, (*node, *door), None, "&limit=1000").then_some(()));
+        if walked.is_none() {
             verdict.ok = false;
             verdict.text = format!("node {node} could not be listed");
         }
@@ -362,6 +366,12 @@ fn honest(site: &Site, done: &Done, history: &[Value]) -> Verdict {
         rare(history)
             .map(|(f, count)| format!("only {count} × {f} went well: too few to say anything")),
     );
+    let records = record::read(&site.root.join("clients.ndjson"));
+    for kind in ["grant", "feed", "restore"] {
+        if !records.iter().any(|record| record["type"] == kind) {
+            wrong.push(format!("no {kind} was recorded"));
+        }
+    }
     let counts = answered(history);
     let well = format!(
         "{} faults, {counts:?}, {} skipped",
@@ -465,7 +475,7 @@ fn tidy(dir: &Path) {
 
 impl Caller {
     /// A task that is due now, through this very node.
-    fn submit_at(
+    pub fn submit_at(
         &mut self,
         node: u64,
         door: std::net::SocketAddr,

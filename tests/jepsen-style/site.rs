@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, RwLock, Weak};
 use std::time::Duration;
 
 use crate::chance::Chance;
@@ -15,9 +15,9 @@ use crate::plan::Plan;
 use crate::sink::Sink;
 use crate::support::http::{Answer, Client, TOKEN};
 use crate::support::node::Node;
-use crate::support::{now_ms, pass, seconds};
+use crate::support::{deadline, now_ms, pass, seconds};
 use crate::wires::{Mood, Wires};
-use crate::work::Pressure;
+use crate::work::{self, Caller, Pressure};
 
 /// How many nodes form the cluster.
 pub const FIRST_NODES: u64 = 3;
@@ -28,6 +28,8 @@ const FILTER: &str = "JEPSEN_LOG";
 const DISK_MIB: (u64, u64) = (512, 64);
 /// What the harness itself asks a node must be answered by then.
 const ASK_WITHIN: Duration = seconds(2);
+/// The process number of a fault's operations in the history.
+const FAULT_PROCESS: u64 = 901;
 const LOOK: Duration = Duration::from_millis(50);
 
 /// Where clients find the nodes: behind the wires. It grows when a node is added.
@@ -55,7 +57,9 @@ pub struct Site {
     peers: BTreeMap<u64, SocketAddr>,
     /// Nodes that were removed.
     gone: Vec<u64>,
-    settings: Vec<(String, String)>,
+    /// The workload, once it has started.
+    pub work: Weak<work::Shared>,
+    pub settings: Vec<(String, String)>,
     /// Nodes that ended by themselves although nothing was done to them.
     pub deaths: Vec<String>,
 }
@@ -97,6 +101,7 @@ impl Site {
             net,
             peers: BTreeMap::new(),
             gone: Vec::new(),
+            work: Weak::new(),
             settings: plan.settings.clone(),
             deaths: Vec::new(),
         };
@@ -205,6 +210,12 @@ impl Site {
         self.peers[&id]
     }
 
+    /// A client for a fault that needs operations of its own in the history.
+    pub fn caller(&self, chance: &mut Chance) -> Caller {
+        let work = self.work.upgrade().expect("the workload runs");
+        Caller::new(work, FAULT_PROCESS, chance.branch(), Arc::default())
+    }
+
     pub fn ids(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.id).collect()
     }
@@ -310,13 +321,18 @@ impl Site {
         }
     }
 
-    /// Looks until something is there; `None` when it is not there in time.
-    pub fn wait<T>(
+    /// Polls until `look` returns a value; `None` after the tests' deadline.
+    pub fn wait<T>(&mut self, look: impl FnMut(&mut Site) -> Option<T>) -> Option<T> {
+        self.wait_tolerating(&[], look)
+    }
+
+    /// Like [`Site::wait`], while the `expected` nodes may exit.
+    pub fn wait_tolerating<T>(
         &mut self,
-        within: Duration,
+        expected: &[u64],
         mut look: impl FnMut(&mut Site) -> Option<T>,
     ) -> Option<T> {
-        let end = now_ms() + within.as_millis() as u64;
+        let end = now_ms() + deadline().as_millis() as u64;
         loop {
             if let Some(found) = look(self) {
                 return Some(found);
@@ -324,7 +340,7 @@ impl Site {
             if now_ms() >= end {
                 return None;
             }
-            self.pass(LOOK, &[]);
+            self.pass(LOOK, expected);
         }
     }
 

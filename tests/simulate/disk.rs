@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -33,6 +34,24 @@ impl Disks {
             log: Mutex::default(),
             folder: Arc::default(),
         }
+    }
+
+    /// Disks with the log and the store of a real data directory.
+    pub fn load(dir: &Path) -> io::Result<Disks> {
+        let read = |name: &str| std::fs::read(dir.join(name)).map(SimDisk::holding);
+        let disks = Disks::new();
+        *lock(&disks.log) = Some(read("log.append")?);
+        disks.folder.add("state.redb", read("state/state.redb")?);
+        disks.folder.sync()?;
+        Ok(disks)
+    }
+
+    pub fn remove_log(&mut self) {
+        self.log = Mutex::default();
+    }
+
+    pub fn remove_stores(&mut self) {
+        self.folder = Arc::default();
     }
 
     /// The engine of the log; one that is not there yet is made, whole or not at all.
@@ -191,7 +210,7 @@ impl Folder for Drive {
 #[derive(Default)]
 pub struct Book(Mutex<Pages>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Pages {
     entries: BTreeMap<u64, Entry>,
     /// What the log said was committed when it was last written.
@@ -201,6 +220,10 @@ struct Pages {
 }
 
 impl Book {
+    pub fn copy(&self) -> Book {
+        Book(Mutex::new(lock(&self.0).clone()))
+    }
+
     /// All that this book and the others know to be the log, where they know it.
     pub fn entries(&self, others: &[&Book]) -> Vec<Entry> {
         let (mut entries, doubtful) = {

@@ -5,8 +5,14 @@ use std::io::ErrorKind;
 use horolog::log::sim_disk::Dice;
 
 use crate::disk::End;
-use crate::machine::{CrashPoint, Machine, STEPS};
+use crate::machine::{CrashPoint, Files, Machine, STEPS};
 use crate::wires::Wires;
+
+/// Faults, each with its start and its duration in microseconds.
+pub type Script = Vec<(u64, u64, What)>;
+
+/// How long a node misses writes before another one loses files.
+const LAG_US: u64 = 1_000_000;
 
 /// What can go wrong. The names are those of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +37,13 @@ pub enum What {
     Leads(u64),
     /// A node is to own nothing for a while.
     Drains(u64),
+    /// Writes block until the fault ends, also across restarts, as they do on a real full disk.
+    DiskFull(u64),
+    /// The node is killed and restarts without these files.
+    LosesFiles(u64, Files),
+    /// All nodes are killed when a worker next receives a lease, which leaves that lease in the
+    /// tail of the log that a restarted node has not applied yet.
+    KillAfterLease,
 }
 
 impl What {
@@ -54,6 +67,9 @@ impl What {
             What::Crash(..) => "power lost at a step",
             What::Leads(_) => "lead moved",
             What::Drains(_) => "drained",
+            What::DiskFull(_) => crate::check::full_disk::FAULT,
+            What::LosesFiles(..) => "files lost",
+            What::KillAfterLease => "kill after a lease",
         }
     }
 
@@ -66,6 +82,8 @@ impl What {
             What::Parted(ways, _) | What::Slow(ways, _) | What::Bends(ways) => {
                 ways.iter().flat_map(|(from, to)| [*from, *to]).collect()
             }
+            What::DiskFull(n) | What::LosesFiles(n, _) => vec![*n],
+            What::KillAfterLease => Vec::new(),
             What::Cut(one, other) => vec![*one, *other],
         };
         nodes.sort_unstable();
@@ -91,7 +109,7 @@ impl What {
             0 => End::Killed,
             _ => End::PowerLost,
         };
-        let what = match dice.below(108) {
+        let what = match dice.below(120) {
             0..12 => What::Ends(ends, vec![one]),
             12..15 => What::Ends(ends, (1..=nodes).collect()),
             15..18 => What::Ends(ends, (1..=nodes).filter(|n| *n != one).collect()),
@@ -122,13 +140,30 @@ impl What {
             89..91 => What::Fails(one, dice.below(40_000), ErrorKind::Other),
             91..100 => What::Crash(one, crash_point(dice)),
             100..104 => What::Leads(one),
-            _ => What::Drains(one),
+            104..108 => What::Drains(one),
+            108..111 => What::DiskFull(one),
+            111..116 => What::LosesFiles(one, Files::ALL[dice.below(4) as usize]),
+            _ => What::KillAfterLease,
         };
         let lasts = match what {
             What::Ends(..) | What::Stops(_) | What::Crash(..) => 50_000 + lasts / 2,
             _ => lasts,
         };
         (what, lasts)
+    }
+
+    /// This fault, with others that make it dangerous. Before a node loses files, a second node
+    /// misses some writes. The third, which then has their only other copy, stays down for `lasts`.
+    pub fn script(self, at_us: u64, lasts: u64) -> Script {
+        let What::LosesFiles(node, _) = self else {
+            return vec![(at_us, lasts, self)];
+        };
+        let kill = |offset: u64| What::Ends(End::Killed, vec![1 + (node + offset) % 3]);
+        vec![
+            (at_us, LAG_US, kill(0)),
+            (at_us + LAG_US, lasts, kill(1)),
+            (at_us + LAG_US, lasts, self),
+        ]
     }
 
     /// What of it is the network's and the clocks'; the rest is the world's, which owns processes.
@@ -157,6 +192,7 @@ impl What {
                 machines[at(n)].stand_still(until_us, *asleep);
             }
             (What::Clock(n, us), _) => machines[at(n)].set_offset(if on { *us } else { -5_000 }),
+            (What::DiskFull(n), _) => machines[at(n)].set_disk_full(on),
             (What::Stalls(n), true) => machines[at(n)].stall(until_us),
             (What::Crash(n, point), true) => machines[at(n)].arm(*point),
             (What::Crash(n, _), false) => machines[at(n)].disarm(),

@@ -3,30 +3,35 @@
 //! A process is a runtime of its own, of one thread and with a clock that stands. Each tick lets it
 //! go on by a millisecond; to end it is to drop it, with every task in it, wherever these are.
 
+mod log;
+mod request;
+mod storage;
+
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
 use horolog::api::{self, Api, ApiSettings};
 use horolog::executor::{BreakerSettings, Guard, Hold, Settings};
+use horolog::feed::{Feed, Keep};
+use horolog::log::Identity;
 use horolog::log::sim_disk::Dice;
-use horolog::log::{Identity, LogFault, LogStore, Step, Writer};
 use horolog::model::{Clock, Level, Span};
 use horolog::node::{Part, SystemClock};
 use horolog::raft::{
     Cadence, Options, Origin, Retention, Runner, ScrubPace, Timing, Watch, Watermark, WeakCluster,
 };
 use tokio::runtime::{Builder, RngSeed, Runtime};
-use tokio::sync::Notify;
 use tokio::time::Instant;
-use tower::ServiceExt;
 
-use crate::disk::{Book, Disks, End, Scribe};
+use crate::disk::{Book, Disks, End};
 use crate::sink::Sink;
 use crate::wires::Wires;
+
+pub use request::{Answer, exchange, exchange_bytes};
+pub use storage::Files;
 
 /// The instant at which every run begins, in microseconds since 1970.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;
@@ -78,6 +83,7 @@ pub struct Shared {
     offset_us: AtomicI64,
     /// Whatever blocks takes until then.
     stalled_until_us: AtomicU64,
+    disk_full: AtomicBool,
     dice: Mutex<Dice>,
     armed: Mutex<Option<CrashPoint>>,
     /// The step for which the power was last made to go.
@@ -91,6 +97,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
+    /// The real directory, which holds the identity and the change feed.
+    pub fn dir(&self) -> PathBuf {
+        self.site.dir.join(format!("node-{}", self.id))
+    }
+
     /// How long something takes that blocks.
     fn takes(&self, most_us: u64) -> Duration {
         let stalled = self.stalled_until_us.load(Ordering::Relaxed);
@@ -142,6 +153,9 @@ impl Runner for Later {
         tokio::spawn(async move {
             #[allow(clippy::disallowed_methods)] // What it takes.
             tokio::time::sleep(shared.takes(5_000)).await;
+            if STEPS.contains(&what) {
+                shared.wait_for_space().await;
+            }
             shared.begins(what, &disks);
             work();
         });
@@ -178,6 +192,7 @@ pub struct Machine {
     pub book: Arc<Book>,
     /// While no process runs.
     disks: Option<Disks>,
+    intact: Option<storage::Intact>,
     pub life: Option<Life>,
     /// It stands still until then: its process is stopped (false) or the machine sleeps (true).
     still: Option<(u64, bool)>,
@@ -193,6 +208,7 @@ impl Machine {
             offset_us: AtomicI64::new(-(dice.below(BEHIND_MAX_US) as i64)),
             stalled_until_us: AtomicU64::new(0),
             dice: Mutex::new(Dice::new(dice.roll())),
+            disk_full: AtomicBool::new(false),
             armed: Mutex::new(None),
             sprung: Mutex::new(None),
             steps: Mutex::default(),
@@ -202,6 +218,7 @@ impl Machine {
             shared: Arc::new(shared),
             book: Arc::default(),
             disks: Some(Disks::new()),
+            intact: None,
             life: None,
             still: None,
             incarnation: u128::from(dice.roll()) << 64 | u128::from(dice.roll()),
@@ -286,6 +303,9 @@ impl Machine {
             }
             tokio::time::sleep_until(until).await;
         });
+        if self.is_up() {
+            self.intact = None;
+        }
     }
 
     pub fn is_up(&self) -> bool {
@@ -346,41 +366,6 @@ impl Machine {
     }
 }
 
-/// An answer of the API, as it would have come over the wire.
-pub struct Answer {
-    pub status: u16,
-    pub decided: Option<u64>,
-    pub body: serde_json::Value,
-}
-
-/// One exchange with the API of a node.
-pub async fn exchange(
-    router: &Router,
-    (method, path, body): (&str, &str, Option<&serde_json::Value>),
-) -> Answer {
-    let request = http::Request::builder().method(method).uri(path);
-    let request = match body {
-        Some(body) => request
-            .header("content-type", "application/json")
-            .body(Body::from(body.to_string())),
-        None => request.body(Body::empty()),
-    };
-    let request = request.expect("a request of ours is well-formed");
-    let Ok(response) = router.clone().oneshot(request).await;
-    let decided = response.headers().get("horolog-index");
-    let decided = decided.and_then(|index| index.to_str().ok()?.parse().ok());
-    let status = response.status().as_u16();
-    let bytes = axum::body::to_bytes(response.into_body(), usize::MAX).await;
-    let body = bytes
-        .ok()
-        .and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    Answer {
-        status,
-        decided,
-        body: body.unwrap_or_default(),
-    }
-}
-
 /// The clock of a machine: the product's, over what the machine says.
 fn clock(shared: &Arc<Shared>) -> Arc<dyn Clock> {
     let shared = shared.clone();
@@ -402,7 +387,7 @@ async fn process(
 ) -> anyhow::Result<()> {
     let site = shared.site.clone();
     let id = shared.id;
-    let dir = site.dir.join(format!("node-{id}"));
+    let dir = shared.dir();
     let known = Identity::load(&dir)?;
     let identity = match known {
         Some(known) => Identity {
@@ -418,7 +403,14 @@ async fn process(
     };
     identity.store(&dir)?;
     let clock = clock(&shared);
-    let log = open_log(&shared, &book, &disks)?;
+    let log = log::open_log(&shared, &book, &disks)?;
+    let keep = Keep {
+        age: Span::hours(24),
+        bytes: 1 << 30,
+    };
+    let feed = Feed::open(&dir.join("feed"), keep)?;
+    // Ends the writer thread, whose timing no seed controls. Checkpoints still write the files.
+    feed.close();
     let list = (1..=site.nodes).map(|id| (id, id.to_string()));
     let told = face.fault.clone();
     let options = Options {
@@ -452,7 +444,7 @@ async fn process(
             after: Span::seconds(8),
         },
         app_rate: 0,
-        feed: None,
+        feed: Some(feed),
         level: Level::NEWEST,
         // What is free on the machine that simulates must not show.
         disk: Watermark::Bytes(0),
@@ -493,49 +485,4 @@ async fn process(
     *lock(&face.part) = Some(part);
     let _ = face.router.set(router);
     Ok(())
-}
-
-/// Opens the log, with a task that steps its writer.
-fn open_log(
-    shared: &Arc<Shared>,
-    book: &Arc<Book>,
-    disks: &Arc<Disks>,
-) -> Result<LogStore, LogFault> {
-    let (shared, disks) = (shared.clone(), disks.clone());
-    let engine = disks.engine()?;
-    if shared.site.disks_lie {
-        disks.each().iter().for_each(|disk| disk.sync_is_noop());
-    }
-    let for_engine = shared.clone();
-    let told = move |step: &'static str| for_engine.begins(step, &disks);
-    let scribe = Scribe {
-        engine,
-        book: book.clone(),
-        told: Box::new(told),
-    };
-    let (log, writer) = LogStore::stepped(Box::new(scribe))?;
-    let bounds = log.bounds();
-    let first = bounds.purged.map_or(0, |purged| purged.index + 1);
-    let next = bounds.last.map_or(0, |last| last.index + 1);
-    book.found(log.read(first..next, usize::MAX)?, next);
-    let work = Arc::new(Notify::new());
-    let bell = work.clone();
-    log.on_work(move || bell.notify_one());
-    tokio::spawn(write(shared, writer, work));
-    Ok(log)
-}
-
-/// The writer's thread, as a task.
-async fn write(shared: Arc<Shared>, mut writer: Writer, work: Arc<Notify>) {
-    loop {
-        match writer.step() {
-            Step::Wrote => {}
-            Step::Idle => {
-                work.notified().await;
-                #[allow(clippy::disallowed_methods)] // What a sync takes.
-                tokio::time::sleep(shared.takes(2_000)).await;
-            }
-            Step::Over => return,
-        }
-    }
 }

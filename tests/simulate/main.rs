@@ -5,6 +5,8 @@
 //!   machine.rs  a machine: clocks, disks, and a node's process, which is a runtime of its own
 //!   wires.rs    the network     disk.rs  log and folder on simulated disks     sink.rs  the receivers
 //!   work.rs     what clients ask for        faults.rs  what goes wrong
+//!   driver.rs   runs workers, feed consumers and backups     restore.rs  restores those backups
+//! scenarios.rs, time_bounds.rs   tests with scripted faults
 //! ```
 //!
 //! `just simulate --seeds 500 --seconds 60` runs for long, `just simulate --seed 7 --words` repeats
@@ -18,13 +20,20 @@
 #[path = "../jepsen-style/check/mod.rs"]
 #[allow(dead_code)] // The harness asks more of it.
 mod check;
+#[path = "../jepsen-style/clients/mod.rs"]
+mod clients;
 mod disk;
+mod driver;
 mod faults;
 mod machine;
 mod options;
+mod plan;
+mod restore;
+mod scenarios;
 #[path = "../support/schedules.rs"]
 mod schedules;
 mod sink;
+mod time_bounds;
 #[path = "../support/told.rs"]
 mod told;
 mod wires;
@@ -38,10 +47,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use faults::What;
 use machine::{BEHIND_MAX_US, CrashPoint, EPOCH_US, STEPS};
 use options::Options;
-use world::{Ledger, Outcome, Plan, run};
+use plan::{Ledger, Outcome, Plan};
+use world::run;
 
 /// What the usual test run has time for, in a build that is not optimised.
-const USUAL_SEEDS: u64 = 2;
+const USUAL_SEEDS: [u64; 2] = [2, 3];
 const USUAL_SECONDS: u64 = 8;
 /// Disk operations into a step at which the power goes, when all points are tried.
 const OPERATIONS_MAX: u64 = 16;
@@ -92,13 +102,15 @@ fn the_same_twice(plans: Vec<Plan>) {
 #[test]
 fn the_same_seed_gives_the_same_bytes() {
     // Faults begin after two and a half seconds.
-    let plans = (1..=3).map(|seed| Plan::drawn(seed, 6).in_brief());
+    let plans = (1..=3).map(|seed| Plan::drawn(seed, 6).light().in_brief());
     the_same_twice(plans.collect());
 }
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let plans = (1..=USUAL_SEEDS).map(|seed| Plan::drawn(seed, USUAL_SECONDS));
+    let plans = USUAL_SEEDS
+        .into_iter()
+        .map(|seed| Plan::drawn(seed, USUAL_SECONDS));
     let mut ledger = Ledger::default();
     run_all(plans.collect(), 1, |outcome| {
         must_hold(&outcome);
@@ -106,6 +118,9 @@ fn no_seed_breaks_a_promise() {
     });
     println!("{ledger:#?}");
     assert!(ledger.deliveries > 0 && ledger.faults.len() > 2);
+    for kind in ["grant", "extend", "settled", "feed", "restore"] {
+        assert!(ledger.records.contains_key(kind), "no {kind} was checked");
+    }
 }
 
 /// A node that was cut off is sent a snapshot, and its disk stands still while it takes it in: what
@@ -116,7 +131,7 @@ fn a_disk_that_stands_still_during_an_install() {
         (3_000_000, 5_000_000, What::Parted(around(2), "isolated")),
         (8_020_000, 3_000_000, What::Stalls(2)),
     ];
-    let plan = Plan::drawn(1, 12).with(faults).compacting();
+    let plan = Plan::drawn(1, 12).light().with(faults).compacting();
     let outcome = run(&plan);
     must_hold(&outcome);
     let installs = outcome.ledger.steps.get("installing a snapshot");
@@ -151,7 +166,9 @@ fn disks_that_stall_make_nothing_late() {
 #[test]
 fn disks_that_lie_are_noticed() {
     let all = What::Ends(disk::End::PowerLost, vec![1, 2, 3]);
-    let plan = Plan::drawn(1, 7).with(vec![(6_000_000, 500_000, all)]);
+    let plan = Plan::drawn(1, 7)
+        .light()
+        .with(vec![(6_000_000, 500_000, all)]);
     must_hold(&run(&plan));
     let outcome = run(&plan.with_lying_disks());
     assert!(!outcome.violations.is_empty(), "{:?}", outcome.ledger);

@@ -64,6 +64,16 @@ pub fn calm(due_ms: u64) -> Value {
     plain("calm", &due_ms.to_string(), due_ms, "ok")
 }
 
+/// A task that must be delivered while a disk is full.
+pub fn probe(due_ms: u64) -> Value {
+    plain(
+        crate::check::full_disk::APP,
+        &due_ms.to_string(),
+        due_ms,
+        "ok",
+    )
+}
+
 /// Where runs of schedules go.
 fn receiver(script: &str) -> String {
     format!("http://{}.example/{script}", schedules::GROUP)
@@ -74,7 +84,7 @@ fn path(app: &str, id: &str, rest: &str) -> String {
 }
 
 impl Ask {
-    fn of(f: &'static str, app: &str, id: &str, asked: Value) -> Ask {
+    pub fn of(f: &'static str, app: &str, id: &str, asked: Value) -> Ask {
         let (method, rest, body) = match f {
             "cancel" => ("DELETE", "", None),
             "change" => ("PATCH", "", Some(asked.clone())),
@@ -151,8 +161,11 @@ impl Ask {
 }
 
 impl Work {
-    pub fn new(mut dice: Dice) -> Work {
-        let pace_us = 30_000 + dice.below(120_000);
+    pub fn new(mut dice: Dice, light: bool) -> Work {
+        let pace_us = match light {
+            true => 200_000,
+            false => 30_000 + dice.below(120_000),
+        };
         Work {
             dice,
             next: 0,
@@ -206,6 +219,8 @@ impl Work {
         if !self.scheduled {
             self.scheduled = true;
             self.create_schedules(now_us, wall_ms);
+            // Even the shortest run gives the list checker something to check.
+            self.add(now_us + 400_000, Ask::list("jobs", 50));
         }
         match self.dice.below(100) {
             0..38 => self.plain(now_us, wall_ms),

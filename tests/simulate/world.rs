@@ -4,6 +4,8 @@
 //! two seconds of peace ─► work and faults ─► all faults end ─► until all that is due has ended ─► checks
 //! ```
 
+mod timeline;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -18,11 +20,15 @@ use horolog::state::State;
 use serde_json::{Value, json};
 
 use crate::check::{self, Verdict};
+use crate::clients::Phase;
 use crate::disk::{Book, End};
+use crate::driver::Driver;
 use crate::faults::What;
 use crate::machine::{Answer, EPOCH_US, Machine, Site, Truth, exchange};
+use crate::plan::{Ledger, Outcome, Plan};
+use crate::restore;
 use crate::schedules;
-use crate::sink::{Came, Sink};
+use crate::sink::Sink;
 use crate::told::{shown, told};
 use crate::wires::Wires;
 use crate::work::{Ask, Work};
@@ -45,141 +51,6 @@ const COMPARE_EVERY_US: u64 = 500_000;
 const PAGES_MAX: usize = 100;
 /// What a node tells of its schedules when all is quiet has come within this.
 const TOLD_WITHIN_US: u64 = 10_000_000;
-
-/// What is simulated.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub seed: u64,
-    /// Of work and faults.
-    pub lasts_us: u64,
-    /// `None`: faults are drawn. Else these, each with its beginning and its length.
-    pub faults: Option<Vec<(u64, u64, What)>>,
-    /// `None`: work is drawn. Else these are submitted, once there is a leader.
-    pub tasks: Option<Vec<Value>>,
-    /// Checkpoints and purges come often, whatever the seed says.
-    pub compacts: bool,
-    /// Disks say that they have synced, and have not.
-    pub disks_lie: bool,
-    /// It ends when its time is over: nothing is healed and nothing is judged.
-    pub brief: bool,
-    /// What happens is told in words, and a run that fails leaves its folder behind.
-    pub words: bool,
-}
-
-impl Plan {
-    /// A plan of which the seed says everything but its length.
-    pub fn drawn(seed: u64, seconds: u64) -> Plan {
-        Plan {
-            seed,
-            lasts_us: seconds * 1_000_000,
-            faults: None,
-            tasks: None,
-            compacts: false,
-            disks_lie: false,
-            brief: false,
-            words: false,
-        }
-    }
-
-    /// The same with these faults.
-    pub fn with(self, faults: Vec<(u64, u64, What)>) -> Plan {
-        Plan {
-            faults: Some(faults),
-            ..self
-        }
-    }
-
-    /// The same with nothing to do but these tasks.
-    pub fn with_tasks(self, tasks: Vec<Value>) -> Plan {
-        Plan {
-            tasks: Some(tasks),
-            ..self
-        }
-    }
-
-    pub fn compacting(self) -> Plan {
-        Plan {
-            compacts: true,
-            ..self
-        }
-    }
-
-    pub fn with_lying_disks(self) -> Plan {
-        Plan {
-            disks_lie: true,
-            ..self
-        }
-    }
-
-    pub fn in_brief(self) -> Plan {
-        Plan {
-            brief: true,
-            ..self
-        }
-    }
-
-    pub fn in_words(self) -> Plan {
-        Plan {
-            words: true,
-            ..self
-        }
-    }
-}
-
-/// What was done, for the ledger.
-#[derive(Clone, Debug, Default)]
-pub struct Ledger {
-    pub simulated_us: u64,
-    pub faults: BTreeMap<&'static str, u64>,
-    /// Steps in whose middle the power went.
-    pub crashes: BTreeMap<&'static str, u64>,
-    pub steps: BTreeMap<&'static str, u64>,
-    pub operations: BTreeMap<String, u64>,
-    pub deliveries: u64,
-    pub entries: u64,
-    pub starts: u64,
-    pub compared: u64,
-    pub undecided: u64,
-    pub checked: u64,
-    /// Changes of who leads and who owns that were answered well, by their path.
-    pub changed: BTreeMap<&'static str, u64>,
-}
-
-impl Ledger {
-    pub fn add(&mut self, other: &Ledger) {
-        self.simulated_us += other.simulated_us;
-        for (to, from) in [
-            (&mut self.faults, &other.faults),
-            (&mut self.crashes, &other.crashes),
-            (&mut self.steps, &other.steps),
-            (&mut self.changed, &other.changed),
-        ] {
-            from.iter()
-                .for_each(|(name, n)| *to.entry(*name).or_default() += n);
-        }
-        for (name, n) in &other.operations {
-            *self.operations.entry(name.clone()).or_default() += n;
-        }
-        self.deliveries += other.deliveries;
-        self.entries += other.entries;
-        self.starts += other.starts;
-        self.compared += other.compared;
-        self.undecided += other.undecided;
-        self.checked += other.checked;
-    }
-}
-
-/// What came of a run.
-pub struct Outcome {
-    pub seed: u64,
-    pub seconds: u64,
-    pub violations: Vec<String>,
-    pub ledger: Ledger,
-    /// Every delivery.
-    pub came: Vec<Came>,
-    /// Everything that happened, in order, if it was asked for.
-    pub words: String,
-}
 
 /// Lines of what happened.
 struct Trace(Option<String>);
@@ -210,6 +81,7 @@ struct World {
     machines: Vec<Machine>,
     dice: Dice,
     work: Work,
+    clients: Driver,
     trace: Trace,
     ledger: Ledger,
     violations: Vec<String>,
@@ -274,7 +146,7 @@ impl World {
         };
         let site = Site {
             nodes: 3,
-            timing,
+            timing: plan.timing.unwrap_or(timing),
             cadence,
             scrub: ScrubPace {
                 every: Span::seconds(15),
@@ -290,7 +162,8 @@ impl World {
         let machines = machines.collect();
         World {
             machines,
-            work: Work::new(Dice::new(dice.roll())),
+            work: Work::new(Dice::new(dice.roll()), plan.light),
+            clients: Driver::new(site.truth.clone()),
             dice,
             trace: Trace(plan.words.then(String::new)),
             ledger: Ledger::default(),
@@ -322,40 +195,6 @@ impl World {
         self.stamp_us
     }
 
-    fn go(&mut self, plan: &Plan) {
-        let mut to_come = plan.faults.clone();
-        let mut tasks = plan.tasks.clone();
-        let mut next_fault_us = PEACE_US;
-        while self.now_us() < plan.lasts_us {
-            self.tick();
-            let now_us = self.now_us();
-            let asks = match &mut tasks {
-                None => self.work.at(now_us, (EPOCH_US + now_us) / 1_000),
-                Some(_) if now_us < PEACE_US => Vec::new(),
-                Some(tasks) => tasks.drain(..).map(Ask::submit).collect(),
-            };
-            for ask in asks {
-                let node = 1 + self.dice.below(self.site.nodes);
-                self.ask(node, ask);
-            }
-            if let Some(to_come) = &mut to_come {
-                for (_, lasts, what) in to_come
-                    .extract_if(.., |(at, ..)| *at <= now_us)
-                    .collect::<Vec<_>>()
-                {
-                    self.begin(what, lasts);
-                }
-            } else if now_us >= next_fault_us {
-                let (what, lasts) = What::draw(&mut self.dice, self.site.nodes);
-                self.begin(what, lasts);
-                next_fault_us = now_us + self.dice.below(5_000_000);
-            }
-        }
-        if !plan.brief {
-            self.heal();
-        }
-    }
-
     fn tick(&mut self) {
         let now_us = self.now_us() + TICK_US;
         self.site.truth.set(now_us);
@@ -372,6 +211,7 @@ impl World {
             self.machines[at].tick();
             self.collect(at);
         }
+        self.clients.tick(&self.machines);
         if now_us.is_multiple_of(COMPARE_EVERY_US) {
             self.compare();
         }
@@ -420,11 +260,16 @@ impl World {
             *self.ledger.crashes.entry(step).or_default() += 1;
             self.finish(at, End::PowerLost, "the power went in a step");
         } else if let Some(why) = fault {
-            if self.sabotaged.get(&id) != Some(&true) {
+            let refused = self.machines[at].lacks_files();
+            if !refused && self.sabotaged.get(&id) != Some(&true) {
                 self.violations
                     .push(format!("{now_us} us: node {id} ended by itself: {why}"));
             }
             self.finish(at, End::Killed, &why);
+            if refused {
+                self.ledger.refusals += 1;
+                self.machines[at].put_files_back();
+            }
         } else if ended {
             self.finish(at, End::Killed, "stopped");
         }
@@ -463,6 +308,10 @@ impl World {
                     self.starts.insert(*id, now_us + lasts);
                     self.finish((*id - 1) as usize, *end, "a fault");
                 }
+            }
+            What::LosesFiles(id, files) => {
+                self.finish((*id - 1) as usize, End::Killed, "a fault");
+                self.machines[(*id - 1) as usize].lose(*files);
             }
             What::Stops(id) => self.machines[(*id - 1) as usize].stop(),
             What::Fails(id, ..) => drop(self.sabotaged.insert(*id, true)),
@@ -616,6 +465,7 @@ impl World {
             machine.disarm();
         }
         self.work.end();
+        self.clients.set_phase(Phase::Drain);
         self.site.sink.recover();
         // Ids of fresh tasks, and the node each was submitted to. Whoever was asked before there was
         // a leader may have refused: so until one of every node's has come.
@@ -660,6 +510,10 @@ impl World {
                     && self.is_drained()
                     && self.is_equal()
                 {
+                    self.clients.set_phase(Phase::Stop);
+                    while !self.clients.is_done() {
+                        self.tick();
+                    }
                     self.compare();
                     self.hear_schedules();
                     return;
@@ -824,6 +678,17 @@ impl World {
             std::fs::write(run.join(name), text).expect("the folder takes it");
         };
         let lines = |values: &[Value]| values.iter().map(Value::to_string).collect::<Vec<_>>();
+        let mut records = self.clients.take_records();
+        for backup in self.clients.take_backups() {
+            records.push(restore::drill(&self.site, &backup, &mut self.dice));
+        }
+        for record in &records {
+            let kind = record["type"].as_str().unwrap_or_default();
+            *self.ledger.records.entry(kind.to_owned()).or_default() += 1;
+        }
+        let records = lines(&records);
+        records.iter().for_each(|line| self.trace.note(line));
+        write("clients.ndjson", records);
         let came = self.site.sink.came();
         self.ledger.deliveries = came.len() as u64;
         let lines_of = came.iter().map(|came| came.line().to_string());
@@ -856,7 +721,7 @@ impl World {
         }
         let verdicts = match plan.brief {
             true => Vec::new(),
-            false => check::check(&run),
+            false => check::check(&run, check::Clock::Simulated),
         };
         for Verdict {
             name,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
-use super::Verdict;
+use super::{Clock, Verdict};
 
 /// When the run begins, in milliseconds.
 const START: u64 = 1_800_000_000_000;
@@ -40,6 +40,8 @@ pub struct Build {
     pub history: Vec<Value>,
     pub sink: Vec<Value>,
     pub faults: Vec<Value>,
+    pub clients: Vec<Value>,
+    pub real_time: bool,
     pub log: Vec<Value>,
     /// Another log of node 2.
     pub other: Option<Vec<Value>>,
@@ -98,6 +100,12 @@ impl Build {
         }));
     }
 
+    pub fn record(&mut self, kind: &str, t: u64, mut record: Value) {
+        record["type"] = json!(kind);
+        record["t"] = json!(us(t));
+        self.clients.push(record);
+    }
+
     pub fn fault(&mut self, what: &str, from: u64, to: u64) {
         for (phase, t) in [("begin", from), ("end", to)] {
             let line = json!({ "t": us(t), "what": what, "nodes": [1], "phase": phase });
@@ -141,6 +149,7 @@ impl Build {
         fs::write(dir.join("history.ndjson"), lines(&self.history)).unwrap();
         fs::write(dir.join("sink.ndjson"), lines(&self.sink)).unwrap();
         fs::write(dir.join("faults.ndjson"), lines(&self.faults)).unwrap();
+        fs::write(dir.join("clients.ndjson"), lines(&self.clients)).unwrap();
         if let Some(told) = &self.told {
             fs::write(dir.join("schedules-1.json"), told.to_string()).unwrap();
         }
@@ -163,7 +172,12 @@ impl Build {
     pub fn verdicts(&self) -> Vec<Verdict> {
         let dir = tempfile::tempdir().unwrap();
         self.write(dir.path());
-        super::check(dir.path())
+        let clock = if self.real_time {
+            Clock::Real
+        } else {
+            Clock::Simulated
+        };
+        super::check(dir.path(), clock)
     }
 
     pub fn verdict(&self, name: &str) -> Verdict {

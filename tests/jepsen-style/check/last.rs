@@ -57,6 +57,7 @@ fn logged(model: &Model) -> BTreeMap<Key, Last> {
         index: task.index,
         waits_for: (!task.is_final()).then_some(task.at),
         delivered: match model.attempt(&task.key, task.fence) {
+            Some(attempt) if attempt.queued => Delivered::No,
             Some(attempt) if task.stage == "done" && attempt.ending == Ending::Done => {
                 Delivered::Fence(task.fence)
             }
@@ -80,7 +81,7 @@ fn walked(run: &Run, walk: &Op) -> End {
     let completed: BTreeSet<&Key> = run
         .ops
         .iter()
-        .filter(|op| op.f == "complete")
+        .filter(|op| op.f == "complete" || op.asked["target"]["queue"].is_string())
         .filter_map(|op| op.key.as_ref())
         .collect();
     let in_bulk = |op: &&Op| op.f == "bulk" && op.asked["action"] == "done";

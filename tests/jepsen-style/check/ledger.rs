@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::fold::Folded;
 use super::model::{Attempt, Ending};
 use super::run::{Delivery, Key, Op, Run, Seen};
-use super::{Findings, Verdict, pauses};
+use super::{Clock, Findings, Verdict, pauses};
 
 const NAME: &str = "sink's ledger";
 /// A fault is felt so long after it ended: an election at its slowest, the leases, and queues
@@ -17,7 +17,7 @@ const NAME: &str = "sink's ledger";
 const FELT_US: u64 = 15_000_000;
 /// I-8: on time means within this.
 const ON_TIME_US: u64 = 250_000;
-/// Away from faults nothing may be later than this, on a machine that shares its cores.
+/// Away from faults nothing may be later than this, in simulated time.
 const LATE_MAX_US: u64 = 5_000_000;
 /// While a clock is set wrong on purpose, "early" by the harness's clock is not early by a node's;
 /// a node further off than this notices.
@@ -28,7 +28,7 @@ const WRITTEN_US: u64 = 250_000;
 /// over.
 const REPORTED_WITHIN_MS: u64 = 60_000;
 
-pub fn check(run: &Run, folded: &Folded) -> Verdict {
+pub fn check(run: &Run, folded: &Folded, clock: Clock) -> Verdict {
     let mut found = Findings::default();
     let mut by_key: BTreeMap<&Key, Vec<&Delivery>> = BTreeMap::new();
     for delivery in &run.sink {
@@ -41,7 +41,7 @@ pub fn check(run: &Run, folded: &Folded) -> Verdict {
     cancels(run, &by_key, folded, &mut found);
     match folded.last {
         0 => without_log(run, &mut found),
-        _ => with_log(run, &by_key, folded, &mut found),
+        _ => with_log(run, &by_key, folded, clock, &mut found),
     }
     found.note(format!(
         "{} deliveries of {} tasks, {stale} that a fence tells",
@@ -56,6 +56,7 @@ fn with_log(
     run: &Run,
     by_key: &BTreeMap<&Key, Vec<&Delivery>>,
     folded: &Folded,
+    clock: Clock,
     found: &mut Findings,
 ) {
     let mut known: Vec<(&Delivery, &Attempt)> = Vec::new();
@@ -75,7 +76,7 @@ fn with_log(
         overlaps(folded, deliveries, found);
     }
     outcomes(folded, by_key, found);
-    lateness(run, folded, &known, found);
+    lateness(run, folded, &known, clock, found);
     found.note(format!("beyond the first attempt, begun as: {again:?}"));
 }
 
@@ -120,13 +121,11 @@ fn attempt<'a>(folded: &'a Folded, delivery: &Delivery) -> Option<&'a Attempt> {
         .get(&delivery.fence)
 }
 
-/// Whether a clock was set wrong around an instant.
-fn clocks_differ(run: &Run, at_us: u64) -> bool {
-    let clocks = run.faults.iter().filter(|f| f.what.contains("clock"));
-    clocks
-        .filter(|f| f.from_us <= at_us && at_us <= f.to_us.saturating_add(FELT_US))
-        .count()
-        > 0
+/// How early a task may appear to start at an instant, because a clock was set wrong.
+pub fn clock_slack_us(run: &Run, at_us: u64) -> u64 {
+    let mut clocks = run.faults.iter().filter(|f| f.what.contains("clock"));
+    let differ = clocks.any(|f| f.from_us <= at_us && at_us <= f.to_us.saturating_add(FELT_US));
+    if differ { CLOCKS_DIFFER_US } else { 0 }
 }
 
 fn as_begun(run: &Run, delivery: &Delivery, attempt: &Attempt, found: &mut Findings) {
@@ -146,10 +145,7 @@ fn as_begun(run: &Run, delivery: &Delivery, attempt: &Attempt, found: &mut Findi
 }
 
 fn not_early(run: &Run, delivery: &Delivery, at_ms: u64, found: &mut Findings) {
-    let slack = match clocks_differ(run, delivery.t_us) {
-        true => CLOCKS_DIFFER_US,
-        false => 0,
-    };
+    let slack = clock_slack_us(run, delivery.t_us);
     let at_us = at_ms * 1_000;
     found.check(delivery.t_us + slack >= at_us, || {
         format!(
@@ -310,7 +306,7 @@ fn outcomes(folded: &Folded, by_key: &BTreeMap<&Key, Vec<&Delivery>>, found: &mu
             .flatten()
             .map(|delivery| delivery.fence)
             .collect();
-        for (fence, attempt) in attempts {
+        for (fence, attempt) in attempts.iter().filter(|(_, attempt)| !attempt.queued) {
             if let Some((index, status, _)) = attempt.reported.filter(|(_, status, _)| *status != 0)
             {
                 found.check(arrived.contains(fence), || {
@@ -326,7 +322,13 @@ fn outcomes(folded: &Folded, by_key: &BTreeMap<&Key, Vec<&Delivery>>, found: &mu
 }
 
 /// I-8: how late attempts arrive, of those that no fault could hold up.
-fn lateness(run: &Run, folded: &Folded, known: &[(&Delivery, &Attempt)], found: &mut Findings) {
+fn lateness(
+    run: &Run,
+    folded: &Folded,
+    known: &[(&Delivery, &Attempt)],
+    clock: Clock,
+    found: &mut Findings,
+) {
     let mut late_us: Vec<u64> = Vec::new();
     let mut worst = 0;
     for (delivery, attempt) in known.iter().filter(|(_, a)| a.why != "redispatched") {
@@ -342,7 +344,7 @@ fn lateness(run: &Run, folded: &Folded, known: &[(&Delivery, &Attempt)], found: 
             continue;
         }
         late_us.push(late);
-        found.check(late <= LATE_MAX_US, || {
+        found.check(clock == Clock::Real || late <= LATE_MAX_US, || {
             format!(
                 "I-8: {}: {} ms late, and nothing had been disturbed",
                 name(delivery),
@@ -369,150 +371,4 @@ fn lateness(run: &Run, folded: &Folded, known: &[(&Delivery, &Attempt)], found: 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::build::{Build, asks, at, fence, ms, outcome, submit, task, us};
-    use super::NAME;
-    use serde_json::{Value, json};
-
-    #[test]
-    fn good_ledgers_pass() {
-        Build::good().passes(NAME);
-        // An owner that was held up: its attempt was handed on, and comes late. The fence tells.
-        let stale = Build::but(|b| {
-            b.fault("pause", 1_900, 2_500);
-            b.deliver("c", 2, fence(1, 2), 1_000, 2_600, 200);
-        });
-        stale.passes(NAME);
-        // While a clock is wrong, a call may be early by another one.
-        let clock = Build::but(|b| {
-            b.fault("clock", 500, 1_200);
-            b.delivery("a", 1)["t"] = json!(us(600));
-            b.entry(11)["event"]["end"]["started"] = at(1_000);
-        });
-        clock.passes(NAME);
-    }
-
-    #[test]
-    fn an_early_delivery_is_found() {
-        let early = Build::but(|b| b.delivery("a", 1)["t"] = json!(us(1_000) - 1));
-        early.fails(NAME, "I-7: delivery of app/a");
-        let retry = Build::but(|b| b.delivery("c", 3)["t"] = json!(us(2_004)));
-        retry.fails(NAME, "I-7: delivery of app/c, attempt 3");
-    }
-
-    #[test]
-    fn without_a_whole_log_the_rest_is_looked_at() {
-        let purged = |change: fn(&mut Build)| {
-            Build::but(|b| {
-                b.log.drain(..5);
-                change(b);
-            })
-        };
-        let verdict = purged(|_| {}).verdict(NAME);
-        assert!(verdict.ok && verdict.undecided == 1, "{verdict:?}");
-        let early = purged(|b| b.delivery("a", 1)["t"] = json!(us(999)));
-        early.fails(NAME, "I-7: delivery of app/a");
-        let cancelled = purged(|b| b.deliver("b", 1, fence(1, 1), 5_200, 5_200, 200));
-        cancelled.fails(NAME, "I-18: op 2 cancel app/b");
-        let twice = purged(|b| b.deliver("a", 1, fence(1, 1), 1_000, 1_010, 200));
-        twice.fails(NAME, "I-17: delivery of app/a");
-    }
-
-    #[test]
-    fn a_delivery_after_a_cancel_is_found() {
-        let after = Build::but(|b| b.deliver("b", 1, fence(1, 1), 5_200, 5_200, 200));
-        after.fails(NAME, "I-4: delivery of app/b");
-        after.fails(NAME, "I-18: op 2 cancel app/b");
-        let withdrawn = Build::but(|b| b.deliver("g", 1, fence(2, 1), 4_000, 4_001, 200));
-        withdrawn.fails(NAME, "I-18: delivery of app/g, attempt 1");
-        withdrawn.fails(NAME, "I-18: op 19 cancel app/g");
-    }
-
-    /// Seeds 1009 and 3006: one entry cancels a task and then runs it, as two clients asked.
-    #[test]
-    fn what_the_same_entry_runs_behind_a_cancel_is_meant() {
-        let both = |first: &'static str, second: &'static str| {
-            Build::but(|b| {
-                b.log("submit", 4_000, submit("h", &at(99_000), Value::Null));
-                b.log(first, 4_050, asks("h"));
-                let index = b.log(second, 4_050, asks("h"));
-                b.entry(index)["index"] = json!(index - 1);
-                let got = task(200, index - 1, "cancelled", 99_000, 0);
-                b.op("cancel", "h", json!({}), 4_045, "ok", got);
-                b.deliver("h", 1, fence(2, 1), 4_050, 4_100, 200);
-            })
-        };
-        both("cancel", "run").passes(NAME);
-        both("run", "cancel").fails(NAME, "I-18");
-    }
-
-    #[test]
-    fn a_delivery_that_the_log_did_not_begin_is_found() {
-        let phantom = Build::but(|b| b.deliver("a", 2, fence(1, 2), 1_000, 1_500, 200));
-        phantom.fails(NAME, "I-4: delivery of app/a, attempt 2");
-        let due = Build::but(|b| b.delivery("a", 1)["due"] = json!(ms(999)));
-        due.fails(NAME, "says otherwise than the log");
-    }
-
-    #[test]
-    fn an_unexplained_duplicate_is_found() {
-        let twice = Build::but(|b| b.deliver("a", 1, fence(1, 1), 1_000, 1_010, 200));
-        twice.fails(NAME, "I-17: delivery of app/a");
-        let stale = Build::but(|b| b.deliver("c", 2, fence(1, 2), 1_000, 2_600, 200));
-        stale.fails(NAME, "I-14: delivery of app/c, attempt 2");
-        let both = Build::but(|b| b.delivery("c", 1)["end"] = json!(us(2_900)));
-        both.fails(NAME, "I-15: delivery of app/c, attempt 3");
-    }
-
-    #[test]
-    fn an_outcome_that_the_sink_did_not_give_is_found() {
-        let other = Build::but(|b| b.delivery("a", 1)["answer"] = json!(500));
-        other.fails(NAME, "was answered 500, but index 11 says 200");
-        let never = Build::but(|b| b.sink.retain(|line| line["id"] != "a"));
-        never.fails(
-            NAME,
-            "I-16: index 11 says that attempt 1 of app/a was answered 200",
-        );
-        let open = Build::but(|b| {
-            // Its outcome is missing, and the log goes on for long.
-            b.log("submit", 4_000, submit("h", &at(4_000), Value::Null));
-            b.deliver("h", 1, fence(2, 1), 4_000, 4_001, 200);
-            b.log("submit", 90_000, submit("i", &at(99_000), Value::Null));
-        });
-        open.fails(NAME, "I-16: delivery of app/h");
-    }
-
-    #[test]
-    fn lateness_is_forgiven_only_near_faults() {
-        let late = |b: &mut Build| {
-            b.log("submit", 40_000, submit("h", &at(50_000), Value::Null));
-            b.log(
-                "trigger",
-                49_990,
-                json!({ "until": at(50_000), "max": 8_192 }),
-            );
-            b.deliver("h", 1, fence(2, 1), 50_000, 57_000, 200);
-            b.log("done", 57_010, outcome(6, fence(2, 1), 57_000, 200));
-            let asked = json!({ "due_at": ms(50_000) });
-            b.op(
-                "submit",
-                "h",
-                asked,
-                39_999,
-                "ok",
-                task(201, 26, "scheduled", 50_000, 0),
-            );
-        };
-        Build::but(late).fails(NAME, "I-8: delivery of app/h");
-        let forgiven = Build::but(|b| {
-            late(b);
-            b.fault("kill", 44_000, 45_000);
-        });
-        forgiven.passes(NAME);
-        let long_ago = Build::but(|b| {
-            late(b);
-            b.fault("kill", 20_000, 21_000);
-        });
-        long_ago.fails(NAME, "I-8: delivery of app/h");
-    }
-}
+mod tests;

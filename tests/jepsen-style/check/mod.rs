@@ -12,6 +12,11 @@
 //!             └─► occurrences.rs ──────► schedules.rs (5) every occurrence has one outcome, the right one
 //!                                        pauses.rs    a paused application is not called
 //!                                        sets.rs      each shard of a set is handed out once
+//!                 holds.rs ────────────► leases.rs    one lease holder per task
+//!                                        limits.rs    concurrency limits of queues and keys
+//!                                        feed.rs      no gap, duplicate or disagreement in the feed
+//!                                        backups.rs   a restore yields the state at the backup's index
+//!                                        full_disk.rs deliveries continue while one disk is full
 //! ```
 //!
 //! # The folder
@@ -22,6 +27,7 @@
 //! |---|---|
 //! | `history.ndjson` | `{"op":N,"type":"invoke"\|"ok"\|"fail"\|"unknown","process":P,"node":K,"f":…,"t":…,"app":…,"id":…,"value":{…}}` |
 //! | `sink.ndjson` | `{"t":…,"app":…,"id":…,"attempt":N,"fence":N,"due":ms,"answer":status,"end":…}`, a delivery |
+//! | `clients.ndjson` | `{"t":…,"type":…,…}`, a record of a worker, a feed consumer or a restore; see `clients/`. Optional |
 //! | `faults.ndjson` | `{"t":…,"what":"kill","nodes":[…],"phase":"begin"\|"end","detail":…}` |
 //! | `log-<node>.ndjson` | the output of `horolog log export --with-payloads` |
 //! | `status-<node>.json` | `{"cluster": /v1/cluster, "stats": /v1/stats}`, read when all was quiet |
@@ -37,9 +43,15 @@
 //! walk: `tasks`, each with `app`, `id` and the same members. An operation that was not answered
 //! is `unknown`, or never ends. The fault `none` disturbs nothing.
 
+mod backups;
+mod feed;
 mod fold;
+pub mod full_disk;
+mod holds;
 mod last;
+mod leases;
 mod ledger;
+mod limits;
 mod linear;
 mod listing;
 mod model;
@@ -57,6 +69,14 @@ mod words;
 mod build;
 
 use std::path::Path;
+
+/// The clock that a run used. Upper time bounds apply only to simulated time, because real time
+/// depends on the load of the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clock {
+    Real,
+    Simulated,
+}
 
 /// What one checker says.
 #[derive(Clone, Debug)]
@@ -133,7 +153,7 @@ impl Findings {
 }
 
 /// Runs every checker over a folder.
-pub fn check(dir: &Path) -> Vec<Verdict> {
+pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     let (run, found) = run::Run::load(dir);
     let folded = fold::fold(&run);
     let mut verdicts = vec![
@@ -142,16 +162,30 @@ pub fn check(dir: &Path) -> Vec<Verdict> {
         linear::check(&run),
         listing::check(&run, &folded),
         total::check(&run, &folded),
-        ledger::check(&run, &folded),
+        ledger::check(&run, &folded, clock),
     ];
     if schedules::concerns(&run) {
-        verdicts.push(schedules::check(&run, &folded));
+        verdicts.push(schedules::check(&run, &folded, clock));
     }
     if pauses::concerns(&folded) {
         verdicts.push(pauses::check(&run, &folded));
     }
     if sets::concerns(&run) {
         verdicts.push(sets::check(&run, &folded));
+    }
+    let has = |kind| run.records(kind).next().is_some();
+    if has("grant") {
+        verdicts.push(leases::check(&run, &folded));
+        verdicts.push(limits::check(&run, &folded));
+    }
+    if has("feed") || has("feed-stuck") {
+        verdicts.push(feed::check(&run, &folded));
+    }
+    if has("restore") {
+        verdicts.push(backups::check(&run, &folded));
+    }
+    if full_disk::probes(&run).next().is_some() {
+        verdicts.push(full_disk::check(&run, clock));
     }
     verdicts
 }

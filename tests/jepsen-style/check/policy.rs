@@ -18,18 +18,27 @@ pub struct Policy {
     pub timeout: u64,
     pub accept_timeout: u64,
     pub expires_at: Option<u64>,
+    /// The queue and the key of a task that workers lease.
+    pub queue: Option<String>,
+    pub queue_key: Option<String>,
 }
 
 impl Policy {
     /// Reads `spec` of an exported event; what is absent has its documented default.
     pub fn of(spec: &Value) -> Policy {
         let retry = &spec["retry"];
+        let work = &spec["target"]["queue"];
         Policy {
+            queue: work["queue"].as_str().map(str::to_owned),
+            queue_key: work["key"].as_str().map(str::to_owned),
             attempts: retry["attempts"].as_u64().unwrap_or(3),
             backoff: retry["backoff"].clone(),
             jitter_milli: retry["jitter_milli"].as_u64().unwrap_or(100),
             max_age: span(&retry["max_age"]),
-            timeout: span(&spec["target"]["http"]["timeout"]).unwrap_or(10_000),
+            timeout: match work.is_object() {
+                true => span(&work["timeout"]).unwrap_or(3_600_000),
+                false => span(&spec["target"]["http"]["timeout"]).unwrap_or(10_000),
+            },
             accept_timeout: span(&spec["accept_timeout"]).unwrap_or(3_600_000),
             expires_at: instant(&spec["expires_at"]),
         }

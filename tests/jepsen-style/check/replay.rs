@@ -523,7 +523,7 @@ mod tests {
         let path = dir.path().join("status-3.json");
         let text = std::fs::read_to_string(&path).unwrap().replace("aa", "bb");
         std::fs::write(&path, text).unwrap();
-        let verdicts = super::super::check(dir.path());
+        let verdicts = super::super::check(dir.path(), super::super::Clock::Real);
         let replay = verdicts.iter().find(|v| v.name == NAME).unwrap();
         assert!(
             !replay.ok && replay.text.contains("I-27: at index 20"),

@@ -124,6 +124,8 @@ pub struct Run {
     /// In the order of arrival.
     pub sink: Vec<Delivery>,
     pub faults: Vec<Fault>,
+    /// Records of workers, feed consumers and restores.
+    pub clients: Vec<Value>,
     pub logs: BTreeMap<u64, Vec<Line>>,
     pub status: BTreeMap<u64, Value>,
     /// Ledgers of schedules, and their audit, as nodes told them in the end.
@@ -140,6 +142,10 @@ impl Run {
             faults: faults(&lines(&dir.join("faults.ndjson"), &mut found), &mut found),
             ..Run::default()
         };
+        let clients = dir.join("clients.ndjson");
+        if clients.exists() {
+            run.clients = lines(&clients, &mut found);
+        }
         let names = fs::read_dir(dir).into_iter().flatten().flatten();
         for path in names.map(|entry| entry.path()) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -162,6 +168,13 @@ impl Run {
             }
         }
         (run, found)
+    }
+
+    /// The client records of one type.
+    pub fn records(&self, kind: &'static str) -> impl Iterator<Item = &Value> {
+        self.clients
+            .iter()
+            .filter(move |record| record["type"] == kind)
     }
 
     /// Whether something was broken at any time between two instants.

@@ -1,4 +1,4 @@
-//! Instants and durations as the outer contract writes them.
+//! Instants, durations and other values as the outer contract writes them.
 
 use serde_json::Value;
 
@@ -45,6 +45,29 @@ pub fn span(value: &Value) -> Option<u64> {
         rest = &rest[letters..];
     }
     (!text.is_empty()).then_some(total)
+}
+
+/// A string; empty for any other value.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// A number, which fencing tokens write as a string; 0 for any other value.
+pub fn number(value: &Value) -> u64 {
+    value
+        .as_u64()
+        .or_else(|| text(value).parse().ok())
+        .unwrap_or(0)
+}
+
+/// An array; empty for any other value.
+pub fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The `app` and `id` fields of an object.
+pub fn task_key(task: &Value) -> (String, String) {
+    (text(&task["app"]).to_owned(), text(&task["id"]).to_owned())
 }
 
 #[cfg(test)]

@@ -172,7 +172,7 @@ fn meaning(
 }
 
 /// The directory itself stays: it may be a file system of its own.
-fn empty(dir: &Path) -> std::io::Result<()> {
+pub(super) fn empty(dir: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
@@ -183,14 +183,18 @@ fn empty(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
+pub(super) fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         match entry.file_type()?.is_dir() {
             true => copy_dir(&entry.path(), &target)?,
-            false => fs::copy(entry.path(), target).map(|_| ())?,
+            false => {
+                fs::copy(entry.path(), &target)?;
+                // A power cut may follow.
+                fs::File::open(target)?.sync_all()?;
+            }
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use serde_json::json;
 use std::fs::File;
+use std::path::Path;
 
 use super::{Begun, Trouble};
 use crate::chance::Chance;
@@ -13,6 +14,7 @@ use crate::site::Site;
 /// What a full disk is filled with, bytes.
 const LARGEST: u64 = 64 << 20;
 const SMALLEST: u64 = 1 << 10;
+pub(super) const FILLER: &str = "filler";
 
 /// The disk of a node.
 fn disk(site: &mut Site, node: u64) -> Result<&mut Disk, Trouble> {
@@ -25,21 +27,25 @@ fn there(site: &mut Site, node: u64) -> Result<&mut Disk, String> {
     site.disks.get_mut(&node).ok_or("it has no disk".into())
 }
 
-pub fn full(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    let filler = disk(site, victim)?.path().join("filler");
-    let failed = |e: std::io::Error| Trouble::Failed(e.to_string());
-    let file = File::create(&filler).map_err(failed)?;
-    let (mut at, mut piece) = (0, LARGEST);
+/// Grows a file until its disk is full, and returns its size.
+pub(super) fn fill(path: &Path) -> std::io::Result<u64> {
+    let file = File::options().create(true).append(true).open(path)?;
+    let (mut at, mut piece) = (file.metadata()?.len(), LARGEST);
     // Large pieces first, then what still fits.
     while piece >= SMALLEST {
         match fallocate(&file, FallocateFlags::empty(), at, piece) {
             Ok(()) => at += piece,
             Err(Errno::NOSPC) => piece /= 2,
-            Err(error) => return Err(failed(error.into())),
+            Err(error) => return Err(error.into()),
         }
     }
-    let filled = file.metadata().map_err(failed)?.len();
+    Ok(at)
+}
+
+pub fn full(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
+    let victim = site.victim(chance);
+    let filler = disk(site, victim)?.path().join(FILLER);
+    let filled = fill(&filler).map_err(|e| Trouble::Failed(e.to_string()))?;
     let detail = json!({ "leader": site.leader(), "filled": filled });
     let mut begun = Begun::new(vec![victim], detail, move |site| {
         // For good: a power cut that follows must not bring it back.

@@ -38,6 +38,7 @@ pub fn greedy(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
     let before = sent();
     site.pressure.let_greedy(true);
     Ok(Begun::new(vec![], json!(null), move |site| {
+        site.wait(|_| (sent().0 > before.0).then_some(()));
         site.pressure.let_greedy(false);
         let now = sent();
         let (taken, refused) = (now.0 - before.0, now.1 - before.1);

@@ -7,12 +7,8 @@ use super::{Begun, Trouble};
 use crate::chance::Chance;
 use crate::site::Site;
 use crate::support::http::Client;
-use crate::support::{now_ms, pass, seconds};
+use crate::support::{deadline, now_ms, pass};
 
-/// A change of membership must have come about by then.
-const DONE_WITHIN: Duration = seconds(40);
-/// One request may take so long: it answers when it is done.
-const ANSWERED_WITHIN: Duration = seconds(20);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// Its role, as a node sees it.
@@ -35,7 +31,7 @@ fn ask_another(
         .nodes
         .iter()
         .filter(|node| node.id != id && node.runs());
-    let mut client = Client::within(others.next()?.http, ANSWERED_WITHIN);
+    let mut client = Client::within(others.next()?.http, deadline());
     let text = body.to_string();
     let text = if body.is_null() { "" } else { &text };
     let answer = client.send(method, path, "application/json", text.as_bytes());
@@ -54,7 +50,7 @@ fn start_another(site: &mut Site) -> (u64, String) {
 
 fn take_in(site: &mut Site, id: u64, peer: &str) -> Result<(), String> {
     let body = json!({ "id": id, "peer": peer, "promote": true });
-    let taken = site.wait(DONE_WITHIN, |site| {
+    let taken = site.wait(|site| {
         if matches!(role(site, id, id).as_deref(), Some("follower" | "leader")) {
             return Some(());
         }
@@ -62,7 +58,7 @@ fn take_in(site: &mut Site, id: u64, peer: &str) -> Result<(), String> {
         ask_another(site, id, "POST", "/v1/cluster/nodes", &body);
         None
     });
-    taken.ok_or(format!("node {id} was not a voter within {DONE_WITHIN:?}"))
+    taken.ok_or(format!("node {id} was not a voter at the deadline"))
 }
 
 pub fn add(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
@@ -81,7 +77,7 @@ pub fn remove(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
     let detail = json!({ "comes": id, "goes": goes, "leader": site.leader() });
     Ok(Begun::new(vec![goes, id], detail, move |site| {
         let path = format!("/v1/cluster/nodes/{goes}");
-        let end = now_ms() + DONE_WITHIN.as_millis() as u64;
+        let end = now_ms() + deadline().as_millis() as u64;
         // It may end by itself as soon as it hears of it.
         loop {
             let answered = ask_another(site, goes, "DELETE", &path, &Value::Null);
@@ -90,7 +86,7 @@ pub fn remove(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
                 break;
             }
             if now_ms() > end {
-                return Err(format!("node {goes} was not gone within {DONE_WITHIN:?}"));
+                return Err(format!("node {goes} was not gone at the deadline"));
             }
             pass(LOOK);
         }
@@ -108,7 +104,7 @@ pub fn replace(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
     Ok(Begun::new(vec![dead, id], detail, move |site| {
         let path = format!("/v1/cluster/nodes/{dead}/replace");
         let body = json!({ "id": id, "peer": peer });
-        let replaced = site.wait(DONE_WITHIN, |site| {
+        let replaced = site.wait(|site| {
             let is_in = matches!(role(site, id, id).as_deref(), Some("follower" | "leader"));
             if is_in && role(site, id, dead).is_none() {
                 return Some(());
@@ -118,7 +114,7 @@ pub fn replace(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
             None
         });
         replaced.ok_or(format!(
-            "node {id} was not in the place of node {dead} within {DONE_WITHIN:?}"
+            "node {id} was not in the place of node {dead} at the deadline"
         ))?;
         site.forget(dead);
         Ok(json!("replaced"))
@@ -139,7 +135,7 @@ pub fn lead(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
     let detail = json!({ "from": was, "to": to, "answered": said });
     Ok(Begun::new(vec![to], detail, move |site| {
         // Who does not take it in time leaves it to the one before: then there is an election.
-        match site.wait(DONE_WITHIN, |site| site.agreed_leader()) {
+        match site.wait(|site| site.agreed_leader()) {
             Some(leader) => Ok(json!({ "leads": leader })),
             None => Err("nobody leads".into()),
         }
@@ -151,13 +147,13 @@ pub fn drain(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
     let id = *chance.pick(&site.running());
     let ask = move |site: &mut Site, drain: bool| {
         let body = json!({ "node": id, "drain": drain });
-        site.wait(DONE_WITHIN, |site| {
+        site.wait(|site| {
             let answered = ask_another(site, id, "POST", "/v1/cluster/drain", &body);
             answered.filter(|(status, _)| *status == 200).map(drop)
         })
     };
     let drained = ask(site, true);
-    let why = format!("node {id} owned shards still after {DONE_WITHIN:?}");
+    let why = format!("node {id} owned shards still at the deadline");
     drained.ok_or(Trouble::Failed(why))?;
     Ok(Begun::new(vec![id], json!("owns nothing"), move |site| {
         let back = ask(site, false).map(|()| json!("may own again"));

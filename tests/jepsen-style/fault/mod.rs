@@ -7,6 +7,8 @@ mod bitrot;
 pub use bitrot::own_hashes;
 pub mod clock;
 mod disk;
+mod files;
+mod full_disk;
 mod load;
 mod members;
 mod netns;
@@ -18,6 +20,7 @@ mod wire;
 use serde_json::Value;
 
 use crate::chance::Chance;
+use crate::check::full_disk::FAULT as FULL_DISK;
 use crate::site::Site;
 
 /// Why a fault is not there.
@@ -106,6 +109,7 @@ impl Kind {
     }
 }
 
+const BRIEF: (u64, u64) = (100, 500);
 const SHORT: (u64, u64) = (1_000, 3_000);
 /// Longer than the nodes of a `fast` cluster need to elect another leader.
 const MIDDLE: (u64, u64) = (1_500, 4_000);
@@ -127,7 +131,7 @@ const fn kind(family: &'static str, what: &'static str, hold_ms: (u64, u64), beg
 }
 
 /// Need nodes with disks of their own.
-pub const DISKS: [&str; 2] = ["disk", "power"];
+pub const DISKS: [&str; 3] = ["disk", FULL_DISK, "power"];
 /// Needs nodes in namespaces of their own, where they speak past the wires.
 pub const NETNS: &str = "netns";
 /// Need the wires between nodes.
@@ -139,6 +143,7 @@ pub const FAULTS: &[Kind] = &[
     kind("kill", "one", SHORT, processes::kill_one),
     kind("kill", "minority", MIDDLE, processes::kill_minority),
     kind("kill", "all", SHORT, processes::kill_all),
+    kind("restart", "after-lease", BRIEF, processes::kill_after_lease),
     kind("pause", "leader", MIDDLE, processes::pause_leader),
     kind("pause", "any", MIDDLE, processes::pause_any),
     Kind {
@@ -174,6 +179,13 @@ pub const FAULTS: &[Kind] = &[
     kind("disk", "full", MIDDLE, disk::full),
     kind("disk", "stalled", MIDDLE, disk::stalled),
     kind("disk", "errors", MIDDLE, disk::errors),
+    // Each time doubles the size of the log.
+    Kind {
+        once: true,
+        ..kind(FULL_DISK, "stays", BRIEF, full_disk::stays)
+    },
+    kind("files", "log", BRIEF, files::log),
+    kind("files", "any", BRIEF, files::any),
     kind("power", "one", SHORT, disk::power_one),
     kind("power", "all", SHORT, disk::power_all),
     kind("receiver", "evil", MIDDLE, receiver::evil),

@@ -18,9 +18,12 @@ fn cut(site: &mut Site, (nodes, ways): Shape) -> Result<Begun, Trouble> {
     }
     let detail = json!({ "leader": site.leader(), "cut": ways });
     site.wires.set(ways, Mood::Cut);
-    Ok(Begun::new(nodes, detail, |site| match site.wires.clear() {
-        0 => Err("nothing was kept from passing".into()),
-        held => Ok(json!({ "held": held })),
+    Ok(Begun::new(nodes, detail, |site| {
+        site.wait(|site| site.wires.has_hit().then_some(()));
+        match site.wires.clear() {
+            0 => Err("nothing was kept from passing".into()),
+            held => Ok(json!({ "held": held })),
+        }
     }))
 }
 

@@ -1,10 +1,14 @@
 //! kill -9 and restart; SIGSTOP and SIGCONT.
 
+use rustix::process::Signal;
 use serde_json::json;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use super::{Begun, Trouble};
 use crate::chance::Chance;
 use crate::site::Site;
+use crate::support::deadline;
 
 /// `kill -9`, and another start when it ends.
 fn kill(site: &mut Site, nodes: Vec<u64>) -> Begun {
@@ -36,6 +40,25 @@ pub fn kill_minority(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trou
 
 pub fn kill_all(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
     let nodes = site.running();
+    Ok(kill(site, nodes))
+}
+
+/// Kills all nodes as soon as a worker receives a lease. That leaves the lease in the tail of the
+/// log, which a restarted node has not applied yet.
+pub fn kill_after_lease(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
+    let work = site.work.upgrade().expect("the workload runs");
+    let grants = || work.grants.load(Ordering::Relaxed);
+    let (before, start) = (grants(), Instant::now());
+    while grants() == before {
+        if start.elapsed() > deadline() {
+            return Err(Trouble::Failed("no worker receives a lease".into()));
+        }
+        std::thread::sleep(Duration::from_micros(200));
+    }
+    let nodes = site.running();
+    for id in &nodes {
+        site.node(*id).signal(Signal::KILL);
+    }
     Ok(kill(site, nodes))
 }
 

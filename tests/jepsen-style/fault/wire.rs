@@ -1,15 +1,11 @@
 //! Bytes that come late, never, in part, or changed.
 
 use serde_json::json;
-use std::time::Duration;
 
 use super::{Begun, Trouble};
 use crate::chance::Chance;
 use crate::site::Site;
 use crate::wires::{CLIENTS, Mood};
-
-/// A mood lasts so much longer when it was done to nothing yet.
-const HIT_WITHIN: Duration = Duration::from_secs(10);
 
 /// Sets a mood; when it ends it must have been done to something.
 fn set(
@@ -22,7 +18,7 @@ fn set(
     site.wires.set(ways, mood);
     Ok(Begun::new(nodes, detail, |site| {
         // What befalls a few of the chunks needs some to pass.
-        site.wait(HIT_WITHIN, |site| site.wires.has_hit().then_some(()));
+        site.wait(|site| site.wires.has_hit().then_some(()));
         match site.wires.clear() {
             0 => Err("it was done to nothing".into()),
             hits => Ok(json!({ "chunks": hits })),

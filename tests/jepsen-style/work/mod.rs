@@ -73,6 +73,8 @@ pub struct Shared {
     pub doors: Doors,
     pub sink: Arc<Sink>,
     pub pressure: Arc<Pressure>,
+    /// Leases that workers have received.
+    pub grants: AtomicU64,
     stop: AtomicBool,
     known: Mutex<VecDeque<(String, String)>>,
     groups: Mutex<VecDeque<String>>,
@@ -88,6 +90,7 @@ impl Shared {
             doors,
             sink,
             pressure,
+            grants: AtomicU64::new(0),
             stop: AtomicBool::new(false),
             known: Mutex::default(),
             groups: Mutex::default(),

@@ -94,6 +94,13 @@ impl Model {
             return (kind, 412, false);
         }
         let (mut to, fence) = (table(kind, task.stage), task.fence);
+        // No owner is asked about a queue task, and a leased one can be cancelled.
+        if task.policy.queue.is_some() {
+            to = match (kind, task.stage) {
+                ("cancel", "running") => "cancelled",
+                _ => to.trim_start_matches("withdraw "),
+            };
+        }
         // What an owner withdrew counts while that attempt is about to begin.
         if event["withdrawn"].is_u64() && task.stage != "triggered" && kind != "run" {
             return (kind, 409, true);

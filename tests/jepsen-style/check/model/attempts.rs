@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use super::super::words::{instant, span};
-use super::{Attempt, Ending, Model, Place, first, shard};
+use super::{Attempt, Ending, Model, Place, first};
 
 /// One trigger folds no more.
 const TRIGGER_MAX: u64 = 8_192;
 /// How long after a callback's time-out its outcome is given up.
-const OUTCOME_GRACE_MS: u64 = 30_000;
+pub(super) const OUTCOME_GRACE_MS: u64 = 30_000;
 /// How much further ahead another node's clock is believed.
 const CLOCK_TRUST_MS: u64 = 1_000;
 
@@ -131,10 +131,12 @@ impl Model {
         };
         attempt.reported = Some(report);
         let attempt = attempt.clone();
-        if !expired {
+        // The lease checker decides whether a worker started early.
+        if !expired && !attempt.queued {
             self.not_early(at, seq, &attempt, instant(&end["started"]).unwrap_or(0));
         }
-        if attempt.ending == Ending::Withdrawn {
+        // A worker may settle a task that was cancelled while it held the lease.
+        if attempt.ending == Ending::Withdrawn && !attempt.queued {
             let (app, id) = &self.tasks[&seq].key;
             self.wrong.push(format!(
                 "I-18: index {}: attempt {} of {app}/{id} was withdrawn, and ends as {kind}",
@@ -227,8 +229,8 @@ impl Model {
     pub(super) fn begin(&mut self, at: Place, seq: u64, why: &'static str, instant: u64) {
         let task = &self.tasks[&seq];
         let key = task.key.clone();
-        let epoch = self.epochs.get(&shard(&key)).copied().unwrap_or(0);
-        let owner = self.owners.get(&shard(&key)).copied().unwrap_or(0);
+        let epoch = self.epochs.get(&task.shard()).copied().unwrap_or(0);
+        let owner = self.owners.get(&task.shard()).copied().unwrap_or(0);
         let attempt = task.attempt + 1;
         let fence = (epoch << 32) | attempt;
         self.edit(at, seq, |task| {
@@ -249,6 +251,7 @@ impl Model {
             index: at.index,
             now: at.now,
             why,
+            queued: self.tasks[&seq].policy.queue.is_some(),
             ending: Ending::Open,
             reported: None,
         };

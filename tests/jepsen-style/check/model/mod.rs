@@ -9,6 +9,7 @@
 
 mod asked;
 mod attempts;
+mod leases;
 mod schedules;
 mod sets;
 mod table;
@@ -62,6 +63,8 @@ pub struct Attempt {
     pub now: u64,
     /// `triggered`, `run` or `redispatched`.
     pub why: &'static str,
+    /// It waits in a queue for a worker, instead of being delivered.
+    pub queued: bool,
     pub ending: Ending,
     /// A report of it, in time or too late: log index, HTTP status, time queued at the target.
     pub reported: Option<(u64, u64, u64)>,
@@ -87,6 +90,13 @@ pub struct Task {
 }
 
 impl Task {
+    /// All tasks of a queue share the shard of its name.
+    fn shard(&self) -> u64 {
+        match &self.policy.queue {
+            Some(queue) => xxhash_rust::xxh3::xxh3_64(queue.as_bytes()) % SHARDS,
+            None => shard(&self.key),
+        }
+    }
     fn is_open(&self) -> bool {
         matches!(self.stage, "triggered" | "running")
     }
@@ -149,6 +159,8 @@ pub struct Model {
     pub versions: BTreeMap<Key, Vec<Seen>>,
     /// By task and fence.
     pub attempts: BTreeMap<Key, BTreeMap<u64, Attempt>>,
+    /// By task and fence.
+    pub leases: BTreeMap<(Key, u64), leases::Lease>,
     /// Answers to callers' events, by log index and task.
     pub answers: BTreeMap<(u64, Key), Vec<Answer>>,
     /// Tasks and verbs for which an owner was asked to withdraw an attempt.
@@ -176,6 +188,9 @@ impl Model {
             "trigger" => self.trigger(at, event),
             "started" => self.started(at, event),
             "accepted" | "done" | "failed" => self.ended(kind, at, event),
+            "lease" => self.lease(at, event),
+            // It adds to the history of a task, and does not change the task.
+            "progress" => {}
             "assign" => self.assign(at, event),
             "again" => self.again(at, event),
             "retire" => self.retire(event),
@@ -219,6 +234,14 @@ impl Model {
         self.attempts.get(key)?.get(&fence)
     }
 
+    /// The state of a task after a log entry.
+    pub fn version_at(&self, key: &Key, index: u64) -> Option<&Seen> {
+        self.versions
+            .get(key)?
+            .iter()
+            .rfind(|version| version.index <= index)
+    }
+
     // Owners, and the end.
 
     fn assign(&mut self, at: Place, event: &Value) {
@@ -231,6 +254,7 @@ impl Model {
         let open = self.tasks.iter().filter(|(_, task)| task.is_open());
         let open = open.filter(|(seq, task)| {
             shards.contains(&shard(&task.key))
+                && task.policy.queue.is_none()
                 && task.owner == former(task)
                 && !kept.contains(&(**seq, task.fence))
         });

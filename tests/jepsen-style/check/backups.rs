@@ -1,0 +1,167 @@
+//! I-41: a backup holds everything that was acknowledged before it was requested. It restores to the
+//! state at its log index, with everything paused and with higher fencing tokens.
+
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::fold::Folded;
+use super::run::{Key, Run, Seen};
+use super::words::{items, number, task_key, text};
+use super::{Findings, Verdict};
+
+const NAME: &str = "backups";
+
+pub fn check(run: &Run, folded: &Folded) -> Verdict {
+    let mut found = Findings::default();
+    for restore in run.records("restore") {
+        if let Some(error) = restore["error"].as_str() {
+            found.wrong(format!("I-41: a restore failed: {error}"));
+            continue;
+        }
+        let index = number(&restore["index"]);
+        let tasks = items(&restore["tasks"]).iter();
+        let tasks = tasks.filter_map(|task| Some((task_key(task), Seen::of(task)?)));
+        let tasks: BTreeMap<Key, Seen> = tasks.collect();
+        has_acknowledged_writes(run, restore, &tasks, &mut found);
+        match folded.last {
+            0 => found.undecided(|| format!("the state at index {index}: the log was purged")),
+            _ => compare_with_log(folded, index, &tasks, &mut found),
+        }
+        is_paused(restore, &tasks, &mut found);
+        has_higher_fences(run, restore, &mut found);
+        found.note(format!("restored {} tasks at index {index}", tasks.len()));
+    }
+    found.verdict(NAME)
+}
+
+fn has_acknowledged_writes(
+    run: &Run,
+    restore: &Value,
+    tasks: &BTreeMap<Key, Seen>,
+    found: &mut Findings,
+) {
+    let (index, sent_us) = (number(&restore["index"]), number(&restore["sent"]));
+    for op in run
+        .ops
+        .iter()
+        .filter(|op| op.is_ok() && op.ended_us < sent_us)
+    {
+        if let Some((key, seen)) = op.key.as_ref().zip(Seen::of(&op.got)) {
+            found.check(seen.index <= index && tasks.contains_key(key), || {
+                format!(
+                    "I-41: the backup at index {index} lacks {} of index {}",
+                    op.name(),
+                    seen.index
+                )
+            });
+        }
+    }
+}
+
+fn compare_with_log(
+    folded: &Folded,
+    index: u64,
+    tasks: &BTreeMap<Key, Seen>,
+    found: &mut Findings,
+) {
+    let keys: BTreeSet<&Key> = folded.model.versions.keys().chain(tasks.keys()).collect();
+    for key in keys {
+        let (logged, restored) = (folded.model.version_at(key, index), tasks.get(key));
+        let matches = match (logged, restored) {
+            (Some(logged), Some(restored)) if restored.index > index => {
+                // The new cluster triggers and redispatches due tasks; the pause holds them there.
+                !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
+                    && (restored.stage == "triggered" || restored.stage == logged.stage)
+                    && restored.due_ms == logged.due_ms
+                    && restored.attempt >= logged.attempt
+            }
+            (Some(_), None) => folded.model.retired.contains(key),
+            _ => logged == restored,
+        };
+        found.check(matches, || {
+            format!(
+                "I-41: {key:?} was {logged:?} at index {index}, and is restored as {restored:?}"
+            )
+        });
+    }
+}
+
+fn is_paused(restore: &Value, tasks: &BTreeMap<Key, Seen>, found: &mut Findings) {
+    let apps: BTreeSet<&str> = tasks.keys().map(|(app, _)| app.as_str()).collect();
+    for app in apps {
+        let mut listed = items(&restore["apps"]).iter();
+        found.check(
+            listed.any(|a| a["app"] == app && a["paused"] == true),
+            || format!("I-41: application {app} is not paused after a restore"),
+        );
+    }
+    for schedule in items(&restore["schedules"]) {
+        found.check(schedule["state"] != "active", || {
+            format!(
+                "I-41: schedule {} is active after a restore",
+                text(&schedule["id"])
+            )
+        });
+    }
+    found.check(items(&restore["leased"]).is_empty(), || {
+        format!("I-41: a restored cluster leased {}", restore["leased"])
+    });
+}
+
+/// The restored cluster shares the receiver with the original one, so this also finds its deliveries.
+fn has_higher_fences(run: &Run, restore: &Value, found: &mut Findings) {
+    let leased = run.records("grant").map(|r| number(&r["task"]["fence"]));
+    let delivered = run.sink.iter().map(|delivery| delivery.fence);
+    let highest = leased.chain(delivered).max().unwrap_or(0);
+    let fence = number(&restore["fence"]);
+    found.check(fence > highest, || {
+        format!("I-41: the first fence after a resume is {fence}, but {highest} was used before")
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::build::{Build, fence, item, us};
+    use super::NAME;
+    use serde_json::{Value, json};
+
+    /// A restore of the good run at index 6.
+    fn run(change: impl FnOnce(&mut Value)) -> Build {
+        let mut restore = json!({
+            "sent": us(350), "index": 6, "fence": fence(9, 1).to_string(),
+            "tasks": [item("a", 4, "scheduled", 1_000, 0), item("b", 6, "cancelled", 5_200, 0)],
+            "apps": [{ "app": "app", "paused": true }], "schedules": [{ "state": "paused" }],
+        });
+        change(&mut restore);
+        Build::but(|b| b.record("restore", 9_000, restore))
+    }
+
+    #[test]
+    fn restored_tasks_must_match_the_log() {
+        run(|_| {}).passes(NAME);
+        run(|r| r["tasks"][0] = item("a", 99, "triggered", 1_000, 1)).passes(NAME);
+        for (n, task) in [
+            (0, Value::Null),
+            (0, item("a", 99, "dead", 1_000, 1)),
+            (1, item("b", 5, "scheduled", 5_200, 0)),
+            (1, item("b", 99, "triggered", 5_200, 1)),
+        ] {
+            run(|r| r["tasks"][n] = task).fails(NAME, "is restored as");
+        }
+        run(|r| r["tasks"][1] = item("c", 7, "scheduled", 1_000, 0)).fails(NAME, "was None");
+    }
+
+    #[test]
+    fn rejects_stale_or_unreadable_backup() {
+        run(|r| r["sent"] = json!(us(450))).fails(NAME, "lacks op 3 submit app/c");
+        run(|r| r["error"] = json!("damaged")).fails(NAME, "a restore failed");
+    }
+
+    #[test]
+    fn restored_cluster_must_be_paused_and_fenced() {
+        run(|r| r["apps"] = json!([])).fails(NAME, "is not paused");
+        run(|r| r["schedules"][0]["state"] = json!("active")).fails(NAME, "is active");
+        run(|r| r["leased"] = json!([{}])).fails(NAME, "cluster leased");
+        run(|r| r["fence"] = json!(fence(2, 4))).fails(NAME, "was used before");
+    }
+}

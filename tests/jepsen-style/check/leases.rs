@@ -1,0 +1,146 @@
+//! I-38: a task has one lease holder at a time.
+//!
+//! The workers' records alone show a fencing token that was granted twice, or overlapping holds. If
+//! the log is complete, it must also have granted each lease, and agree with each settlement.
+
+use std::collections::BTreeMap;
+
+use super::fold::Folded;
+use super::holds::{self, Hold};
+use super::model::Ending;
+use super::run::Run;
+use super::{Findings, Verdict, ledger};
+
+const NAME: &str = "lease holders";
+
+pub fn check(run: &Run, folded: &Folded) -> Verdict {
+    let mut found = Findings::default();
+    let holds = holds::all(run);
+    let mut by_fence = BTreeMap::new();
+    for hold in &holds {
+        if let Some(first) = by_fence.insert((&hold.task, hold.fence), hold) {
+            found.wrong(format!(
+                "I-38: one attempt was granted twice: {first}; {hold}"
+            ));
+        }
+        found.check(!(hold.lost && hold.stage == "done"), || {
+            format!("I-38: a lease was reported lost, and then settled: {hold}")
+        });
+        if folded.last > 0 {
+            compare_with_log(run, folded, hold, &mut found);
+        }
+    }
+    holds::sweep(&holds, |hold, active| {
+        for other in active.iter().filter(|other| other.task == hold.task) {
+            found.wrong(format!("I-38: two holders at once: {other}; {hold}"));
+        }
+    });
+    for (task, fence) in folded.model.leases.keys() {
+        if is_done(folded, task, *fence) {
+            let hold = by_fence.get(&(task, *fence));
+            found.check(hold.is_some_and(|hold| hold.completed), || {
+                format!("I-16: {task:?} is done, but no worker completed fence {fence}")
+            });
+        }
+    }
+    if folded.last == 0 {
+        found.undecided(|| "whether the log granted each lease: it was purged".into());
+    }
+    let lost = holds.iter().filter(|hold| hold.lost).count();
+    found.note(format!("{} leases, {lost} reported lost", holds.len()));
+    found.verdict(NAME)
+}
+
+fn is_done(folded: &Folded, task: &super::run::Key, fence: u64) -> bool {
+    let attempt = folded.model.attempt(task, fence);
+    attempt.is_some_and(|attempt| attempt.ending == Ending::Done)
+}
+
+fn compare_with_log(run: &Run, folded: &Folded, hold: &Hold<'_>, found: &mut Findings) {
+    let lease = folded.model.leases.get(&(hold.task.clone(), hold.fence));
+    found.check(lease.is_some_and(|l| l.worker == hold.worker), || {
+        format!("I-38: {hold}, but the log granted {lease:?}")
+    });
+    if let Some(attempt) = folded.model.attempt(&hold.task, hold.fence) {
+        let latest_us = hold.from_us + ledger::clock_slack_us(run, hold.from_us);
+        found.check(latest_us >= attempt.at * 1_000, || {
+            format!("I-7: {hold}, but it was due at {} ms", attempt.at)
+        });
+    }
+    found.check(
+        hold.stage != "done" || is_done(folded, &hold.task, hold.fence),
+        || format!("I-1: an acknowledged settlement is not in the log: {hold}"),
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::build::{Build, fence, outcome, us};
+    use super::super::holds::fixture::FIRST;
+    use super::NAME;
+    use serde_json::json;
+
+    /// Worker `a` holds `q0` from 5 s to 10 s.
+    fn leased() -> Build {
+        let mut b = Build::queued(&["k"]);
+        b.grant("a", (0, 1), "k", 5_000);
+        b
+    }
+
+    fn regrant(mut b: Build, t: u64) -> Build {
+        b.log("again", t, json!({ "attempts": [[FIRST, fence(2, 1)]] }));
+        b.grant("b", (0, 2), "k", t);
+        b
+    }
+
+    #[test]
+    fn rejects_duplicate_grant_even_without_the_log() {
+        let mut b = leased();
+        b.grant("b", (0, 1), "k", 20_000);
+        b.fails(NAME, "but the log granted");
+        b.log.drain(..5);
+        b.fails(NAME, "granted twice");
+    }
+
+    #[test]
+    fn next_holder_must_wait_for_expiry_or_release() {
+        regrant(leased(), 10_000).passes(NAME);
+        regrant(leased(), 9_999).fails(NAME, "two holders at once");
+        let mut released = leased();
+        released.record("settle", 6_000, json!({ "worker": "a" }));
+        regrant(released, 6_001).passes(NAME);
+        let mut extended = leased();
+        extended.record("extend", 8_500, json!({ "worker": "a", "sent": us(8_000) }));
+        regrant(extended.clone(), 12_999).fails(NAME, "two holders at once");
+        regrant(extended, 13_000).passes(NAME);
+    }
+
+    #[test]
+    fn rejects_early_grant() {
+        let mut b = Build::queued(&["k"]);
+        b.grant("a", (0, 1), "k", 3_999);
+        b.fails(NAME, "I-7");
+    }
+
+    #[test]
+    fn settlements_must_agree_with_the_log() {
+        let run = |lost: bool, settled: bool, logged: bool| {
+            let mut b = leased();
+            if lost {
+                b.record("lost", 5_500, json!({ "worker": "a" }));
+            }
+            if settled {
+                b.record("settle", 6_000, json!({ "worker": "a", "outcome": "done" }));
+                b.record("settled", 6_010, json!({ "worker": "a", "stage": "done" }));
+            }
+            if logged {
+                b.log("done", 6_005, outcome(FIRST, fence(2, 1), 5_000, 200));
+            }
+            b
+        };
+        run(false, true, true).passes(NAME);
+        run(false, true, false).fails(NAME, "is not in the log");
+        run(false, false, true).fails(NAME, "no worker completed");
+        run(true, true, true).fails(NAME, "reported lost, and then settled");
+    }
+}

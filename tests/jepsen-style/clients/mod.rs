@@ -1,0 +1,134 @@
+//! Stateful clients that the fault harness and the simulator share: queue workers, change-feed
+//! consumers and a backup job.
+//!
+//! A client performs all I/O through an [`Env`] and records what it observes in `clients.ndjson`.
+//! The checkers `leases`, `limits`, `feed` and `backups` read those records.
+
+pub mod backup;
+mod feed;
+mod queues;
+
+use serde_json::Value;
+
+/// Requests time out after this, in addition to the wait of a long poll.
+const TIMEOUT_MS: u64 = 3_000;
+/// Delay before a failed request is retried.
+const RETRY_MS: u64 = 50;
+
+/// The phases of a run, in order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// Faults are injected, and clients create work and misbehave.
+    #[default]
+    Load,
+    /// Faults have ended, and workers complete the remaining tasks.
+    Drain,
+    /// Clients return.
+    Stop,
+}
+
+pub struct Request {
+    pub method: &'static str,
+    pub path: String,
+    pub body: Option<Value>,
+    /// The client closes the connection after this.
+    pub timeout_ms: u64,
+}
+
+impl Request {
+    fn get(path: impl Into<String>) -> Request {
+        Request {
+            method: "GET",
+            path: path.into(),
+            body: None,
+            timeout_ms: TIMEOUT_MS,
+        }
+    }
+
+    fn json(method: &'static str, path: impl Into<String>, body: Value) -> Request {
+        Request {
+            method,
+            body: Some(body),
+            ..Request::get(path)
+        }
+    }
+}
+
+pub struct Response {
+    pub node: u64,
+    pub status: u16,
+    pub body: Vec<u8>,
+}
+
+impl Response {
+    fn json(&self) -> Value {
+        serde_json::from_slice(&self.body).unwrap_or_default()
+    }
+}
+
+/// A client's clock, randomness and network: real in the harness, simulated in the simulator.
+pub trait Env {
+    fn phase(&self) -> Phase;
+    /// Microseconds since 1970, on the clock of the history.
+    fn now_us(&self) -> u64;
+    /// A random number in `0..end`.
+    fn below(&mut self, end: u64) -> u64;
+    /// May return early when the phase changes.
+    async fn sleep(&mut self, ms: u64);
+    /// Sends a request to a random node. `None` if no complete response arrived.
+    async fn send(&mut self, request: Request) -> Option<Response>;
+    /// Submits a task as an operation of the history.
+    fn submit(&mut self, task: Value);
+    /// Cancels a task as an operation of the history.
+    fn cancel(&mut self, app: &str, id: &str);
+    /// Appends a record to `clients.ndjson`, adding the current time as `t`.
+    fn record(&mut self, record: Value);
+
+    async fn sleep_between(&mut self, min_ms: u64, max_ms: u64) {
+        let ms = min_ms + self.below(max_ms - min_ms);
+        self.sleep(ms).await;
+    }
+
+    /// The body of a successful response. After a failure, waits before returning `None`.
+    async fn call(&mut self, request: Request) -> Option<Value> {
+        let response = self.send(request).await.filter(|r| r.status / 100 == 2);
+        if response.is_none() {
+            self.sleep(RETRY_MS).await;
+        }
+        response.map(|response| response.json())
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Role {
+    Producer,
+    Worker(&'static str),
+    /// With the mean interval between two reads, in milliseconds.
+    Consumer(u64),
+    Backup,
+}
+
+/// The clients of a run. The slow consumer reads events that nodes recorded before a fault.
+pub const ROLES: [Role; 8] = [
+    Role::Producer,
+    Role::Worker("w-1"),
+    Role::Worker("w-2"),
+    Role::Worker("w-3"),
+    Role::Worker("w-4"),
+    Role::Consumer(200),
+    Role::Consumer(4_000),
+    Role::Backup,
+];
+
+impl Role {
+    /// Runs until [`Phase::Stop`] at the latest. Returns the backups to restore after the run.
+    pub async fn run(self, mut env: impl Env) -> Vec<backup::Backup> {
+        match self {
+            Role::Producer => queues::produce(&mut env).await,
+            Role::Worker(name) => queues::work(&mut env, name).await,
+            Role::Consumer(interval_ms) => feed::consume(&mut env, interval_ms).await,
+            Role::Backup => return backup::take(&mut env).await,
+        }
+        Vec::new()
+    }
+}

@@ -1,0 +1,198 @@
+//! Runs the shared clients in simulated time.
+//!
+//! Clients must survive every node, so they run in no node's runtime. Each is a future that is
+//! polled once a tick, in a fixed order.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::mem::take;
+use std::rc::Rc;
+use std::task::Poll;
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use horolog::log::sim_disk::Dice;
+use horolog::raft::WeakCluster;
+use serde_json::{Value, json};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::clients::backup::{self, Backup};
+use crate::clients::{Env, Phase, ROLES, Request, Response};
+use crate::machine::{EPOCH_US, Machine, Truth, exchange_bytes};
+use crate::work::Ask;
+
+#[derive(Default)]
+struct Mailbox {
+    phase: Phase,
+    /// Each with a random number that selects the node.
+    requests: Vec<(u64, Request, oneshot::Sender<Response>)>,
+    operations: Vec<Ask>,
+    records: Vec<Value>,
+    granted: bool,
+}
+
+pub struct Driver {
+    truth: Truth,
+    mailbox: Rc<RefCell<Mailbox>>,
+    clients: Vec<LocalBoxFuture<'static, Vec<Backup>>>,
+    backups: Vec<Backup>,
+}
+
+impl Driver {
+    pub fn new(truth: Truth) -> Driver {
+        Driver {
+            truth,
+            mailbox: Rc::default(),
+            clients: Vec::new(),
+            backups: Vec::new(),
+        }
+    }
+
+    pub fn env(&self, dice: &mut Dice) -> SimEnv {
+        SimEnv {
+            truth: self.truth.clone(),
+            mailbox: self.mailbox.clone(),
+            dice: Dice::new(dice.roll()),
+        }
+    }
+
+    pub fn start(&mut self, dice: &mut Dice) {
+        self.clients = ROLES
+            .map(|role| role.run(self.env(dice)).boxed_local())
+            .into();
+    }
+
+    /// Polls every client, and passes new requests to the nodes.
+    pub fn tick(&mut self, machines: &[Machine]) {
+        self.clients
+            .retain_mut(|client| match client.now_or_never() {
+                Some(backups) => {
+                    self.backups.extend(backups);
+                    false
+                }
+                None => true,
+            });
+        for (choice, request, reply) in self.mailbox.borrow_mut().requests.drain(..) {
+            let machine = &machines[(choice % machines.len() as u64) as usize];
+            dispatch(machine, request, reply);
+        }
+    }
+
+    pub fn set_phase(&self, phase: Phase) {
+        self.mailbox.borrow_mut().phase = phase;
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.clients.is_empty()
+    }
+
+    /// Whether a worker has received a lease since the last call.
+    pub fn take_granted(&self) -> bool {
+        take(&mut self.mailbox.borrow_mut().granted)
+    }
+
+    pub fn take_operations(&self) -> Vec<Ask> {
+        take(&mut self.mailbox.borrow_mut().operations)
+    }
+
+    pub fn take_records(&self) -> Vec<Value> {
+        take(&mut self.mailbox.borrow_mut().records)
+    }
+
+    pub fn take_backups(&mut self) -> Vec<Backup> {
+        take(&mut self.backups)
+    }
+}
+
+/// Like the HTTP server, drops the handler when the client disconnects.
+fn dispatch(machine: &Machine, request: Request, mut reply: oneshot::Sender<Response>) {
+    let (node, life) = (machine.id, machine.life.as_ref());
+    let cluster = life.and_then(|life| life.face.cluster.get().cloned());
+    machine.ask(move |router| async move {
+        let handler = async {
+            if request.path == backup::PATH {
+                return Some((200, read_backup(cluster?).await?));
+            }
+            let parts = (request.method, request.path.as_str(), request.body.as_ref());
+            let (status, _, body) = exchange_bytes(&router, parts).await;
+            Some((status, body?.to_vec()))
+        };
+        let response = tokio::select! {
+            biased;
+            () = reply.closed() => None,
+            response = handler => response,
+        };
+        if let Some((status, body)) = response {
+            let _ = reply.send(Response { node, status, body });
+        }
+    });
+}
+
+/// Replaces the route's handler, which reads on a thread that no seed controls.
+async fn read_backup(cluster: WeakCluster) -> Option<Vec<u8>> {
+    let mut backup = cluster.upgrade()?.backup("simulated").await.ok()?;
+    let mut bytes = Vec::new();
+    while let Some(piece) = backup.piece().ok()? {
+        bytes.extend(piece);
+        #[allow(clippy::disallowed_methods)] // The state changes during the download.
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    Some(bytes)
+}
+
+pub struct SimEnv {
+    truth: Truth,
+    mailbox: Rc<RefCell<Mailbox>>,
+    dice: Dice,
+}
+
+impl Env for SimEnv {
+    fn phase(&self) -> Phase {
+        self.mailbox.borrow().phase
+    }
+
+    fn now_us(&self) -> u64 {
+        EPOCH_US + self.truth.us()
+    }
+
+    fn below(&mut self, end: u64) -> u64 {
+        self.dice.below(end)
+    }
+
+    async fn sleep(&mut self, ms: u64) {
+        let (end_us, phase) = (self.now_us() + ms * 1_000, self.phase());
+        poll_fn(|_| match self.now_us() < end_us && self.phase() == phase {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        })
+        .await;
+    }
+
+    async fn send(&mut self, request: Request) -> Option<Response> {
+        let deadline_us = self.now_us() + request.timeout_ms * 1_000;
+        let (reply, mut response) = oneshot::channel();
+        let entry = (self.dice.roll(), request, reply);
+        self.mailbox.borrow_mut().requests.push(entry);
+        poll_fn(|_| match response.try_recv() {
+            Err(TryRecvError::Empty) if self.now_us() < deadline_us => Poll::Pending,
+            result => Poll::Ready(result.ok()),
+        })
+        .await
+    }
+
+    fn submit(&mut self, task: Value) {
+        self.mailbox.borrow_mut().operations.push(Ask::submit(task));
+    }
+
+    fn cancel(&mut self, app: &str, id: &str) {
+        let cancel = Ask::of("cancel", app, id, json!({}));
+        self.mailbox.borrow_mut().operations.push(cancel);
+    }
+
+    fn record(&mut self, mut record: Value) {
+        record["t"] = json!(self.now_us());
+        let mut mailbox = self.mailbox.borrow_mut();
+        mailbox.granted |= record["type"] == "grant";
+        mailbox.records.push(record);
+    }
+}
