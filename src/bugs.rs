@@ -50,6 +50,10 @@ bugs! {
     VoteNotSaved = "vote-not-saved",
     /// The log is purged up to what was folded, not up to what a checkpoint holds.
     PurgeBeyondCheckpoint = "purge-beyond-checkpoint",
+    /// A node whose log was deleted starts with an empty one, and votes.
+    MissingLogAccepted = "missing-log-accepted",
+    /// A node whose disk is full keeps its shards.
+    StallIgnored = "stall-ignored",
 
     // Checkpoints and snapshots.
     /// A checkpoint claims one entry more than it holds, and a restart leaves that one out.
@@ -70,6 +74,16 @@ bugs! {
     KeyLimitIgnored = "key-limit-ignored",
     /// Cancelling a leased task frees its key while the worker may still be running it.
     CancelFreesKey = "cancel-frees-key",
+
+    // The change feed and backups.
+    /// A consumer that resumes in the middle of a log entry misses the rest of that entry.
+    FeedResumeSkips = "feed-resume-skips",
+    /// A checkpoint does not write the feed, and a restart does not notice the missing events.
+    FeedGapHidden = "feed-gap-hidden",
+    /// A backup uses the last checkpoint, if there is one, instead of making a new one.
+    BackupStale = "backup-stale",
+    /// A restored cluster continues with the epoch of the backup, and so reuses fencing tokens.
+    RestoreKeepsEpoch = "restore-keeps-epoch",
 
     // The fold.
     /// What the fold does follows the order of a hash map, which differs from node to node.

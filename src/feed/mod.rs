@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
+use crate::bugs::{self, Bug};
 use crate::log::{Place, Segments};
 use crate::model::{News, Span};
 use crate::supervisor::guarded_blocking;
@@ -170,7 +171,7 @@ impl Feed {
         let at = Position::behind(applied);
         let is_startup = !self.0.started.swap(true, Ordering::Relaxed);
         let end = self.now();
-        if end < at {
+        if end < at && !bugs::on(Bug::FeedGapHidden) {
             // Later gaps come from installing a snapshot, which is routine.
             if is_startup && applied > 0 {
                 tracing::warn!(
@@ -224,7 +225,7 @@ impl Feed {
 
     /// Makes durable what was noted so far: the log that could tell it again is about to go.
     pub fn keep(&self) {
-        self.0.write(true);
+        self.0.write(!bugs::on(Bug::FeedGapHidden));
     }
 
     /// What follows upon a position, as far as it is known at present; `None`: it has to be read from
@@ -298,6 +299,10 @@ impl Feed {
 
 impl Events {
     fn find(&self, after: Position) -> Result<Found, Gone> {
+        let after = match bugs::on(Bug::FeedResumeSkips) && after > Position::of(after.index(), 0) {
+            true => Position::behind(after.index()),
+            false => after,
+        };
         let (oldest, now) = (self.oldest(), self.upto);
         if after < oldest {
             return Err(Gone { oldest, now });

@@ -10,6 +10,7 @@ use super::base::tallies::{Duty, Handled};
 use super::cluster::{Cluster, Rooms};
 use super::entry::result::{Busy, heard};
 use super::peer::kinds;
+use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::state::Backup;
 
@@ -54,7 +55,9 @@ impl Cluster {
     /// long to write it to the store.
     pub async fn backup(&self, version: &str) -> Result<Backup, Busy> {
         self.barrier().await?;
-        self.run_duty(Duty::Checkpoint).await?;
+        if !(bugs::on(Bug::BackupStale) && self.read(|state| state.image())?.is_some()) {
+            self.run_duty(Duty::Checkpoint).await?;
+        }
         let cluster = format!("{:032x}", self.id());
         let backup = self.read(|state| match state.image()? {
             Some((image, ..)) => Backup::new(image, version, cluster),

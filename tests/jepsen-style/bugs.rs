@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -29,12 +29,14 @@ const NO_CATCH: [&str; 2] = ["honest", "well-formed"];
 enum Catcher {
     /// Tests of the library, by the words that `cargo test --lib` takes.
     Tests(&'static str),
+    /// Scripted tests of the simulator, by name.
+    Scenario(&'static str),
     /// So many seeds of the simulator, and how many seconds of work and faults each.
     Simulator(u64, u64),
     /// Runs of this harness: seconds of faults, and which.
     Harness(u64, &'static str),
 }
-use Catcher::{Harness, Simulator, Tests};
+use Catcher::{Harness, Scenario, Simulator, Tests};
 
 /// The fold: every entry looked at as it is folded.
 const EACH_ENTRY: Catcher = Tests("state::properties::every_entry_keeps_the_promises");
@@ -46,6 +48,7 @@ const SNAPSHOT: Catcher = Tests("state::properties::a_snapshot_and_the_tail_equa
 const STORE: Catcher = Tests("state::properties::a_store_on_disk_and_the_tail_equal_a_replay");
 const LISTS: Catcher = Tests("state::properties::lists");
 const SIMULATED: Catcher = Simulator(5, 20);
+const RESTARTS: Catcher = Scenario("leases_survive_restarts");
 const QUIET: Catcher = Harness(15, "none");
 const KILLS: Catcher = Harness(15, "kill");
 const CUTS: Catcher = Harness(15, "partition");
@@ -89,6 +92,15 @@ const fn catchers(bug: Bug) -> &'static [Catcher] {
         Bug::ErrandWithoutEpoch => &[Tests("executor::tests::away"), SIMULATED],
         // Nothing retires during a run.
         Bug::RetireDropsPending => &[FOLD],
+        Bug::LeaseGrantedTwice => &[RESTARTS, Harness(15, "restart")],
+        Bug::KeyLimitIgnored
+        | Bug::CancelFreesKey
+        | Bug::FeedResumeSkips
+        | Bug::FeedGapHidden
+        | Bug::BackupStale
+        | Bug::RestoreKeepsEpoch => &[RESTARTS, SIMULATED, KILLS],
+        Bug::MissingLogAccepted => &[Scenario("node_without_its_log")],
+        Bug::StallIgnored => &[Scenario("full_disk_on"), Harness(0, "full-disk")],
         Bug::StaleRead => &[CUTS],
         Bug::BlindRepeat => &[Tests("raft::forward::decide"), CUTS],
         Bug::StampGoesBack => &[Tests("raft::entry::proposer"), CLOCKS],
@@ -110,7 +122,7 @@ const fn catchers(bug: Bug) -> &'static [Catcher] {
 pub fn table(asked: &str) {
     let words: Vec<&str> = asked.split_whitespace().collect();
     let is_wanted = |catcher: &Catcher| match catcher {
-        Tests(_) | Simulator(..) => !words.contains(&"harness"),
+        Tests(_) | Scenario(_) | Simulator(..) => !words.contains(&"harness"),
         Harness(..) => !words.contains(&"tests"),
     };
     let names: Vec<&&str> = words
@@ -219,7 +231,7 @@ impl Trial {
             if let Some(catch) = self.caught(catcher, seed, said) {
                 return Some(catch);
             }
-            if matches!(catcher, Tests(_) | Simulator(..)) {
+            if !matches!(catcher, Harness(..)) {
                 return None;
             }
         }
@@ -237,6 +249,7 @@ impl Trial {
         let finding = own.min_by_key(|finding| finding.invariant().is_none())?;
         let by = match catcher {
             Tests(filter) => format!("`{filter}`"),
+            Scenario(filter) => format!("simulator, `{filter}`"),
             Simulator(seeds, seconds) => format!("simulator, seeds 1–{seeds}, {seconds} s"),
             Harness(_, nemeses) => format!("harness, {nemeses}"),
         };
@@ -263,7 +276,13 @@ impl Trial {
 
     fn said(&mut self, catcher: Catcher, seed: u64, bug: Option<Bug>) -> Said {
         match catcher {
-            Tests(filter) => self.tests(filter, bug),
+            Tests(filter) => {
+                let library = self
+                    .library
+                    .get_or_insert_with(|| built("--lib", "horolog"));
+                Self::tests(library, filter, bug)
+            }
+            Scenario(filter) => Self::tests(self.simulator(), filter, bug),
             Simulator(seeds, seconds) => self.simulate(seeds, seconds, bug),
             Harness(seconds, nemeses) => harness(seconds, nemeses, seed, bug),
         }
@@ -271,9 +290,7 @@ impl Trial {
 
     /// Seeds of the simulator, in a process of their own.
     fn simulate(&mut self, seeds: u64, seconds: u64, bug: Option<Bug>) -> Said {
-        let binary = &*self
-            .simulator
-            .get_or_insert_with(|| built("--test simulate", "simulate"));
+        let binary = self.simulator();
         let asked = format!("--from 1 --seeds {seeds} --seconds {seconds}");
         let mut command = Command::new(binary);
         command
@@ -291,11 +308,13 @@ impl Trial {
         Said { findings, after }
     }
 
-    /// Tests of the library, in a process of their own.
-    fn tests(&mut self, filter: &str, bug: Option<Bug>) -> Said {
-        let binary = self
-            .library
-            .get_or_insert_with(|| built("--lib", "horolog"));
+    fn simulator(&mut self) -> &Path {
+        self.simulator
+            .get_or_insert_with(|| built("--test simulate", "simulate"))
+    }
+
+    /// Tests of a test binary, in a process of their own.
+    fn tests(binary: &Path, filter: &str, bug: Option<Bug>) -> Said {
         let mut command = Command::new(binary);
         command
             .arg(filter)

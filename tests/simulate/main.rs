@@ -75,9 +75,9 @@ fn must_hold(outcome: &Outcome) {
     let seed = outcome.seed;
     assert!(
         outcome.violations.is_empty(),
-        "seed {seed} (just simulate --seed {seed} --seconds {} --words):\n{}",
-        outcome.seconds,
-        outcome.violations.join("\n")
+        "{}\nseed {seed} (just simulate --seed {seed} --seconds {} --words)",
+        outcome.violations.join("\n"),
+        outcome.seconds
     );
 }
 

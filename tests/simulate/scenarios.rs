@@ -12,6 +12,7 @@ use crate::world::run;
 fn leases_survive_restarts() {
     let kills = [1_000_000, 3_500_000, 6_000_000].map(|at| (at, 2_400_000, What::KillAfterLease));
     let outcome = run(&Plan::drawn(3, 8)
+        .compacting()
         .light()
         .with(kills.into())
         .with_timing(Timing::Fast));

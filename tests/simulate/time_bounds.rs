@@ -37,7 +37,7 @@ fn measure(plan: Plan) -> Delays {
     let outcome = run(&plan.with_tasks(tasks).in_brief());
     must_hold(&outcome);
     let mut first = BTreeMap::new();
-    for came in &outcome.came {
+    for came in outcome.came.iter().filter(|came| came.app == "calm") {
         first
             .entry(came.due_ms)
             .or_insert((EPOCH_US + came.t_us) / 1_000);

@@ -74,6 +74,17 @@ pub fn probe(due_ms: u64) -> Value {
     )
 }
 
+/// Submits that fill more than one replication message. A follower whose writes block still applies
+/// the first such message from memory, and stalls only behind it. The large submits conflict with
+/// the first one, so they do not enlarge the state.
+pub fn ballast() -> [Ask; 4] {
+    [0, 400_000, 400_000, 400_000].map(|bytes| {
+        let mut task = plain("ballast", "ballast", crate::machine::EPOCH_US / 1_000, "ok");
+        task["target"]["http"]["body"] = json!("x".repeat(bytes));
+        Ask::submit(task)
+    })
+}
+
 /// Where runs of schedules go.
 fn receiver(script: &str) -> String {
     format!("http://{}.example/{script}", schedules::GROUP)

@@ -313,6 +313,11 @@ impl World {
                 self.finish((*id - 1) as usize, End::Killed, "a fault");
                 self.machines[(*id - 1) as usize].lose(*files);
             }
+            What::DiskFull(id) => {
+                for ask in crate::work::ballast() {
+                    self.ask(id % self.site.nodes + 1, ask);
+                }
+            }
             What::Stops(id) => self.machines[(*id - 1) as usize].stop(),
             What::Fails(id, ..) => drop(self.sabotaged.insert(*id, true)),
             What::Crash(id, _) => drop(self.sabotaged.insert(*id, true)),

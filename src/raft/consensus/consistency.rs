@@ -8,6 +8,7 @@ use std::io;
 
 use super::machine::attachment;
 use super::types::{Attachment, Vote, VoteBytes};
+use crate::bugs::{self, Bug};
 use crate::log::{Identity, LogFault, LogStore};
 use crate::model::decode;
 
@@ -29,6 +30,9 @@ pub(crate) fn check(
     log: &LogStore,
     checkpoint: &Attachment,
 ) -> Result<(), LogFault> {
+    if bugs::on(Bug::MissingLogAccepted) {
+        return Ok(());
+    }
     let damaged = |why: &str| Err(LogFault::damaged("the data directory", why));
     let vote = log
         .vote()

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Disk;
+use crate::bugs::{self, Bug};
 use crate::raft::base::own::Stall;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,6 +40,7 @@ impl Disk {
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let (before, now) = (self.own.stall(), self.here.now());
             let stall = detector.observe(self.sample());
+            let stall = stall.filter(|_| !bugs::on(Bug::StallIgnored));
             let leader = stall.and_then(|_| self.nodes.remote_leader());
             self.replica.override_leader(leader);
             if before.is_some() && stall.is_none() && !self.replica.owns_shards(self.here.node) {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::bugs::{self, Bug};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{
     Again, Batch, By, Epoch, Event, Fence, Key, Level, PauseSchedule, Paused, Schedule, Seq, Span,
@@ -101,7 +102,9 @@ impl State {
     fn jump_ahead(&mut self, age: Span) {
         self.core.applied += INDEXES_AHEAD + age.0 * INDEXES_PER_MS;
         let epoch = u64::from(self.core.epoch.0) + epochs_ahead(age);
-        self.core.epoch = Epoch(u32::try_from(epoch).unwrap_or(u32::MAX));
+        if !bugs::on(Bug::RestoreKeepsEpoch) {
+            self.core.epoch = Epoch(u32::try_from(epoch).unwrap_or(u32::MAX));
+        }
         for shard in &mut self.core.shards {
             shard.epoch = self.core.epoch;
         }

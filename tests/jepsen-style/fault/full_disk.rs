@@ -13,8 +13,16 @@ use crate::work::{self, Caller, Request};
 /// Enough that each of three nodes almost certainly owns one.
 const PROBES: u32 = 16;
 const BALLAST_BYTES: u64 = 256 << 10;
+/// More than a follower applies from memory while its writes block.
+const UNSYNCED_BYTES: u64 = 5 * BALLAST_BYTES;
 
 pub fn stays(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
+    let spread = site.wait(|site| {
+        let view = site.ask(site.leader()?, "/v1/cluster")?.json();
+        let owns = |id: &u64| view["shards"]["owned"][id.to_string()].as_u64() > Some(0);
+        site.ids().iter().all(owns).then_some(())
+    });
+    spread.ok_or(Trouble::Failed("not every node owns shards".into()))?;
     let mut begun = disk::full(site, chance)?;
     let (victim, make_space, caller) = (begun.nodes[0], begun.end, site.caller(chance));
     begun.end = Box::new(move |site| {
@@ -55,7 +63,7 @@ fn probe(site: &mut Site, victim: u64, mut caller: Caller) -> Option<()> {
     ballast["target"]["http"]["body"] = json!("x".repeat(BALLAST_BYTES as usize));
     let ballast = Request::new("POST", "/v1/tasks").json(&ballast);
     let log = fs::metadata(site.node(victim).dir.join("log.append")).expect("a log file");
-    for _ in 0..log.len().div_ceil(BALLAST_BYTES) {
+    for _ in 0..(log.len() + UNSYNCED_BYTES).div_ceil(BALLAST_BYTES) {
         wait(site, victim, |_| {
             caller
                 .exchange(door, &ballast)
