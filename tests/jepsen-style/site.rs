@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::chance::Chance;
 use crate::disks::Disk;
@@ -30,6 +30,8 @@ const DISK_MIB: (u64, u64) = (512, 64);
 const ASK_WITHIN: Duration = seconds(2);
 /// The process number of a fault's operations in the history.
 const FAULT_PROCESS: u64 = 901;
+/// A longer wait throttles the workload, so that the cluster recovers on an overloaded machine too.
+const THROTTLE_AFTER: Duration = seconds(5);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// Where clients find the nodes: behind the wires. It grows when a node is added.
@@ -332,14 +334,14 @@ impl Site {
         expected: &[u64],
         mut look: impl FnMut(&mut Site) -> Option<T>,
     ) -> Option<T> {
-        let end = now_ms() + deadline().as_millis() as u64;
+        let start = Instant::now();
         loop {
-            if let Some(found) = look(self) {
-                return Some(found);
+            let found = look(self);
+            if found.is_some() || start.elapsed() >= deadline() {
+                self.pressure.throttle(false);
+                return found;
             }
-            if now_ms() >= end {
-                return None;
-            }
+            self.pressure.throttle(start.elapsed() > THROTTLE_AFTER);
             self.pass(LOOK, expected);
         }
     }

@@ -36,6 +36,7 @@ pub use schedules::{ask, told};
 const REMEMBERED: usize = 400;
 /// Between two looks at whether it is over.
 const NAP: Duration = Duration::from_millis(50);
+const THROTTLED_REST_MS: u64 = 3_000;
 
 /// How much there is to do.
 #[derive(Default)]
@@ -44,6 +45,8 @@ pub struct Pressure {
     times: AtomicU64,
     /// One application sends far more than its part.
     greedy: AtomicBool,
+    /// Clients rest between their rounds.
+    throttled: AtomicBool,
     /// Tasks that were taken from it, and those that were refused.
     pub taken: AtomicU64,
     pub refused: AtomicU64,
@@ -52,6 +55,10 @@ pub struct Pressure {
 impl Pressure {
     pub fn set(&self, times: u64) {
         self.times.store(times, Ordering::Relaxed);
+    }
+
+    pub fn throttle(&self, on: bool) {
+        self.throttled.store(on, Ordering::Relaxed);
     }
 
     fn times(&self) -> u64 {
@@ -199,6 +206,9 @@ impl Crew {
                 let work = move || {
                     while !caller.shared.stops() {
                         client(&mut caller);
+                        if caller.shared.pressure.throttled.load(Ordering::Relaxed) {
+                            caller.shared.pause(THROTTLED_REST_MS);
+                        }
                     }
                 };
                 threads.push(thread.spawn(work).unwrap());
