@@ -48,7 +48,7 @@ const SNAPSHOT: Catcher = Tests("state::properties::a_snapshot_and_the_tail_equa
 const STORE: Catcher = Tests("state::properties::a_store_on_disk_and_the_tail_equal_a_replay");
 const LISTS: Catcher = Tests("state::properties::lists");
 const SIMULATED: Catcher = Simulator(5, 20);
-const RESTARTS: Catcher = Scenario("leases_survive_restarts");
+const RESTARTS: Catcher = Scenario("hundred_restarts");
 const QUIET: Catcher = Harness(15, "none");
 const KILLS: Catcher = Harness(15, "kill");
 const CUTS: Catcher = Harness(15, "partition");
@@ -280,9 +280,9 @@ impl Trial {
                 let library = self
                     .library
                     .get_or_insert_with(|| built("--lib", "horolog"));
-                Self::tests(library, filter, bug)
+                Self::tests(library, &[filter], bug)
             }
-            Scenario(filter) => Self::tests(self.simulator(), filter, bug),
+            Scenario(filter) => Self::tests(self.simulator(), &[filter, "--include-ignored"], bug),
             Simulator(seeds, seconds) => self.simulate(seeds, seconds, bug),
             Harness(seconds, nemeses) => harness(seconds, nemeses, seed, bug),
         }
@@ -314,10 +314,10 @@ impl Trial {
     }
 
     /// Tests of a test binary, in a process of their own.
-    fn tests(binary: &Path, filter: &str, bug: Option<Bug>) -> Said {
+    fn tests(binary: &Path, args: &[&str], bug: Option<Bug>) -> Said {
         let mut command = Command::new(binary);
         command
-            .arg(filter)
+            .args(args)
             .env_remove(VARIABLE)
             .env_remove("THOROUGH")
             // What breaks a broken build says nothing about the product.
@@ -333,7 +333,7 @@ impl Trial {
         let ran = text
             .lines()
             .any(|line| line.starts_with("test ") && !line.ends_with("ignored"));
-        assert!(ran, "{filter} names no test:\n{text}");
+        assert!(ran, "{args:?} names no test:\n{text}");
         let findings = failures(&text);
         assert_eq!(output.status.success(), findings.is_empty(), "{text}");
         let after = cases(&text);

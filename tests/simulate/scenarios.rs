@@ -8,16 +8,29 @@ use crate::must_hold;
 use crate::plan::Plan;
 use crate::world::run;
 
+/// Kills all nodes up to `times` times, each right after a lease. Returns how often it did.
+fn restart_after_leases(seed: u64, times: u64) -> u64 {
+    const INTERVAL_US: u64 = 2_000_000;
+    let kills = (1..=times).map(|n| (n * INTERVAL_US, INTERVAL_US, What::KillAfterLease));
+    let plan = Plan::drawn(seed, (times + 1) * INTERVAL_US / 1_000_000).light();
+    let outcome = run(&plan.with(kills.collect()).with_timing(Timing::Fast));
+    must_hold(&outcome);
+    outcome.ledger.faults["kill all"]
+}
+
 #[test]
 fn leases_survive_restarts() {
-    let kills = [1_000_000, 3_500_000, 6_000_000].map(|at| (at, 2_400_000, What::KillAfterLease));
-    let outcome = run(&Plan::drawn(3, 8)
-        .compacting()
-        .light()
-        .with(kills.into())
-        .with_timing(Timing::Fast));
-    must_hold(&outcome);
-    assert!(outcome.ledger.faults.contains_key("kill all"));
+    assert!(restart_after_leases(3, 3) >= 2);
+}
+
+#[test]
+#[ignore = "soak"]
+fn hundred_restarts_after_leases() {
+    let (mut seed, mut restarts) = (0, 0);
+    while restarts < 100 {
+        seed += 1;
+        restarts += restart_after_leases(seed, 8);
+    }
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl Ask {
         }
     }
 
-    fn list(app: &str, limit: u64) -> Ask {
+    pub fn list(app: &str, limit: u64) -> Ask {
         Ask {
             f: "list",
             app: Some(app.into()),
@@ -230,8 +230,6 @@ impl Work {
         if !self.scheduled {
             self.scheduled = true;
             self.create_schedules(now_us, wall_ms);
-            // Even the shortest run gives the list checker something to check.
-            self.add(now_us + 400_000, Ask::list("jobs", 50));
         }
         match self.dice.below(100) {
             0..38 => self.plain(now_us, wall_ms),

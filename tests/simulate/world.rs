@@ -516,7 +516,9 @@ impl World {
                     && self.is_equal()
                 {
                     self.clients.set_phase(Phase::Stop);
-                    while !self.clients.is_done() {
+                    // Faults may have made every earlier listing fail.
+                    self.ask(1, Ask::list("fresh", 2));
+                    while !self.clients.is_done() || !self.open.is_empty() {
                         self.tick();
                     }
                     self.compare();

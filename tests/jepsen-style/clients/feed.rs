@@ -68,15 +68,18 @@ impl Consumer {
 
     fn advance(&mut self, env: &mut impl Env, response: &Response) {
         let text = String::from_utf8_lossy(&response.body);
-        let mut lines: Vec<&str> = text.lines().collect();
+        let parse = |line| serde_json::from_str::<Value>(line).expect("the feed is NDJSON");
+        let mut lines: Vec<_> = text.lines().map(|line| (line, parse(line))).collect();
         if env.phase() == Phase::Load && env.below(2) == 0 {
-            // Dropping the last lines makes the next read resume in the middle of a log entry.
-            lines.truncate(lines.len().saturating_sub(env.below(12) as usize));
+            // Stop before the second event of a log entry, so that the next read resumes inside it.
+            let is_second = |at: &str| at.ends_with("-00000002");
+            let mut positions = lines.iter().map(|(_, event)| event["sequence"].as_str());
+            let cut = positions.rposition(|at| at.is_some_and(is_second));
+            lines.truncate(cut.unwrap_or(lines.len()));
         }
         let from = self.position.clone();
         let mut events = Vec::new();
-        for line in lines {
-            let event: Value = serde_json::from_str(line).expect("the feed is NDJSON");
+        for (line, event) in lines {
             let sequence = event["sequence"].as_str();
             self.position = sequence.expect("an event has a position").to_owned();
             if event["type"] != "horolog.feed.bookmark.v1" {
