@@ -20,6 +20,11 @@ lint:
 test *args:
     tests/all {{args}}
 
+# The long scenarios: real processes at full size, 300 simulator seeds, the fault harness and the seeded bugs.
+soak: && (simulate "--seeds 300 --seconds 30 --jobs 2") crash-points same-bytes (jepsen "--minutes 10") seeded-bugs
+    cargo build --release --features bridges,otlp,s3,sled
+    TEST_BINARY=$PWD/target/release/horolog tests/all --tests -- --ignored soak --test-threads=1
+
 # The bridges, against the real servers; `.ci/install` installs them. `args`: `-- --ignored` for the long runs.
 bridges args="":
     cargo test --features sled,bridges,s3 --test bridges {{args}}

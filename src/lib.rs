@@ -1,7 +1,8 @@
 //! horolog: an event-sourced scheduler for delayed tasks and cron.
 //!
 //! The modules stand on floors; each uses only the floors below its own:
-//! `model` → `wheel`, `calendar`, `log` → `state` → `feed` → `raft` → `executor` → `api` → `bridge` → `node` → `cli`.
+//! `model` → `wheel`, `calendar`, `log` → `state` → `feed` → `raft` → `executor`, `queue` → `api` →
+//! `bridge`, `console` → `node` → `cli`.
 //! Below all of them lies `bugs`: mistakes on purpose, of which a normal build has none; and `supervisor`,
 //! which fails the node when an essential task dies.
 //!

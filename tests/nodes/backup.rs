@@ -114,7 +114,7 @@ fn a_backup_begins_a_cluster_in_which_nothing_runs_until_it_may() {
 
 #[test]
 #[ignore = "takes minutes: `just backup`"]
-fn so_does_one_of_a_million_tasks_under_load() {
+fn soak_backup_of_a_million_tasks_under_load() {
     moves_to_another_cluster(1_000_000);
 }
 

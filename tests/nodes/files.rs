@@ -195,7 +195,7 @@ fn lost_or_stale_log_is_refused_with_every_engine() {
 
 #[test]
 #[ignore = "soak"]
-fn every_subset_of_damaged_files_is_refused_or_harmless() {
+fn soak_every_subset_of_damaged_files_is_refused_or_harmless() {
     for engine in ENGINES {
         let mut fixture = Fixture::new(&[("HOROLOG_LOG_ENGINE", engine)]);
         let log = format!("log.{engine}");

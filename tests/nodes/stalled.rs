@@ -132,7 +132,7 @@ fn leader_with_hanging_disk() {
 
 #[test]
 #[ignore = "soak"]
-fn every_fault_engine_and_role() {
+fn soak_every_fault_engine_and_role() {
     for engine in ["append", "redb"] {
         for leader in [1, VICTIM] {
             full_disk(engine, leader);
