@@ -13,6 +13,7 @@ use super::{Inner, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
 use crate::raft::Cluster;
 use crate::state::Lane;
+use crate::supervisor::guarded;
 
 /// The longest time between rounds. Changes of settings and ownership take effect within it.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -130,12 +131,10 @@ impl Inner {
             if !grants.is_empty() {
                 // The next round does not wait for the commit.
                 let (inner, cluster) = (self.clone(), cluster.clone());
-                self.grants.spawn(async move {
-                    inner
-                        .abort
-                        .run_until_cancelled(inner.grant(&cluster, grants))
-                        .await
-                });
+                self.grants.spawn(guarded("a lease grant", async move {
+                    let grant = inner.grant(&cluster, grants);
+                    inner.abort.run_until_cancelled(grant).await
+                }));
             }
             tokio::select! {
                 () = self.wake.notified() => {}
