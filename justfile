@@ -77,7 +77,7 @@ backup:
 
 # Schedules at full size, and for as long as it takes: 20 minutes in all; `just endurance crowd` for one.
 endurance which="endurance::":
-    cargo test --release --test nodes {{which}} -- --ignored --nocapture
+    cargo test --release --test nodes {{which}} -- --test-threads=1 --ignored --nocapture
 
 # Simulations with the power going at every operation of the disk in every step.
 crash-points *args:

@@ -51,6 +51,7 @@ pub use request::access::{AccessLog, AccessRotation, Unasked};
 pub use request::auth::is_loopback;
 pub use request::compat::{Compat, CompatStatus};
 pub use request::credential::Credential;
+pub(crate) use request::rights::MEMOS as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
 pub use request::{Api, CheckTarget, NewId, SeeTargets};
 pub use routes::{inner, router};

@@ -83,7 +83,11 @@ fn a_bucket_is_as_good_as_a_folder() {
     }
     let mut old = old.start();
     let mut client = old.client(1);
-    let one = task("one", now_ms() + 3_600_000, "http://127.0.0.1:9/");
+    let one = task(
+        "one",
+        now_ms() + 3_600_000,
+        crate::support::ports::closed_url(),
+    );
     submit_surely(&mut client, &one);
     wait_for("a regular backup", || {
         (metric(&mut client, "horolog_backup_overdue") == 0).then_some(())
@@ -124,7 +128,11 @@ fn an_upload_that_is_cut_off_leaves_what_was_there() {
     let before = objects.get("/backups/today").unwrap().body;
 
     for n in 0..LARGE.div_ceil(PAYLOAD) {
-        let mut large = task(&n.to_string(), now_ms() + 3_600_000, "http://127.0.0.1:9/");
+        let mut large = task(
+            &n.to_string(),
+            now_ms() + 3_600_000,
+            crate::support::ports::closed_url(),
+        );
         large["target"]["http"]["body"] = noise(n as u64).into();
         submit_surely(&mut cluster.client(1), &large);
     }

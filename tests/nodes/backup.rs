@@ -124,7 +124,11 @@ fn fill(cluster: &Cluster, far: u64) {
     for begin in (0..far).step_by(BATCH as usize) {
         let tasks = (begin..far.min(begin + BATCH)).map(|n| {
             let due = now_ms() + 86_400_000 + n;
-            let mut far = task(&format!("far-{n}"), due, "http://127.0.0.1:9/");
+            let mut far = task(
+                &format!("far-{n}"),
+                due,
+                crate::support::ports::closed_url(),
+            );
             far["app"] = "far".into();
             far
         });
@@ -141,7 +145,7 @@ fn load(mut client: Client, acknowledged: &AtomicU64, stop: &AtomicBool) {
         let mut one = task(
             &format!("load-{n}"),
             now_ms() + 86_400_000,
-            "http://127.0.0.1:9/",
+            crate::support::ports::closed_url(),
         );
         one["app"] = "load".into();
         submit_surely(&mut client, &one);

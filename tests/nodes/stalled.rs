@@ -95,7 +95,7 @@ fn full_disk(engine: &str, leader: u64) {
         let mut large = task(
             &format!("large-{n}"),
             now_ms() + 86_400_000,
-            "http://127.0.0.1:9/",
+            crate::support::ports::closed_url(),
         );
         large["target"]["http"]["body"] = json!("x".repeat(100_000));
         submit_surely(&mut cluster.client(1), &large);

@@ -168,7 +168,7 @@ fn run(plan: &Plan) {
         kills,
     } = *plan;
     let mut cluster = Cluster::new(3).fast().start();
-    let limits = json!({ "per_key": { "concurrency": LIMIT } });
+    let limits = json!({ "lease": "5s", "per_key": { "concurrency": LIMIT } });
     let set = || {
         let body = limits.to_string();
         let path = format!("/v1/queues/{QUEUE}");

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::api::base::problem::{Answer, Kind, Problem};
 use crate::api::request::Api;
+use crate::api::request::read::stalled;
 use crate::api::request::write::unasked;
 use crate::model::Clock;
 use crate::state::Backup;
@@ -27,7 +28,10 @@ const READ_WITHIN: Duration = Duration::from_secs(3_600);
 pub async fn backup(State(api): State<Arc<Api>>) -> Answer {
     let cluster = api.cluster().map_err(suggest_offline)?;
     let backup = cluster.backup(env!("BUILD_VERSION")).await;
-    let backup = backup.map_err(|busy| suggest_offline(busy.into()))?;
+    let backup = backup.map_err(|busy| match cluster.is_blocked() {
+        true => stalled(cluster),
+        false => suggest_offline(busy.into()),
+    })?;
     let until = api.clock.steady() + READ_WITHIN;
     let next = move |backup: Backup| read(backup, api.clock.clone(), until);
     let body = Body::from_stream(futures::stream::try_unfold(backup, next));

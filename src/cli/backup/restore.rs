@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use tokio::task::spawn_blocking;
 
 use super::{data, line, open, say};
+use crate::api::TOKEN_MEMO_PREFIX;
 use crate::cli::output::table;
 use crate::executor::signing::{self, Seal};
 use crate::model::{Clock as _, NodeId, Time};
@@ -53,6 +54,15 @@ pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
              master key\n(callbacks.master_key), which is not in the backup. Their calls wait without it.",
             encrypted.join(", ")
         ));
+    }
+    if restored
+        .memos
+        .keys()
+        .any(|name| name.starts_with(TOKEN_MEMO_PREFIX))
+    {
+        say(
+            "warning: tokens that were removed after the backup are valid again; review `horolog token list`",
+        );
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub use place::Place;
 pub(crate) use place::reader;
 pub(crate) use staging::Staging;
 
-/// After one that failed, and between two looks at the wall clock.
+/// The longest time between two checks whether a backup is due.
 const AGAIN: Duration = Duration::from_secs(60);
 
 /// Where, how often, and how many.
@@ -72,7 +72,7 @@ impl Backups {
             }
             #[allow(clippy::disallowed_methods)]
             // The wall clock may jump, so it is looked at again.
-            let pause = tokio::time::sleep(AGAIN);
+            let pause = tokio::time::sleep(AGAIN.min(self.every.std()));
             if stop.run_until_cancelled(pause).await.is_none() {
                 return;
             }

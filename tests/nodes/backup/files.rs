@@ -283,3 +283,15 @@ fn truncated_or_corrupt_backup_is_rejected() {
         assert!(!dir.exists());
     }
 }
+
+#[test]
+fn backup_period_may_be_below_a_minute() {
+    let root = tempdir().unwrap();
+    let node = Node::single(&[
+        ("HOROLOG_BACKUP_DIR", utf8(root.path())),
+        ("HOROLOG_BACKUP_EVERY", "1s"),
+    ]);
+    wait_for("three backups", || {
+        (node.said().matches("made a backup").count() >= 3).then_some(())
+    });
+}

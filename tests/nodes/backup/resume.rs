@@ -143,3 +143,28 @@ fn restore_warns_only_if_the_master_key_is_needed() {
         assert_eq!(warned, !settings.is_empty());
     }
 }
+
+#[test]
+fn restore_warns_that_it_revives_tokens() {
+    let (old, root) = (
+        Node::single(&[("HOROLOG_API_TOKEN", "admin")]),
+        tempdir().unwrap(),
+    );
+    let admin = [("authorization", "Bearer admin")];
+    old.send(
+        "POST",
+        "/v1/tokens",
+        &admin,
+        &json!({ "name": "shop", "role": "manage" }),
+    )
+    .expect(201);
+    let (file, dir) = (root.path().join("backup"), root.path().join("new"));
+    fs::write(
+        &file,
+        old.send("GET", "/v1/backup", &admin, &Value::Null).body,
+    )
+    .unwrap();
+    let output = backup(&["restore", utf8(&file), "--dir", utf8(&dir)]);
+    done(&output);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("valid again"));
+}

@@ -114,7 +114,7 @@ impl<'a> Story<'a> {
                 self.say(format!("It was cancelled at {}{}.", row.at, by(row)));
             }
             RowKind::Expired => {
-                let text = "no attempt had begun by its `expires_at`";
+                let text = "it was still waiting to run at its `expires_at`";
                 self.say(format!("It was given up at {}: {text}.", row.at));
             }
             RowKind::Accepted | RowKind::Retry | RowKind::Done | RowKind::Dead => self.ended(row),

@@ -12,12 +12,19 @@ pub fn standing(task: &Task, now: Time) -> Option<String> {
     } else {
         format!("{} ago", now.since(at))
     };
+    let expires_at = Spec::decode(&task.spec)
+        .ok()
+        .and_then(|spec| spec.expires_at);
+    let expires_first = task.may_expire() && expires_at.is_some_and(|end| end <= at);
     let sentence = match task.stage {
         Stage::Scheduled if at > now && task.group.is_some() => format!(
             "It waits for {} of {} tasks, until {at} ({ahead}) at the latest.",
             task.group.map_or(0, |group| group.left()),
             task.group.map_or(0, |group| group.tasks),
         ),
+        Stage::Scheduled if expires_first => {
+            format!("It will not run: it is due at {at}, which is past its `expires_at`.")
+        }
         Stage::Scheduled if at > now => format!("It is not due yet: it runs at {at}, {ahead}."),
         Stage::Scheduled => format!(
             "It is due since {ahead} and waits for its trigger: the log is behind, or no leader serves."
@@ -108,6 +115,18 @@ mod tests {
         };
         let handled = story(&handled, &rows);
         assert!(handled.contains("a live node with the handler `demo.run` and room"));
+    }
+
+    #[test]
+    fn task_that_expires_before_it_is_due() {
+        let json = r#"{"app":"a","delay":"1h","expires_at":"2030-01-01T00:00:00Z","target":{"queue":"q"}}"#;
+        let expiring = Task {
+            stage: Stage::Scheduled,
+            at: Time(1_900_000_000_000),
+            ..crate::api::base::view::tests::task(json)
+        };
+        let rows = [row(1, 1_000, RowKind::Submitted, 0, expiring.at.0)];
+        assert!(story(&expiring, &rows).contains("It will not run"));
     }
 
     #[test]

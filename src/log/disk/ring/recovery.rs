@@ -113,7 +113,7 @@ impl Ring {
         for slot in slots {
             if let Some(later) = self.find_record(slot, end)? {
                 return Err(damaged(format!(
-                    "it is readable up to position {end}, but a later record exists at {later}"
+                    "recovery stops at position {end} and would drop a later record (at {later})"
                 )));
             }
         }

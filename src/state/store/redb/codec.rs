@@ -33,8 +33,9 @@ pub(super) const SAVED: &str = "saved";
 pub(super) const PAST_SIZE: &str = "past-size";
 
 /// What is to be done about damage: the other nodes hold the same.
-pub(super) const WAY_OUT: &str = "replace this node: wipe its directory and add it under a new id; \
-     if it is the only node, run `horolog backup restore`";
+pub(super) const WAY_OUT: &str = "move state/state.redb aside and try again, which rebuilds it if the \
+     log reaches back far enough. Otherwise replace this node: add one with a new id and an empty \
+     directory, or, if it is the only node, run `horolog backup restore`";
 
 pub(super) fn fault(doing: &str, e: impl std::fmt::Display) -> StoreFault {
     StoreFault(format!("{doing}: {e}"))
