@@ -2,6 +2,7 @@
 
 mod bulk;
 mod call;
+mod distant;
 mod greedy;
 mod herds;
 mod hot;
@@ -172,7 +173,8 @@ pub fn task(app: &str, id: &str, due_ms: u64, url: &str) -> Value {
 type Client = fn(&mut Caller);
 
 /// Who works, and how many of each.
-const CLIENTS: [(&str, usize, Client); 12] = [
+const CLIENTS: [(&str, usize, Client); 13] = [
+    ("distant", 1, distant::run),
     ("submits", 2, submits::run),
     ("hot", 3, hot::run),
     ("outside", 1, outside::run),
