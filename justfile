@@ -64,7 +64,7 @@ jepsen *args:
 # Whole nodes in one thread, from one seed: `just simulate --seeds 500 --seconds 60 --jobs 2`, or
 # `just simulate --seed 7 --words`, which tells what happens.
 simulate *args:
-    SIMULATE="{{args}}" cargo test --profile simulate --test simulate long -- --ignored --nocapture
+    SIMULATE="{{args}}" cargo test --test simulate long -- --ignored --nocapture
 
 # Replaces the nodes of an earlier version (a revision, or a binary) by today's, one by one, under load.
 upgrade from="7edfc26":
@@ -81,11 +81,11 @@ endurance which="endurance::":
 
 # Simulations with the power going at every operation of the disk in every step.
 crash-points *args:
-    SIMULATE="{{args}}" cargo test --profile simulate --test simulate at_every_point -- --ignored --nocapture
+    SIMULATE="{{args}}" cargo test --test simulate at_every_point -- --ignored --nocapture
 
 # The same seed twice must give the same bytes: on twenty seeds.
 same-bytes *args:
-    SIMULATE="{{args}}" cargo test --profile simulate --test simulate twenty_seeds -- --ignored --nocapture
+    SIMULATE="{{args}}" cargo test --test simulate twenty_seeds -- --ignored --nocapture
 
 # Which mistake, made on purpose, is caught by what: of all, or of those that are named; `tests` or
 # `harness` among the names leaves the other out.

@@ -25,7 +25,7 @@ fn leases_survive_restarts() {
 
 #[test]
 #[ignore = "soak"]
-fn hundred_restarts_after_leases() {
+fn soak_hundred_restarts_after_leases() {
     let (mut seed, mut restarts) = (0, 0);
     while restarts < 100 {
         seed += 1;
