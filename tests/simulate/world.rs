@@ -4,6 +4,7 @@
 //! two seconds of peace ─► work and faults ─► all faults end ─► until all that is due has ended ─► checks
 //! ```
 
+mod response_times;
 mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
