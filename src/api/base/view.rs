@@ -47,9 +47,6 @@ pub struct TaskView {
     labels: BTreeMap<String, String>,
     target: TargetDto,
     retry: RetryDto,
-    /// The task does not start after this time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<Time>,
     /// Which node carries it out; null: as the nodes are set.
     placement: Option<Placement>,
     /// What its end starts.
@@ -117,7 +114,6 @@ impl TaskView {
             labels: spec.labels,
             target: target(spec.target)?,
             retry,
-            expires_at: spec.expires_at,
             placement: spec.placement,
             on_success,
             on_failure,
