@@ -3,7 +3,7 @@
 use crate::disk::Disk;
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
-use crate::support::work::{APP, read, submit, submit_surely, task};
+use crate::support::work::{APP, submit, submit_surely, task};
 use crate::support::{now_ms, wait_for};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -112,7 +112,10 @@ fn hanging_disk(engine: &str, leader: u64) {
     assert_work_moves_away(&mut cluster);
     let poll = json!({ "worker": "w", "queues": ["q0"], "wait": "20s" });
     let polled = cluster.node(VICTIM).post("/v1/leases", &poll);
-    for response in [polled, read(&mut cluster.client(VICTIM), "forwarded")] {
+    let read = cluster
+        .client(VICTIM)
+        .get(&format!("/v1/tasks/{APP}/forwarded"));
+    for response in [polled, read.unwrap()] {
         let text = response.expect(503).text();
         assert!(text.contains("cannot write its log"), "{text}");
     }
