@@ -133,6 +133,18 @@ impl Memory {
         }
     }
 
+    /// Repeats the report to a peer that lags and has applied nothing since its last heartbeat. An older copy
+    /// that starts between two heartbeats has the boot number of the process that was told, and would
+    /// otherwise wait for the report for ever.
+    fn repeat_if_stuck(&self, facts: &Facts, applied_here: u64) {
+        if facts.applied < applied_here
+            && facts.level >= Level::SAFETY
+            && let Some(peer) = lock(&self.peers).get_mut(&facts.node)
+        {
+            peer.told.take_if(|told| told.applied == facts.applied);
+        }
+    }
+
     /// A peer does not answer: it may be another process by the time it does.
     pub(super) fn lost(&self, node: NodeId) {
         if let Some(peer) = lock(&self.peers).get_mut(&node) {
@@ -176,6 +188,7 @@ impl Nodes {
             held.map(|(_, held)| held.boot).max()
         });
         let starts = owned.unwrap_or_default();
+        self.memory.repeat_if_stuck(facts, self.replica.applied());
         let Some(mut known) = self.memory.note(member.incarnation, facts, starts) else {
             return;
         };
@@ -205,7 +218,9 @@ impl Nodes {
             boot: self.here.boot,
             index: (self.replica.durable()).max(self.replica.state.read(|s| s.applied())),
         };
-        if !known.is_beyond(here) {
+        // In a repeated report, only the boot number can say more about earlier processes.
+        let repeated = lock(&self.memory.said).contains(&by) && known.boot <= here.boot;
+        if repeated || !known.is_beyond(here) {
             self.memory.cleared_by(by);
             return;
         }
@@ -293,6 +308,17 @@ mod tests {
         assert_eq!(memory.note(7, &facts(4, 100), 9), Some(at(9, 100)));
         // Removed, and taken in again with an empty directory.
         assert_eq!(memory.note(8, &facts(1, 5), 0), Some(at(1, 5)));
+    }
+
+    #[test]
+    fn report_is_repeated_to_a_peer_that_lags_without_progress() {
+        let memory = Memory::default();
+        let known = memory.note(7, &facts(2, 0), 0).unwrap();
+        memory.told(&facts(2, 0), known);
+        for (applied, applied_here, repeated) in [(0, 0, false), (5, 60, false), (5, 60, true)] {
+            memory.repeat_if_stuck(&facts(2, applied), applied_here);
+            assert_eq!(memory.note(7, &facts(2, applied), 0).is_some(), repeated);
+        }
     }
 
     #[test]
