@@ -21,7 +21,9 @@ pub fn check(run: &Run, folded: &Folded) -> Verdict {
     let mut held = 0;
     for delivery in &run.sink {
         let attempt = folded.model.attempt(&delivery.key, delivery.fence);
-        let Some((attempt, of_app)) = attempt.zip(folded.model.pauses.get(&delivery.key.0)) else {
+        let Some(attempt) = attempt else { continue };
+        let Some(of_app) = folded.model.pauses.get(&delivery.key.0) else {
+            found.checked += 1;
             continue;
         };
         // The last word before it was triggered, and the next one that lets it go on.
