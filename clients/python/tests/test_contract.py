@@ -49,8 +49,8 @@ SCHEMAS = {
     "ScheduleDto": ScheduleDefinition,
     "Task": Task,
 }
-#: Given otherwise: as headers, and as the first argument of `every`; and what the API takes, but its description lacks.
-ELSEWHERE = {"Task": {"etag"}, "ScheduleDto": {"version", "crons"}, "Patch": {"delay", "due_at"}}
+#: Given otherwise: as headers, and as the first argument of `every`.
+ELSEWHERE = {"Task": {"etag"}, "ScheduleDto": {"version", "crons"}}
 
 
 def test_the_models_have_the_members_that_the_api_describes(horolog: Server) -> None:

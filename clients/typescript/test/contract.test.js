@@ -20,8 +20,8 @@ const SCHEMAS = {
   ScheduleDefinition: "ScheduleDto",
   ScheduleTarget: "ScheduleTarget",
 };
-/** Sent otherwise, as `If-Match`; and what the API takes, but its description lacks. */
-const LEFT_OUT = new Set(["ScheduleDto.version", "Patch.delay", "Patch.due_at"]);
+/** Sent otherwise, as `If-Match`. */
+const LEFT_OUT = new Set(["ScheduleDto.version"]);
 
 const { client, receiver } = await horolog();
 
