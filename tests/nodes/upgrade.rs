@@ -206,9 +206,33 @@ fn is_back_by_snapshot(cluster: &mut Cluster, id: u64) {
 
 /// While an older node is a member, nothing is written that it could not fold.
 fn refuses_what_not_all_know(cluster: &Cluster) {
+    if level(&cluster.view(1)) >= 7 {
+        return leases_follow_level_7(cluster);
+    }
     let fetched = json!({ "app": "newer", "id": "fetched", "target": { "queue": "jobs" } });
     let answer = submit(&mut cluster.client(1), &fetched).unwrap().json();
     assert_eq!(answer["type"], "/problems/feature-level", "{answer}");
+}
+
+/// Old and new nodes serve each other's polls, and a cancel frees its slot on all of them.
+fn leases_follow_level_7(cluster: &Cluster) {
+    for (n, node) in cluster.nodes.iter().cycle().take(12).enumerate() {
+        let queue = format!("jobs-{n}");
+        node.post(
+            "/v1/tasks",
+            &json!({ "app": "mixed", "target": { "queue": queue } }),
+        )
+        .expect(201);
+        let poll = json!({ "worker": "w", "queues": [queue], "wait": "1s" });
+        let task = wait_for("a lease", || {
+            node.post("/v1/leases", &poll).json()["tasks"]
+                .get(0)
+                .cloned()
+        });
+        node.delete(&format!("/v1/tasks/mixed/{}", task["id"].as_str().unwrap()))
+            .expect(200);
+        assert_eq!(node.get(&format!("/v1/queues/{queue}")).json()["leased"], 0);
+    }
 }
 
 /// Replaces the version of each node, as `docs/operating.md` says.

@@ -73,7 +73,7 @@ fn long_poll_returns_a_task_at_its_due_time() {
         assert_eq!(world.request(node, "/v1/tasks", Some(task)).status, 201);
         let poll = json!({ "worker": "w", "queues": ["q"], "wait": "20s" });
         let response = world.request(node, "/v1/leases", Some(poll));
-        assert_eq!(response.json()["tasks"][0]["attempt"], 1);
+        assert_eq!(response.body["tasks"][0]["attempt"], 1);
         let late_us = world.now_us().checked_sub(due_us).expect("never early");
         assert!(late_us < 100_000, "{late_us} us late through node {node}");
     }
