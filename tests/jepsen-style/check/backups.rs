@@ -25,7 +25,7 @@ pub fn check(run: &Run, folded: &Folded) -> Verdict {
         has_acknowledged_writes(run, restore, &tasks, &mut found);
         match folded.last {
             0 => found.undecided(|| format!("the state at index {index}: the log was purged")),
-            _ => compare_with_log(folded, index, &tasks, &mut found),
+            _ => compare_with_log(folded, restore, &tasks, &mut found),
         }
         is_paused(restore, &tasks, &mut found);
         has_higher_fences(run, restore, &mut found);
@@ -60,10 +60,11 @@ fn has_acknowledged_writes(
 
 fn compare_with_log(
     folded: &Folded,
-    index: u64,
+    restore: &Value,
     tasks: &BTreeMap<Key, Seen>,
     found: &mut Findings,
 ) {
+    let index = number(&restore["index"]);
     let keys: BTreeSet<&Key> = folded.model.versions.keys().chain(tasks.keys()).collect();
     for key in keys {
         let (logged, restored) = (folded.model.version_at(key, index), tasks.get(key));
@@ -75,6 +76,11 @@ fn compare_with_log(
                     && restored.due_ms == logged.due_ms
                     && restored.attempt >= logged.attempt
             }
+            (None, Some(restored)) => {
+                restored.index > index
+                    && ["scheduled", "triggered"].contains(&restored.stage.as_str())
+                    && is_run_from_before_pause(restore, key) == Some(true)
+            }
             (Some(_), None) => folded.model.retired.contains(key),
             _ => logged == restored,
         };
@@ -84,6 +90,16 @@ fn compare_with_log(
             )
         });
     }
+}
+
+/// A pause covers only later occurrences, so the new cluster still creates the runs that the old one owed.
+fn is_run_from_before_pause(restore: &Value, (app, id): &Key) -> Option<bool> {
+    let (name, rest) = id.split_once(':')?;
+    let planned_ms: i64 = rest.rsplit(':').next()?.parse().ok()?;
+    let (mut schedules, wanted) = (items(&restore["schedules"]).iter(), format!("{app}.{name}"));
+    let schedule = schedules.find(|schedule| schedule["id"] == wanted)?;
+    let since: jiff::Timestamp = schedule["paused"]["since"].as_str()?.parse().ok()?;
+    Some(planned_ms <= since.as_millisecond())
 }
 
 fn is_paused(restore: &Value, tasks: &BTreeMap<Key, Seen>, found: &mut Findings) {
