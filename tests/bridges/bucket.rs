@@ -9,6 +9,7 @@ use super::server::{self, Server};
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::{Node, binary};
+use crate::support::process::SpawnGuarded;
 use crate::support::work::{metric, read, submit_surely, task};
 use crate::support::{now_ms, wait_for};
 
@@ -147,7 +148,7 @@ fn an_upload_that_is_cut_off_leaves_what_was_there() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
         let mut save = backup(&store, &["save", today, "--server", &server]);
-        let mut save = save.stderr(Stdio::null()).spawn().unwrap();
+        let mut save = save.stderr(Stdio::null()).spawn_guarded().unwrap();
         let (mut connection, _) = listener.accept().unwrap();
         assert!(connection.read(&mut [0; 1_024]).unwrap() > 0);
         let head = b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n";

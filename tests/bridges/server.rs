@@ -4,10 +4,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use crate::support::ports::free_port;
+use crate::support::process::{Process, SpawnGuarded};
 use crate::support::{skip, wait_for};
 
 /// A server's process; dropping it ends it.
@@ -15,7 +16,7 @@ pub struct Server {
     pub port: u16,
     dir: TempDir,
     start: Box<dyn Fn(&Path) -> Command + Send + Sync>,
-    child: Option<Child>,
+    child: Option<Process>,
     /// What ends it for good.
     last: Signal,
 }
@@ -50,7 +51,7 @@ impl Server {
                     .stdin(Stdio::null())
                     .stdout(log.try_clone().unwrap())
                     .stderr(log.try_clone().unwrap())
-                    .spawn();
+                    .spawn_guarded();
                 self.child = Some(child.unwrap());
             }
             TcpStream::connect(("127.0.0.1", self.port)).ok()

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use tempfile::NamedTempFile;
 
@@ -13,10 +13,12 @@ use super::task::{task, with};
 use crate::support::http::{Answer, send};
 use crate::support::node::{binary, cli};
 use crate::support::ports::{closed_url, free_ports};
+use crate::support::process::{Process, SpawnGuarded};
 use crate::support::{deadline, wait_for};
 
 pub struct Dev {
-    child: Child,
+    /// Its nodes exit with it, because their standard input closes.
+    child: Process,
     port: u16,
     /// What it prints after `ready`.
     pub lines: Receiver<String>,
@@ -36,7 +38,7 @@ impl Dev {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log.reopen().unwrap())
-            .spawn()
+            .spawn_guarded()
             .unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = channel();
@@ -109,14 +111,6 @@ impl Dev {
         );
         assert!(TcpStream::connect(self.address(1)).is_err());
         status.code()
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // The nodes go with it: the end of their standard input is their end.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

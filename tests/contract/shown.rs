@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 
 use super::task::{task, with};
-use crate::support::http::send;
+use crate::support::http::{Client, send};
 use crate::support::node::{binary, shared};
 use crate::support::ports::closed_url;
+use crate::support::process::SpawnGuarded;
 use crate::support::receiver::{Reply, receiver};
 use crate::support::wait_for;
 
@@ -18,7 +19,7 @@ fn the_receiver_shows_each_call_and_ends_with_its_reader() {
         .args(["receiver", "--listen", "127.0.0.1:0"])
         .args(["--status", "503", "--every", "2"])
         .stdout(Stdio::piped())
-        .spawn()
+        .spawn_guarded()
         .unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut line = || out.next().unwrap().unwrap();
@@ -41,8 +42,12 @@ fn the_receiver_shows_each_call_and_ends_with_its_reader() {
     send(at, "GET", "/", &[], b"").expect(503);
     assert!(line().ends_with("Z  GET /  answered 503"));
     drop(out);
-    send(at, "GET", "/", &[], b"");
-    let ended = wait_for("its end", || child.try_wait().unwrap());
+    // A process that another test is spawning holds a copy of the read end until it calls exec,
+    // so the first write may still succeed. The receiver may also exit before it responds.
+    let ended = wait_for("the receiver to exit", || {
+        let _ = Client::new(at).get("/");
+        child.try_wait().unwrap()
+    });
     assert!(ended.success(), "{ended}");
 }
 

@@ -3,11 +3,12 @@
 use serde_json::json;
 use std::io::{Read as _, Write as _};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use super::task::task;
 use crate::support::node::{Node, shared};
+use crate::support::process::{Process, SpawnGuarded};
 use crate::support::receiver::receiver;
 use crate::support::{skip, wait_for};
 
@@ -41,7 +42,7 @@ fn in_a_pipe_it_prints_one_page_and_ends() {
 
 /// A terminal in which a shell runs `horolog top` and then says how that ended.
 struct Terminal {
-    child: Child,
+    child: Process,
     shown: Arc<Mutex<Vec<u8>>>,
     dir: tempfile::TempDir,
 }
@@ -62,7 +63,7 @@ impl Terminal {
             .current_dir(dir.path());
         script.env("TERM", "xterm").env("SHELL", "/bin/sh");
         let piped = script.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = piped.spawn().ok()?;
+        let mut child = piped.spawn_guarded().ok()?;
         let shown = Arc::new(Mutex::new(Vec::new()));
         let (mut out, sink) = (child.stdout.take().unwrap(), Arc::clone(&shown));
         std::thread::spawn(move || {

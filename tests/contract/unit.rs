@@ -1,16 +1,17 @@
 //! The systemd unit: its own command lines, with its environment, as its user.
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::geteuid;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use crate::support::http::{Answer, connect, read};
 use crate::support::node::{cli, program};
 use crate::support::ports::free_address;
+use crate::support::process::{Process, SpawnGuarded};
 use crate::support::wait_for;
 
 const UNIT: &str = include_str!("../../deploy/horolog.service");
@@ -114,7 +115,7 @@ impl Machine {
         line.split_whitespace().map(here).collect()
     }
 
-    fn start(&self, log: &Path) -> Child {
+    fn start(&self, log: &Path) -> Process {
         let words = self.words(&value("ExecStart"));
         assert!(!words.concat().contains(['$', '%', '"']), "{words:?}");
         let mut command = Command::new(&words[0]);
@@ -139,17 +140,8 @@ impl Machine {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
-            .spawn()
+            .spawn_guarded()
             .unwrap()
-    }
-}
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = kill_process(Pid::from_child(&self.0), Signal::KILL);
-        let _ = self.0.wait();
     }
 }
 
@@ -183,10 +175,10 @@ fn the_unit_starts_a_node_that_reads_its_files() {
     machine.write("token", "old\n");
 
     let log = machine.root.path().join("log.txt");
-    let mut node = Killed(machine.start(&log));
-    let pid = node.0.id();
+    let mut node = machine.start(&log);
+    let pid = node.id();
     let mut ask = |path: &str, token: &str| -> Option<Answer> {
-        let ended = node.0.try_wait().unwrap();
+        let ended = node.try_wait().unwrap();
         let said = || fs::read_to_string(&log).unwrap();
         assert!(ended.is_none(), "{ended:?}: {}", said());
         std::net::TcpStream::connect(http).ok()?;

@@ -3,9 +3,10 @@
 //!
 //! The child is this test binary itself, started again with a variable that names the directory.
 
+use crate::support::process::{Process, SpawnGuarded};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -99,7 +100,7 @@ fn engine_of(name: &str) -> EngineKind {
     }
 }
 
-fn start(dir: &Path, engine: &str) -> Child {
+fn start(dir: &Path, engine: &str) -> Process {
     Command::new(std::env::current_exe().unwrap())
         .args([
             "log_crash::child",
@@ -112,13 +113,13 @@ fn start(dir: &Path, engine: &str) -> Child {
         .env(ENGINE, engine)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
-        .spawn()
+        .spawn_guarded()
         .unwrap()
 }
 
 /// Kills the child while it opens the log if `count` is 0. Else reads acknowledgements until `count` have come, kills the child, and reads what is left in the
 /// pipe: it was acknowledged too. The kill falls anywhere, since the child writes on meanwhile.
-fn kill_after(mut child: Child, count: u64, acknowledged: &mut Acknowledged) -> u64 {
+fn kill_after(mut child: Process, count: u64, acknowledged: &mut Acknowledged) -> u64 {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut seen = 0;
     while let Some(Ok(line)) = lines.next() {

@@ -7,6 +7,7 @@
 use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
+use crate::support::process::{Process, SpawnGuarded};
 use crate::support::work::{APP, list, spread, wait_all_done};
 use crate::support::{now_ms, now_us, pass, seconds, wait_for};
 use serde_json::{Value, json};
@@ -108,7 +109,7 @@ fn work(mut clients: Vec<Client>, shared: &Shared, max: u64) {
 }
 
 /// A worker in Python. It is killed at any moment; what it has said until then is kept.
-fn foreign(cluster: &Cluster, shared: &Arc<Shared>) -> std::process::Child {
+fn foreign(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
     let name = format!("p-{}", shared.names.fetch_add(1, Ordering::Relaxed));
     let nodes = cluster.nodes.iter().map(|node| node.http.to_string());
     let mut worker = Command::new("python3")
@@ -119,7 +120,7 @@ fn foreign(cluster: &Cluster, shared: &Arc<Shared>) -> std::process::Child {
         .args([&name, QUEUE])
         .args(nodes)
         .stdout(Stdio::piped())
-        .spawn()
+        .spawn_guarded()
         .unwrap();
     let said = BufReader::new(worker.stdout.take().unwrap());
     let shared = shared.clone();

@@ -16,6 +16,7 @@ pub mod ledger;
 pub mod load;
 pub mod node;
 pub mod ports;
+pub mod process;
 pub mod receiver;
 pub mod schedules;
 mod timeout;

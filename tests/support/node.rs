@@ -5,13 +5,14 @@ use serde_json::Value;
 use std::fs::{self, File};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 use tempfile::TempDir;
 
 use super::http::{self, Answer, Client};
 use super::ports::free_address;
+use super::process::{Process, SpawnGuarded};
 use super::wait_for;
 
 /// Another binary to test than the one that was built with the tests: a copy that stays as it is
@@ -93,7 +94,7 @@ pub struct Node {
     /// The network namespace it runs in, if not this one.
     pub net: Option<PathBuf>,
     log: PathBuf,
-    child: Option<Child>,
+    child: Option<Process>,
     /// The IP that the API binds, if not that of `http`.
     listen: Option<IpAddr>,
     /// The directory of a node that belongs to no `Cluster`.
@@ -217,7 +218,7 @@ impl Node {
             .stdin(Stdio::piped())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
-            .spawn();
+            .spawn_guarded();
         self.child = Some(child.unwrap());
     }
 

@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::support::node::{program, without_settings};
+use crate::support::process::{Process, SpawnGuarded};
 use crate::support::skip;
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, symlink};
-use std::process::{Child, Command};
+use std::process::Command;
 
 fn names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
@@ -17,23 +18,23 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 /// Starts a command that gets all but the end of a backup on standard input.
-fn stalled(args: &[&str], tmpdir: &Path) -> (Child, std::process::ChildStdin) {
+fn stalled(args: &[&str], tmpdir: &Path) -> (Process, std::process::ChildStdin) {
     let bytes = fs::read(GOLDEN).unwrap();
     let mut command = binary();
     command.arg("backup").args(args).env("TMPDIR", tmpdir);
-    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    let mut child = command.stdin(Stdio::piped()).spawn_guarded().unwrap();
     let mut input = child.stdin.take().unwrap();
     input.write_all(&bytes[..bytes.len() - 8]).unwrap();
     (child, input)
 }
 
 /// Starts a save from a mock server, and returns the connection on which it awaits the body.
-fn mock_save(file: &Path) -> (Child, TcpStream) {
+fn mock_save(file: &Path) -> (Process, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
     let child = binary()
         .args(["backup", "save", utf8(file), "--server", &server])
-        .spawn()
+        .spawn_guarded()
         .unwrap();
     let (mut connection, _) = listener.accept().unwrap();
     assert!(connection.read(&mut [0; 1_024]).unwrap() > 0);
