@@ -60,7 +60,7 @@ fn the_readme_and_ci_have_the_same_test_command() {
         .collect();
     assert_eq!(commands.len(), 1, "one command: {commands:?}");
     let ci = read(".ci/run");
-    let body = ci.split("run_tests() {\n").nth(1).expect("run_tests");
+    let body = ci.split("\nstart tests ").nth(1).expect("the tests step");
     let line = body.lines().next().unwrap().trim();
     assert_eq!(line, commands[0], ".ci/run against README.md");
 }
