@@ -8,6 +8,7 @@ use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::ledger::{create, definition};
+use crate::support::load::StopOnDrop;
 use crate::support::node::{Node, binary};
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, list, metric, read, spread, stages_of, submit_surely, task};
@@ -157,7 +158,7 @@ fn moves_to_another_cluster(far: u64) {
     const WAITING: u64 = 40;
     let receiver = Receiver::start();
     let url = &receiver.url;
-    let mut old = Cluster::new(3).fast().start();
+    let mut old = Cluster::new(3).start();
     submit_surely(&mut old.client(1), &task("called", now_ms(), url));
     wait_stage(old.node(1), "test/called", "done");
     create(
@@ -180,10 +181,11 @@ fn moves_to_another_cluster(far: u64) {
     let (acknowledged, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let known = std::thread::scope(|scope| {
         scope.spawn(|| load(old.client(3), &acknowledged, &stop));
+        let guard = StopOnDrop(&stop);
         wait_for("load", || (acknowledged.load(SeqCst) > 10).then_some(()));
         let known = acknowledged.load(SeqCst);
         let saved = backup(&["save", file, "--server", &server]);
-        stop.store(true, SeqCst);
+        drop(guard);
         done(&saved);
         known
     });
@@ -210,12 +212,10 @@ fn moves_to_another_cluster(far: u64) {
     ]));
     let told: Value = serde_json::from_str(&told).unwrap();
     assert_eq!(told["missed"][0]["schedule"], "test.tick", "{told}");
-    first.env = vec![("HOROLOG_RAFT_TIMING".into(), "fast".into())];
     first.start();
     for id in 1..=2 {
         let mut node = Node::new(new.root(), id);
         node.args = vec!["--join".into(), first.peer.to_string()];
-        node.env = first.env.clone();
         node.start();
         new.nodes.push(node);
     }

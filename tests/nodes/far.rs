@@ -12,7 +12,7 @@ use crate::support::load::StopOnDrop;
 use crate::support::node::Node;
 use crate::support::receiver::Receiver;
 use crate::support::work::{is_purged, submit_all, submit_surely, task, wait_stages};
-use crate::support::{now_ms, pass_until, wait_for};
+use crate::support::{deadline, now_ms, pass_until, wait_for};
 use horolog::model::Time;
 use serde_json::Value;
 use std::sync::Mutex;
@@ -115,9 +115,12 @@ fn join_and_pause(cluster: &mut Cluster, id: u64, through: u64) {
     node.args = vec!["--join".into(), through];
     node.env = cluster.nodes[0].env.clone();
     node.start();
-    wait_for("a snapshot on its way", || {
-        (!unfinished(&node).is_empty()).then_some(())
-    });
+    // A small snapshot can be installed between two polls of `wait_for`.
+    let deadline_ms = now_ms() + deadline().as_millis() as u64;
+    while unfinished(&node).is_empty() {
+        assert!(now_ms() < deadline_ms, "no partial snapshot on node {id}");
+        pass_until(now_ms() + 1);
+    }
     node.pause();
     cluster.nodes.push(node);
 }

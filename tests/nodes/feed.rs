@@ -175,6 +175,8 @@ fn what_is_gone_is_said_and_a_new_node_asks_the_others() {
             .then_some(())
     });
     let all = told(first, "0");
+    // A linearizable read makes the new node apply the entries after its snapshot.
+    cluster.client(2).query("/v1/stats").expect(200);
     assert!(all.len() >= 100 && told(second, "0")[..all.len()] == all);
 
     // Until the first events have left.
@@ -184,8 +186,15 @@ fn what_is_gone_is_said_and_a_new_node_asks_the_others() {
         (answer.status == 410).then_some(())
     });
     let path = "/v1/feed?from=0";
+    // Pending feed writes on either node would move `oldest`. A checkpoint flushes them.
+    for mut client in cluster.clients() {
+        client.query("/v1/stats").expect(200);
+        wait_for("a checkpoint", || {
+            let response = client.post("/v1/lifecycle/checkpoint", &json!({}));
+            response.ok()?.is_ok().then_some(())
+        });
+    }
     let mut before = String::new();
-    // What was sent last is still being written, and makes old events leave.
     let oldest = wait_for("the feed to rest", || {
         let problem = client.get(path).unwrap().json();
         assert_eq!(problem["type"], "/problems/feed-gone");

@@ -369,7 +369,7 @@ fn revert_follower(cluster: &mut Cluster) -> (u64, u64) {
     let leader = cluster.wait_ready();
     let follower = 3 - leader;
     let node = cluster.node(follower);
-    node.pause();
+    node.freeze();
     let old = save(node, "old");
     node.resume();
     submit(cluster.node(leader), "acknowledged");

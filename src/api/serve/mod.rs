@@ -223,6 +223,12 @@ mod tests {
         });
         let router = router.route("/livez", get(|| async { "alive" }));
         let router = router.route("/nap", nap);
+        let beyond_head = limits.head * 4 / 3;
+        let outlast = get(move || async move {
+            tokio::time::sleep(beyond_head).await;
+            "outlasted"
+        });
+        let router = router.route("/outlast", outlast);
         let server = tokio::spawn(serve(listener, router, limits, async {
             let _ = stopped.await;
         }));
@@ -242,7 +248,11 @@ mod tests {
 
     #[tokio::test]
     async fn what_runs_at_shutdown_is_finished() {
-        let (address, stop, server) = start().await;
+        let (address, stop, server) = start_with(Limits {
+            head: Duration::from_secs(60),
+            ..limits()
+        })
+        .await;
         let request =
             tokio::spawn(
                 async move { send(address, "GET /slow HTTP/1.1\r\nhost: a\r\n\r\n").await },
@@ -283,7 +293,12 @@ mod tests {
 
     #[tokio::test]
     async fn who_only_answers_pings_is_let_go() {
-        let (address, _stop, _server) = start().await;
+        // This limit also bounds the handshake and each ping, on the real clock.
+        let (address, _stop, _server) = start_with(Limits {
+            head: Duration::from_secs(2),
+            ..limits()
+        })
+        .await;
         let stream = TcpStream::connect(address).await.unwrap();
         let io = hyper_util::rt::TokioIo::new(stream);
         let (mut sender, connection) =
@@ -291,10 +306,10 @@ mod tests {
                 .await
                 .unwrap();
         let connection = tokio::spawn(connection);
-        let request = hyper::Request::get("http://a/nap").body(String::new());
+        let request = hyper::Request::get("http://a/outlast").body(String::new());
         let answer = sender.send_request(request.unwrap()).await.unwrap();
         assert_eq!(answer.status(), 200, "it takes longer than one may rest");
-        let ended = tokio::time::timeout(Duration::from_secs(20), connection).await;
+        let ended = tokio::time::timeout(Duration::from_secs(60), connection).await;
         assert!(
             ended.is_ok(),
             "it answers pings, and has its place for ever"

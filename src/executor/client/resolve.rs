@@ -199,7 +199,8 @@ mod tests {
         assert_eq!(asked.load(Ordering::SeqCst), LOOK_UPS_MAX + 1);
     }
 
-    #[tokio::test]
+    // The paused clock keeps the cached answer from expiring.
+    #[tokio::test(start_paused = true)]
     async fn those_who_want_the_same_name_share_a_look_up() {
         let (resolver, go, asked) = stuck();
         let both = async { tokio::join!(resolver.resolve("slow"), resolver.resolve("slow")) };

@@ -4,7 +4,7 @@ mod restarts;
 
 use serde_json::{Value, json};
 use std::io::Write as _;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use crate::support::cluster::Cluster;
 use crate::support::node::Node;
@@ -102,7 +102,12 @@ fn abandoned_polls_receive_no_tasks() {
         match how {
             "terminate" => assert!(cluster.node(polled).terminate().success()),
             "kill" => cluster.node(polled).kill(),
-            _ => polls.clear(),
+            // A drop alone sends no FIN while a process being spawned holds a copy of the socket.
+            _ => {
+                for poll in polls.drain(..) {
+                    poll.shutdown(Shutdown::Both).unwrap();
+                }
+            }
         }
         let node = cluster.node(leader);
         queues.iter().for_each(|queue| submit(node, queue, queue));
