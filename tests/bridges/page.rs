@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::kafka::make_topics;
 use super::server;
+use super::sql::Database;
 use crate::support::node::binary;
 
 #[test]
@@ -12,6 +13,9 @@ fn the_examples_of_the_page_work() {
     let Some(((kafka, redis), postgres)) = servers else {
         return;
     };
+    // PostgreSQL listens before it accepts sessions.
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", postgres.port);
+    drop(Database::connect(&url));
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/bridges.md"));
     let page = page.unwrap();
     let examples: Vec<&str> = page

@@ -427,11 +427,14 @@ fn each_request_leaves_a_line() {
     node.post("/v1/tasks", &json!({})).problem(422);
     node.get("/%0aforged").problem(404);
     let lines = wait_for("the lines", || {
-        let file = std::fs::read_dir(&logs).ok()?.next()?.ok()?;
-        let name = file.file_name().into_string().unwrap();
-        let day = name.strip_prefix("access.")?.strip_suffix(".log")?;
-        assert_eq!(day.len(), "2026-01-31".len(), "{name}");
-        let text = std::fs::read_to_string(file.path()).unwrap();
+        // The log rotates at midnight, so there may be two files.
+        let mut text = String::new();
+        for file in std::fs::read_dir(&logs).ok()?.flatten() {
+            let name = file.file_name().into_string().unwrap();
+            let day = name.strip_prefix("access.")?.strip_suffix(".log")?;
+            assert_eq!(day.len(), "2026-01-31".len(), "{name}");
+            text += &std::fs::read_to_string(file.path()).unwrap();
+        }
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
         lines.iter().any(|l| l.contains("forged")).then_some(lines)
     });

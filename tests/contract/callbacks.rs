@@ -6,7 +6,7 @@ use super::task::{millis, path, task, with};
 use crate::support::node::{Node, shared};
 use crate::support::ports::free_address;
 use crate::support::receiver::{Arrival, Reply, receiver};
-use crate::support::{now_ms, wait_for};
+use crate::support::{now_ms, pass_until, wait_for};
 
 /// Retries at once, so that a case does not wait.
 fn quick(attempts: u32) -> Value {
@@ -475,6 +475,8 @@ fn a_slow_target_does_not_hold_up_another() {
     slow.wait("/slow", 2);
     node.submit(&task("c-slow", "fast", &receiver().url("/fast")));
     node.wait_stage("c-slow", "fast", "done");
+    // Explanations name a cause only for an attempt that began more than 20 ms late.
+    pass_until(now_ms() + 100);
     assert_eq!(slow.seen("/slow").len(), 2);
     slow.open("/slow");
     slow.wait("/slow", 3);

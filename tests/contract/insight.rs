@@ -6,7 +6,7 @@ use super::task::{task, with};
 use crate::support::node::{Node, shared};
 use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
-use crate::support::wait_for;
+use crate::support::{now_ms, wait_for};
 
 fn ids(answer: &Value) -> Vec<&str> {
     let tasks = answer["tasks"].as_array().unwrap().iter();
@@ -98,8 +98,10 @@ fn a_forecast_counts_waiting_tasks_and_runs_of_schedules() {
         node.submit(&with(task("f", id, closed_url()), later));
     }
     let target = json!({ "http": { "url": closed_url() } });
+    // A run that fired during the test would count as a third task.
+    let start = now_ms() + 60_000;
     for (id, crons) in [("f.ten", "*/10 * * * *"), ("f.paused", "* * * * *")] {
-        let schedule = json!({ "id": id, "crons": [crons], "target": target });
+        let schedule = json!({ "id": id, "crons": [crons], "start": start, "target": target });
         node.post("/v1/schedules", &schedule).expect(201);
     }
     node.post("/v1/schedules/f.paused/pause", &json!({}))

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::dev::Dev;
 use crate::support::http::{Answer, send};
 use crate::support::node::program;
-use crate::support::{deadline, skip};
+use crate::support::{deadline, skip, wait_for};
 
 /// A block below a comment that begins so is left out, for the reason that stands there.
 const LEFT_OUT: &str = "<!-- not run: ";
@@ -66,7 +66,11 @@ fn carry_out(post: &dyn Fn(&str, &Value) -> Answer, tasks: &Value) {
         if calls && !["done", "cancelled"].contains(&stage) {
             let (app, id) = (task["app"].as_str().unwrap(), task["id"].as_str().unwrap());
             let path = format!("/v1/tasks/{app}/{id}/run?wait=30s");
-            let ended = post(&path, &json!({ "again": true })).expect(200).json();
+            // A task with a short delay may be running by now, which is a conflict.
+            let response = wait_for(&path, || {
+                Some(post(&path, &json!({ "again": true }))).filter(|run| run.status != 409)
+            });
+            let ended = response.expect(200).json();
             assert_eq!(ended["stage"], "done", "{ended}");
         }
     }

@@ -138,6 +138,12 @@ fn it_ends_when_it_takes_too_much_the_oldest_first() {
         let events = format!("{}/events", path("past-bytes", id));
         node.get(&events).status == 200
     };
-    let left: Vec<bool> = ids.iter().map(there).collect();
+    // The gauges can pass before all histories are stored, so pruning may still be pending.
+    wait_for("the oldest history to be pruned", || {
+        (!there(&ids[0])).then_some(())
+    });
+    // Read newest first, so that pruning between two reads cannot look like a gap.
+    let mut left: Vec<bool> = ids.iter().rev().map(there).collect();
+    left.reverse();
     assert!(left.is_sorted() && !left[0] && left[19], "{left:?}");
 }

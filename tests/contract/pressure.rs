@@ -217,7 +217,8 @@ fn batch(node: &Node, tasks: &[Value]) -> Vec<Value> {
 /// called in turn with the others, and not behind them.
 #[test]
 fn whoever_has_much_waiting_lets_the_others_have_their_turn() {
-    const PLACES: usize = 4;
+    // Concurrent calls can overtake a preempted one without bound, so use a single slot.
+    const PLACES: usize = 1;
     const CALM: usize = 20;
     let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", &PLACES.to_string())]);
     let slow = Receiver::start();
@@ -244,7 +245,7 @@ fn whoever_has_much_waiting_lets_the_others_have_their_turn() {
         (arrival.header("horolog-app") == "calm").then_some(n)
     };
     let turns: Vec<usize> = seen.iter().enumerate().filter_map(of_calm).collect();
-    // One each; calls at once may arrive in another order than they began.
+    // The applications alternate.
     assert_eq!(turns.len(), CALM);
     let last = turns[CALM - 1];
     assert!(last <= PLACES + 2 * CALM + PLACES, "{turns:?}");

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::node::{Node, cli};
 use crate::support::receiver::Receiver;
-use crate::support::wait_for;
+use crate::support::{now_ms, wait_for};
 
 /// Around the night in which Berlin's clocks are set forward.
 const SPRING: [&str; 6] = [
@@ -115,7 +115,8 @@ fn bad_input_is_status_2_and_says_where() {
 fn run_placed(node: &Node, name: &str, url: &str, placement: &Value) -> String {
     let id = format!("place.{name}");
     let definition = json!({
-        "id": id, "every": "1h", "target": { "http": { "url": url } }, "placement": placement,
+        "id": id, "every": "1h", "start": now_ms() + 3_600_000,
+        "target": { "http": { "url": url } }, "placement": placement,
     });
     let made = node.post("/v1/schedules", &definition).expect(201).json();
     assert_eq!(made["placement"], *placement, "{made}");

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::support::node::shared;
 use crate::support::receiver::{Arrival, receiver};
+use crate::support::wait_for;
 
 const SECRET: &str = "Bearer one-two-three";
 
@@ -31,9 +32,12 @@ fn read(id: &str) -> Value {
 
 /// Runs it by hand: what arrives at a path then, when so many have come there.
 fn run(id: &str, path: &str, count: usize) -> Arrival {
-    shared()
-        .post(&format!("/v1/schedules/{id}/run"), &json!({}))
-        .expect(200);
+    // With `overlap: skip` the response is 409 until the previous run's outcome is committed.
+    wait_for("the previous run to finish", || {
+        let response = shared().post(&format!("/v1/schedules/{id}/run"), &json!({}));
+        (response.status != 409).then_some(response)
+    })
+    .expect(200);
     receiver().wait(path, count).pop().unwrap()
 }
 

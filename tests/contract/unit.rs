@@ -79,7 +79,13 @@ impl Machine {
         }
         let open = Permissions::from_mode(0o755);
         fs::set_permissions(machine.root.path(), open).unwrap();
-        fs::copy(program(), machine.place("/usr/local/bin/horolog")).unwrap();
+        // Copy in a child process. A process spawned by another test would inherit a descriptor
+        // opened here for writing, and executing the file would then fail with ETXTBSY.
+        let installed = Command::new("install")
+            .arg(program())
+            .arg(machine.place("/usr/local/bin/horolog"))
+            .status();
+        assert!(installed.unwrap().success());
         machine.own("/etc/horolog", (0, NOBODY), 0o750);
         assert_eq!(value("StateDirectory"), "horolog");
         machine.own("/var/lib/horolog", (NOBODY, NOBODY), 0o700);
