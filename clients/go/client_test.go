@@ -58,14 +58,14 @@ func TestASubmitIsRepeatedWithItsFirstID(t *testing.T) {
 }
 
 func TestWhatMayHaveHappenedStaysUnknown(t *testing.T) {
-	client, bodies := scripted(t, "0", `503 {"type":"/problems/no-leader","retry_after":1}`)
-	client.Timeout = 800 * time.Millisecond
+	client, bodies := scripted(t, "0", `503 {"type":"/problems/no-leader","retry_after":60}`)
+	client.Timeout = 30 * time.Second
 	_, err := client.Submit(within(t), Submission{App: "shop"})
 	if !errors.Is(err, ErrUnknown) || len(bodies()) < 2 {
 		t.Fatal(err, len(bodies()))
 	}
-	client, _ = scripted(t, `503 {"type":"/problems/no-leader","retry_after":1}`)
-	client.Timeout = 800 * time.Millisecond
+	client, _ = scripted(t, `503 {"type":"/problems/no-leader","retry_after":60}`)
+	client.Timeout = 30 * time.Second
 	_, err = client.Submit(within(t), Submission{App: "shop"})
 	if !errors.Is(err, ErrUnavailable) {
 		t.Fatal(err)

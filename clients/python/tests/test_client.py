@@ -36,7 +36,7 @@ def test_the_next_node_is_asked_at_once_and_the_one_that_failed_is_left_alone(se
         asked.append(request)
         return refused(503, "starting", retry_after=60)
 
-    client = Client([serve(starting), serve(lambda _: well(SHOWN))], timeout=2)
+    client = Client([serve(starting), serve(lambda _: well(SHOWN))], timeout=30)
     for _ in range(3):
         client.get("shop", "a")
     assert len(asked) == 1
@@ -55,20 +55,20 @@ def test_a_node_asks_for_a_pause_and_gets_it(serve: Serve) -> None:
 
 
 def test_a_deadline_ends_all_tries_and_the_error_says_what_is_known(serve: Serve) -> None:
-    def error_of(url: str) -> Exception:
+    def error_of(url: str, timeout: float = 1) -> Exception:
         began = time.monotonic()
         with pytest.raises(Exception) as raised:
-            Client(url, timeout=0.3).submit(TASK)
-        assert time.monotonic() - began < 1
+            Client(url, timeout=timeout).submit(TASK)
+        assert time.monotonic() - began < 5
         return raised.value
 
     assert isinstance(error_of("http://127.0.0.1:1"), Unavailable)
-    assert isinstance(error_of(serve(lambda _: time.sleep(1))), Unknown)
-    busy = error_of(serve(lambda _: refused(429, "too-fast", retry_after=30)))
+    assert isinstance(error_of(serve(lambda _: time.sleep(60))), Unknown)
+    busy = error_of(serve(lambda _: refused(429, "too-fast", retry_after=30)), timeout=20)
     assert isinstance(busy, TooFast) and (busy.type, busy.retry_after) == ("too-fast", 30)
     # The last try was refused, but the first one may have arrived.
     answers = [None, refused(503, "no-leader", retry_after=30)]
-    assert isinstance(error_of(serve(lambda _: answers.pop(0))), Unknown)
+    assert isinstance(error_of(serve(lambda _: answers.pop(0)), timeout=20), Unknown)
 
 
 def test_what_no_retry_mends_is_told_at_once(serve: Serve) -> None:

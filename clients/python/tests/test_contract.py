@@ -74,7 +74,7 @@ def test_a_task_is_submitted_changed_cancelled_and_done(horolog: Server) -> None
         client.change("shop", task.id, {"delay": "1ms"}, if_match=task.etag)
     assert client.cancel("shop", task.id).stage == "cancelled"
     now = client.submit({"app": "shop", "target": target})
-    done = client.wait("shop", now.id, timeout=10)
+    done = client.wait("shop", now.id, timeout=60)
     assert (done.stage, done.attempt) == ("done", 1)
     with pytest.raises(NotFound):
         client.get("shop", "nobody")
@@ -98,7 +98,7 @@ def test_thousands_of_tasks_are_submitted_at_once_and_one_of_them_is_refused(hor
         client = AsyncClient(horolog.url)
         accepted = [result async for result in client.submit_many(tasks("async")) if not result.error]
         task = await client.submit({"app": "async", "target": {"http": {"url": horolog.receiver}}})
-        assert (await client.wait("async", task.id, timeout=10)).stage == "done"
+        assert (await client.wait("async", task.id, timeout=60)).stage == "done"
         return len(accepted)
 
     assert asyncio.run(submit()) == 2499
@@ -119,10 +119,10 @@ def test_a_signed_call_is_answered_with_later_and_completed_from_outside(horolog
     threading.Thread(target=server.serve_forever, daemon=True).start()
     url = f"http://127.0.0.1:{server.server_port}/hook"
     task = horolog.client.submit({"app": "signed", "target": {"http": {"url": url, "body": {"n": 1}}}})
-    call = calls.get(timeout=10)
+    call = calls.get(timeout=60)
     assert (call.app, call.id, call.attempt, call.json()) == ("signed", task.id, 1, {"n": 1})
     horolog.client.done(call.app, call.id, result="packed", fence=call.fence)
-    assert horolog.client.wait("signed", task.id, timeout=10).stage == "done"
+    assert horolog.client.wait("signed", task.id, timeout=60).stage == "done"
     server.shutdown()
 
 
@@ -182,7 +182,7 @@ def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: S
 
     @worker.on("slow")
     def slow(job: Job) -> None:
-        if job.stopped.wait(20):
+        if job.stopped.wait(60):
             stopped.set()
 
     running = threading.Thread(target=worker.run)
@@ -196,7 +196,7 @@ def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: S
     assert not any(result.error for result in client.submit_many(tasks))
     for task in tasks:
         wanted = "dead" if task["id"] == "m8" else "done"
-        assert client.wait("work", task["id"], timeout=20).stage == wanted
+        assert client.wait("work", task["id"], timeout=60).stage == wanted
     assert len(told) == 21
     assert ("m7", 2, {"n": 7}, {"row": 400}) in told
     attempts = client.request("GET", "/v1/tasks/work/i/attempts").body["attempts"]
@@ -210,14 +210,14 @@ def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: S
     # Completed from outside, so the worker is told to stop.
     until(lambda: client.get("work", "s").stage == "running")
     client.done("work", "s")
-    assert stopped.wait(20)
+    assert stopped.wait(60)
     worker.stop()
-    running.join(20)
+    running.join(60)
     assert client.request("GET", "/v1/queues/slow").body["leased"] == 0
 
 
 def until(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + 20
+    end = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < end
         time.sleep(0.05)

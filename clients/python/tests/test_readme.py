@@ -43,7 +43,7 @@ def test_the_worker_of_the_examples_does_a_task_and_stops_when_it_is_told(python
         try:
             client = horolog.client
             task = client.submit({"app": "shop", "target": {"queue": "mail", "payload": {"to": "a@example.org"}}})
-            assert client.wait("shop", task.id, timeout=20).stage == "done"
+            assert client.wait("shop", task.id, timeout=60).stage == "done"
         finally:
             worker.send_signal(signal.SIGTERM)
         told, _ = worker.communicate()

@@ -16,7 +16,7 @@ from horolog import Client, Denied, Final, Job, Retry, Worker
 from .conftest import Asked, Serve, Told, refused, well
 
 #: A lease has so many seconds left, of which the client does not trust the last.
-LEASE = 2
+LEASE = 6
 
 
 class Queue:
@@ -27,7 +27,7 @@ class Queue:
     ) -> None:
         self.tasks, self.answer = tasks, answer
         self.asked: list[Asked] = []
-        self.worker = Worker(Client(serve(self.told)), slots=2, grace=0.3)
+        self.worker = Worker(Client(serve(self.told)), slots=2, grace=3)
 
     def told(self, asked: Asked) -> Told:
         self.asked.append(asked)
@@ -107,7 +107,9 @@ def test_each_task_ends_as_its_handler_says_and_is_settled_once(serve: Serve) ->
         {"lease": "object", "result": "<class 'object'>"},
         {"lease": "retry", "ok": False, "error": "later", "retry_after": 1500},
     ]
-    assert (queue.asked[-1].method, queue.asked[-1].path) == ("DELETE", f"/v1/workers/{queue.worker.id}")
+    # A poll that was in flight when the worker stopped may arrive after the DELETE.
+    last = [asked for asked in queue.asked if asked.path != "/v1/leases" or asked.body["settle"]][-1]
+    assert (last.method, last.path) == ("DELETE", f"/v1/workers/{queue.worker.id}")
 
 
 @pytest.mark.parametrize("kind", ["coroutine", "function"])

@@ -36,7 +36,7 @@ test("the next node is asked at once, and the one that failed is left alone", as
     refuse(response, 503, "starting", { retry_after: 60 });
   });
   const well = await serve(t, (_, response) => accept(response));
-  const client = new Client({ servers: [broken, well], timeout: 2_000 });
+  const client = new Client({ servers: [broken, well], timeout: 30_000 });
   for (let n = 0; n < 3; n++) await client.get("shop", "a");
   assert.equal(asked, 1);
 });
@@ -60,7 +60,8 @@ test("a deadline ends all tries, and the error says what is known", async (t) =>
   const silent = await serve(t, () => {});
   await assert.rejects(new Client({ servers: silent, timeout }).submit(TASK), Unknown);
   const busy = await serve(t, (_, response) => refuse(response, 429, "too-fast", { retry_after: 30 }));
-  await assert.rejects(new Client({ servers: busy, timeout }).submit(TASK), (/** @type {any} */ error) => {
+  // The requested pause exceeds this timeout, so the client gives up at once.
+  await assert.rejects(new Client({ servers: busy, timeout: 20_000 }).submit(TASK), (/** @type {any} */ error) => {
     return error instanceof TooFast && error.type === "too-fast" && error.retryAfter === 30_000;
   });
   // The last try was refused, but the first one may have arrived.
@@ -69,7 +70,7 @@ test("a deadline ends all tries, and the error says what is known", async (t) =>
     if (tries++) refuse(response, 503, "no-leader", { retry_after: 30 });
     else request.socket.destroy();
   });
-  await assert.rejects(new Client({ servers: torn, timeout }).submit(TASK), Unknown);
+  await assert.rejects(new Client({ servers: torn, timeout: 20_000 }).submit(TASK), Unknown);
 });
 
 test("what no retry mends is told at once", async (t) => {

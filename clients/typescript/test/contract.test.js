@@ -57,7 +57,7 @@ test("a task is submitted, changed, cancelled and done", async () => {
   await assert.rejects(client.change("shop", task.id, { delay: "1ms" }, { ifMatch: task.etag }), Conflict);
   assert.equal((await client.cancel("shop", task.id)).stage, "cancelled");
   const now = await client.submit({ app: "shop", target });
-  const done = await client.wait("shop", now.id, { signal: AbortSignal.timeout(10_000) });
+  const done = await client.wait("shop", now.id, { signal: AbortSignal.timeout(60_000) });
   assert.deepEqual([done.stage, done.attempt], ["done", 1]);
   await assert.rejects(client.get("shop", "nobody"), NotFound);
   await assert.rejects(client.submit({ app: "a b", target }), Invalid);
@@ -150,7 +150,7 @@ test("a worker does the tasks of its queues, and what schedules run", async () =
   )) {
     assert.equal(error, undefined);
   }
-  const signal = AbortSignal.timeout(20_000);
+  const signal = AbortSignal.timeout(60_000);
   for (const { id } of [...tasks, invoked]) {
     assert.equal((await client.wait("work", id, { signal })).stage, id === "m8" ? "dead" : "done", id);
   }

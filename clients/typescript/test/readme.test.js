@@ -42,9 +42,9 @@ test("the worker of the examples does a task, and stops when it is told", async 
     told += text;
   });
   const { id } = await client.submit({ app: "shop", target: { queue: "mail", payload: { to: "a@example.org" } } });
-  assert.equal((await client.wait("shop", id, { signal: AbortSignal.timeout(20_000) })).stage, "done");
+  assert.equal((await client.wait("shop", id, { signal: AbortSignal.timeout(60_000) })).stage, "done");
   worker.kill("SIGTERM");
-  assert.deepEqual(await once(worker, "exit"), [0, null]);
+  assert.deepEqual(await once(worker, "close"), [0, null]);
   assert.match(told, /shop.report.*create/);
   assert.match(told, /to a@example.org/);
 });

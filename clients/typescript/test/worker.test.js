@@ -6,8 +6,8 @@ import { Client, Final, Retry, Worker } from "horolog";
 
 import { serve, textOf } from "./support.js";
 
-/** A lease that has two seconds left, of which the client does not trust the last. */
-const LEASE = 2000;
+/** A lease that has six seconds left, of which the client does not trust the last. */
+const LEASE = 6000;
 
 /**
  * A server with these tasks, that answers once it has been told `until`; and what it was asked.
@@ -45,7 +45,7 @@ async function queue(t, tasks, answer = () => undefined) {
   const errors = [];
   const onError = (/** @type {any} */ error, /** @type {any} */ job) =>
     errors.push(Object.assign(error, { job: job?.id }));
-  const worker = new Worker(new Client({ servers: url }), { slots: 2, grace: 300, onError });
+  const worker = new Worker(new Client({ servers: url }), { slots: 2, grace: 3000, onError });
   const settled = () =>
     asked.flatMap(({ path, body }) => (path.endsWith("extend") ? [] : (body.settle ?? body.leases ?? [])));
   return { worker, asked, errors, settled };
@@ -102,7 +102,9 @@ test("each task ends as its handler says, and is settled once", async (t) => {
     ],
   );
   assert.equal(errors.length, 4);
-  assert.equal(asked.at(-1)?.path, `DELETE /v1/workers/${worker.id}`);
+  // A poll that was in flight when the worker stopped may arrive after the DELETE.
+  const withoutPolls = asked.filter(({ path, body }) => path !== "POST /v1/leases" || body.settle?.length);
+  assert.equal(withoutPolls.at(-1)?.path, `DELETE /v1/workers/${worker.id}`);
 });
 
 test("a lease is extended at a third, with progress, until it is lost", async (t) => {

@@ -1,6 +1,7 @@
 /** Nodes of the real binary, and a receiver for their calls. */
 
 import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import { createServer as createSocket } from "node:net";
@@ -29,13 +30,17 @@ export async function until<T>(what: string, look: () => Promise<T | undefined |
   throw new Error(`waited too long for ${what}`, { cause: last });
 }
 
+/** Below the ephemeral range, where another socket could take a port before its node binds it. */
+let nextPort = 10_000 + Math.floor(Math.random() * 9_000);
+
 async function freePort(): Promise<number> {
-  const socket = createSocket().listen(0, "127.0.0.1");
-  await new Promise((done) => socket.once("listening", done));
-  const address = socket.address();
-  await new Promise((done) => socket.close(done));
-  if (address === null || typeof address === "string") throw new Error("no port is free");
-  return address.port;
+  return until("a free port", async () => {
+    const port = nextPort++;
+    const socket = createSocket().listen(port, "127.0.0.1");
+    await once(socket, "listening");
+    await new Promise((done) => socket.close(done));
+    return port;
+  });
 }
 
 interface Node {

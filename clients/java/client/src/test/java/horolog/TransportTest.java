@@ -50,8 +50,9 @@ class TransportTest {
 
     @Test
     void whatMayHaveHappenedStaysUnknown() {
-        try (Receiver node = answering(null, NO_LEADER)) {
-            Client client = Client.to(node.address()).withTimeout(Duration.ofMillis(900));
+        // The requested pause exceeds the timeout, so the client gives up at once.
+        try (Receiver node = answering(null, "503 {\"type\":\"/problems/no-leader\",\"retry_after\":60}")) {
+            Client client = Client.to(node.address()).withTimeout(Duration.ofSeconds(30));
             assertThrows(OutcomeUnknown.class, () -> client.submit(ANY));
             assertThrows(Unavailable.class, () -> client.submit(ANY));
         }

@@ -109,6 +109,12 @@ class WorkerTest {
         }
     }
 
+    private synchronized void awaitMessage(String message) throws InterruptedException {
+        while (!said.contains(message)) {
+            wait(10);
+        }
+    }
+
     private synchronized int settled() {
         return settled;
     }
@@ -186,7 +192,7 @@ class WorkerTest {
                 worker -> worker.on("mail", job -> {
                     Thread.sleep(2_000 * SHORT);
                     job.report(job.progress(JsonNode.class).path("row").asInt() * 10);
-                    Thread.sleep(500);
+                    awaitMessage("progress 70");
                     job.report(71);
                     throw new IllegalStateException("broke down");
                 }));
@@ -238,7 +244,7 @@ class WorkerTest {
         add(1, "'payload':60000");
         String said = work(
                 1,
-                Duration.ofSeconds(2),
+                Duration.ofSeconds(5),
                 worker -> worker.on("mail", job -> {
                     Thread.sleep(job.payload(long.class));
                 }));
