@@ -3,6 +3,9 @@
 //! A record is synced before the next one is written, and a slot head before the slot's data. A crash
 //! can therefore tear only the last record. An intact record beyond an unreadable one, or beyond the
 //! end in a slot without a head, proves that synced data was lost.
+//!
+//! Task bodies can imitate records, and a reused slot keeps old bodies beyond the end. So a log that
+//! ends in the zeroes of a completed append is not searched, and a match must have its exact place.
 
 use std::io;
 use std::sync::Mutex;
@@ -107,11 +110,13 @@ impl Ring {
     }
 
     /// Fails if an intact record exists at or beyond `end`.
-    fn check_end(&self, end: u64, mut slots: Vec<u64>) -> io::Result<()> {
-        let piece = end / self.piece_bytes();
-        slots.extend(lock(&self.slots).held.range(piece..).map(|(_, slot)| *slot));
-        for slot in slots {
-            if let Some(later) = self.find_record(slot, end)? {
+    fn check_end(&self, end: u64, headless: Vec<u64>) -> io::Result<()> {
+        // Later pieces have slots only after an interrupted write or a loss.
+        let first = end / self.piece_bytes() + u64::from(self.is_terminated(end)?);
+        let held = lock(&self.slots).held.clone().split_off(&first);
+        let held = held.into_iter().map(|(piece, slot)| (slot, Some(piece)));
+        for (slot, piece) in held.chain(headless.into_iter().map(|slot| (slot, None))) {
+            if let Some(later) = self.find_record(slot, piece, end)? {
                 return Err(damaged(format!(
                     "recovery stops at position {end} and would drop a later record (at {later})"
                 )));
@@ -120,8 +125,19 @@ impl Ring {
         Ok(())
     }
 
-    /// Searches a slot for an intact record whose place is at least `from`.
-    fn find_record(&self, slot: u64, from: u64) -> io::Result<Option<u64>> {
+    /// Whether `end` is followed by the zeroes that an append writes after its record.
+    fn is_terminated(&self, end: u64) -> io::Result<bool> {
+        let mut head = [0; RECORD_HEAD];
+        if let Ok((offset, left)) = self.locate(end) {
+            self.backend
+                .read(offset, &mut head[..left.min(RECORD_HEAD)])?;
+        }
+        Ok(head == [0; RECORD_HEAD])
+    }
+
+    /// Searches a slot for an intact record whose place is at least `from`. `number` is the piece that
+    /// the slot holds, if known.
+    fn find_record(&self, slot: u64, number: Option<u64>, from: u64) -> io::Result<Option<u64>> {
         let offset = self.offset(slot) + BLOCK;
         let length = self.piece_bytes().min(self.backend.len()? - offset);
         let mut piece = vec![0; length as usize];
@@ -141,7 +157,9 @@ impl Ring {
             let Some(place) = piece[at..].first_chunk().copied().map(u64::from_le_bytes) else {
                 break;
             };
-            let plausible = place >= from && place % self.piece_bytes() == at as u64;
+            let plausible = place >= from
+                && place % self.piece_bytes() == at as u64
+                && number.is_none_or(|number| place / self.piece_bytes() == number);
             // The second test finds a record that continues in the next slot.
             if plausible
                 && (starts_with_record(&piece[at..], place) || self.record(place)?.is_some())

@@ -192,3 +192,37 @@ fn truncated_slot_with_records_is_refused() {
     assert!(open_small(&disk).is_err());
     assert!(disk.bytes() == before);
 }
+
+/// Content for a record at `place` that imitates empty records, `pieces` pieces further on.
+fn imitation(ring: &Ring, place: u64, pieces: u64) -> Vec<u8> {
+    let head = |n| record_head(place + n * Ring::HEAD + pieces * ring.piece_bytes(), b"");
+    (1..=40).flat_map(head).chain([1]).collect()
+}
+
+#[test]
+fn content_that_imitates_records_never_blocks_an_intact_log() {
+    // Some of these distances match the piece that reuses the slot.
+    for pieces in [0, 1, 2, 3, 1_000_000] {
+        let disk = SimDisk::new();
+        let ring = open_small(&disk).unwrap().0;
+        for _ in 0..60 {
+            let end = lock(&ring.writer).end;
+            let place = append(&ring, &imitation(&ring, end, pieces));
+            ring.release(place).unwrap();
+            let copy = SimDisk::holding(disk.bytes());
+            assert_eq!(open_small(&copy).unwrap().1, Some(place), "{pieces}");
+        }
+    }
+}
+
+#[test]
+fn torn_record_is_dropped_despite_imitations_of_another_piece() {
+    let disk = SimDisk::new();
+    let ring = open_small(&disk).unwrap().0;
+    append(&ring, &imitation(&ring, 0, 1));
+    let end = lock(&ring.writer).end;
+    append(&ring, &imitation(&ring, end, 1));
+    let content = ring.locate(end + Ring::HEAD).unwrap().0;
+    disk.write(content, &[0; 8]).unwrap();
+    assert_eq!(open_small(&disk).unwrap().1, Some(0));
+}
