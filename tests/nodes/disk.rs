@@ -60,7 +60,7 @@ impl Disk {
     }
 
     /// Takes every byte that is left, but so many.
-    fn fill_but(&self, left: u64) -> PathBuf {
+    pub fn fill_but(&self, left: u64) -> PathBuf {
         let spared = self.dir.join("spared");
         File::create(&spared)
             .and_then(|mut file| file.write_all(&vec![7; left as usize]))

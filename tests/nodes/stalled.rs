@@ -144,6 +144,61 @@ fn soak_every_fault_engine_and_role() {
     }
 }
 
+/// Fills the disk of nodes 1 and 2 until the victim leads and owns everything, and then disables the
+/// victim. The other two can still write to their preallocated logs, so they must take over.
+fn full_nodes_take_over(hang: bool) {
+    let Some((shared, own)) = Disk::make(128).zip(Disk::make(64)) else {
+        return;
+    };
+    let mut cluster = Cluster::new(3);
+    cluster.node(VICTIM).dir = own.node().dir.clone();
+    for id in [1, 2] {
+        cluster.node(id).dir = shared.node().dir.with_extension(id.to_string());
+    }
+    let mut cluster = cluster.start();
+    let set_app = |cluster: &Cluster, action: &str| {
+        wait_for(action, || {
+            let response = cluster
+                .client(1)
+                .post(&format!("/v1/apps/{APP}/{action}"), &json!({}));
+            response.ok()?.is_ok().then_some(())
+        });
+    };
+    let receiver = Receiver::start();
+    set_app(&cluster, "pause");
+    for n in 0..COUNT {
+        submit_surely(
+            &mut cluster.client(1),
+            &task(&format!("t{n}"), now_ms(), &receiver.url),
+        );
+    }
+    shared.fill_but(96 << 10);
+    wait_for("the victim to lead and own every shard", || {
+        let view = cluster.view(VICTIM);
+        let owners = view["shards"]["owned"].as_object()?;
+        (view["leader"] == VICTIM && owners.keys().eq([&VICTIM.to_string()])).then_some(())
+    });
+    let _frozen = hang.then(|| own.freeze());
+    if !hang {
+        cluster.node(VICTIM).kill();
+    }
+    set_app(&cluster, "resume");
+    receiver.wait_tasks(COUNT);
+    wait_for("the shards to leave the victim", || {
+        (!victim_owns_shards(&cluster, 1)).then_some(())
+    });
+}
+
+#[test]
+fn nodes_with_full_disks_replace_a_dead_node() {
+    full_nodes_take_over(false);
+}
+
+#[test]
+fn nodes_with_full_disks_replace_a_blocked_leader() {
+    full_nodes_take_over(true);
+}
+
 #[test]
 fn single_node_reports_its_stall() {
     let Some(disk) = Disk::make(64) else { return };

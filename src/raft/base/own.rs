@@ -64,9 +64,18 @@ impl Own {
 
     /// It wants to own nothing: it is about to stop, was drained, or is stalled.
     pub(crate) fn resigns(&self) -> bool {
-        self.leaving.load(Ordering::SeqCst)
-            || self.drained.load(Ordering::SeqCst)
-            || self.stall().is_some()
+        self.is_draining() || self.stall().is_some()
+    }
+
+    fn is_draining(&self) -> bool {
+        self.leaving.load(Ordering::SeqCst) || self.drained.load(Ordering::SeqCst)
+    }
+
+    /// Whether the node declines work only as a precaution, and takes it if no healthy node is left.
+    /// Replicas hold the same data, so their disks tend to fill up together.
+    pub(crate) fn is_standby(&self) -> bool {
+        let unable = self.is_draining() || self.is_blocked() || self.is_clock_off();
+        !unable && (self.stall().is_some() || self.is_on_probation())
     }
 
     pub(crate) fn set_stall(&self, stall: Option<Stall>) {

@@ -47,7 +47,7 @@ impl Leader {
         }
     }
 
-    /// Transfers leadership once this node is stalled and another voter is not.
+    /// Transfers leadership once this node is stalled and another voter is better off.
     async fn step_down_if_stalled(&self, term: &Term) {
         loop {
             self.own.wait_for_stall(Option::is_some).await;

@@ -60,21 +60,36 @@ impl Handover {
         }
     }
 
-    /// The voters that could lead and can be heard: those with room on their disks first, and of these
-    /// the one that has the most of the log.
+    /// The reachable voters that could lead, best first: healthy before standby, then by free disk space
+    /// and by applied index.
     fn successors(&self) -> Vec<NodeId> {
         let (me, nodes) = (self.here.node, &self.nodes);
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
         let fit = others.filter(|id| nodes.is_heard(*id)).filter_map(|id| {
             let (facts, _) = nodes.registry.facts(id)?;
-            (!nodes.resigns(id)).then_some((!facts.low, facts.applied, id))
+            let healthy = !nodes.resigns(id);
+            (healthy || self.is_fitter_standby(id)).then_some((
+                healthy,
+                !facts.low,
+                facts.applied,
+                id,
+            ))
         });
-        let mut fit: Vec<(bool, u64, NodeId)> = fit.collect();
+        let mut fit: Vec<(bool, bool, u64, NodeId)> = fit.collect();
         fit.sort_unstable_by(|one, other| other.cmp(one));
         fit.into_iter().map(|(.., id)| id).collect()
     }
 
-    /// The fittest of them.
+    /// Whether a node is on standby and strictly better off than this one. Equal nodes would pass
+    /// leadership back and forth.
+    fn is_fitter_standby(&self, id: NodeId) -> bool {
+        let own = &self.own;
+        let peer = self.nodes.profile(id).filter(|peer| peer.standby);
+        (own.resigns() || own.is_clock_off())
+            && peer.is_some_and(|peer| peer.stall.is_none() || !own.is_standby())
+    }
+
+    /// The best of [`Handover::successors`].
     pub(crate) fn successor(&self) -> Option<NodeId> {
         self.successors().first().copied()
     }

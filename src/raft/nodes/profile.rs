@@ -27,6 +27,8 @@ pub(crate) struct Profile {
     /// The term that the node leads.
     leads: Option<u64>,
     pub(crate) stall: Option<Stall>,
+    /// See `Own::is_standby`.
+    pub(crate) standby: bool,
 }
 
 /// The latest profile of each peer.
@@ -46,6 +48,7 @@ impl Nodes {
             timing: Some(self.here.timing),
             leads: self.replica.led(),
             stall: self.own.stall(),
+            standby: self.own.is_standby(),
         }
     }
 
@@ -63,7 +66,8 @@ impl Nodes {
         let known = self.profile(id).filter(|known| known.boot == boot);
         let outdated = known.is_none_or(|known| {
             let new_term = response.asks && known.leads != Some(self.replica.term());
-            known.timing.is_some() && (new_term || response.facts.resigns || known.stall.is_some())
+            let degraded = response.facts.resigns || known.stall.is_some() || known.standby;
+            known.timing.is_some() && (new_term || degraded)
         });
         let profile = match outdated {
             true => self.fetch_profile(id, boot).await,

@@ -209,7 +209,10 @@ impl<'a> Owners<'a> {
         self.unfinished.retain(|step| of(step) == Some(step.from));
         let moves = std::mem::take(&mut self.unfinished);
         for (from, to, shards) in grouped(&moves) {
-            let takes = standings.get(&to).is_some_and(|standing| standing.takes);
+            let takes = self
+                .candidates(standings)
+                .iter()
+                .any(|candidate| candidate.node == to);
             let to = if takes { to } else { from };
             self.give(from, to, shards, cause::BALANCE, standings).await;
         }
@@ -219,11 +222,13 @@ impl<'a> Owners<'a> {
     /// A node that is about to stop gives all away, and no number of moves is too high.
     async fn resigned(&mut self, owned: &[Ownership], standings: &BTreeMap<NodeId, Standing>) {
         let owners: Vec<NodeId> = owned.iter().map(|held| held.node).collect();
+        let candidates = self.candidates(standings);
         let resigns = |node: NodeId| {
             let standing = standings.get(&node);
             standing.is_some_and(|standing| standing.resigns && !standing.over)
+                && candidates.iter().all(|candidate| candidate.node != node)
         };
-        let moves = balance::homes(&owners, resigns, &self.candidates(standings));
+        let moves = balance::homes(&owners, resigns, &candidates);
         for (from, to, shards) in grouped(&moves) {
             self.give(from, to, shards, cause::DRAIN, standings).await;
         }

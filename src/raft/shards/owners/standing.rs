@@ -25,6 +25,8 @@ pub(super) struct Standing {
     pub(super) resigns: bool,
     /// It may be given more.
     pub(super) takes: bool,
+    /// Takes shards only if no other node does.
+    pub(super) standby: bool,
     pub(super) load: f64,
 }
 
@@ -51,6 +53,7 @@ impl Owners<'_> {
                 over: false,
                 resigns,
                 takes: voter && !resigns,
+                standby: voter && with.own.is_standby(),
                 load: with.rim.load(),
             };
         }
@@ -67,13 +70,14 @@ impl Owners<'_> {
         let facts = asked.as_ref().filter(fresh).map(|asked| &asked.facts);
         let resigns = facts.is_some_and(|facts| facts.resigns);
         let behind = |applied: u64| with.replica.applied() > applied + BEHIND_MAX;
-        let able = facts.is_some_and(|facts| !facts.resigns && !behind(facts.applied));
+        let able = voter && live && facts.is_some_and(|facts| !behind(facts.applied));
         Standing {
             boot: facts.map(|facts| facts.boot),
             live,
             over,
             resigns,
-            takes: voter && live && able,
+            takes: able && !resigns,
+            standby: able && with.nodes.profile(node).is_some_and(|peer| peer.standby),
             load: facts.map_or(0.0, |facts| f64::from(facts.load) / 1_000.0),
         }
     }
@@ -107,8 +111,12 @@ impl Owners<'_> {
         }
     }
 
+    /// The nodes that may be given shards: the healthy ones, or those on standby if there is none.
     pub(super) fn candidates(&self, standings: &BTreeMap<NodeId, Standing>) -> Vec<Candidate> {
-        let takers = standings.iter().filter(|(_, standing)| standing.takes);
+        let any_healthy = standings.values().any(|standing| standing.takes);
+        let takers = standings
+            .iter()
+            .filter(|(_, standing)| standing.takes || (standing.standby && !any_healthy));
         takers
             .map(|(node, standing)| Candidate {
                 node: *node,
