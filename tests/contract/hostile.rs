@@ -362,21 +362,21 @@ fn round(node: &Node, seed: u64, requests: u64) -> [u64; 3] {
 
 #[test]
 fn random_requests_do_no_harm() {
-    random_requests(2_500);
+    random_requests(2_500, 1);
 }
 
 #[test]
 #[ignore = "soak"]
 fn soak_random_requests() {
-    random_requests(10_000);
+    random_requests(10_000, now_ms());
 }
 
-fn random_requests(requests: u64) {
+fn random_requests(requests: u64, default_seed: u64) {
     let node = Node::single(&[]);
     let seed = std::env::var("HOROLOG_TEST_SEED")
         .ok()
         .and_then(|text| text.parse().ok())
-        .unwrap_or(now_ms());
+        .unwrap_or(default_seed);
     println!("HOROLOG_TEST_SEED={seed}");
     let begun = Instant::now();
     let warm = round(&node, seed, requests / 5);
