@@ -23,6 +23,7 @@ pub struct RecoverArgs {
 /// The directory cannot be read or written; or nothing was done because the loss is not accepted.
 pub fn run(args: &RecoverArgs) -> Result<()> {
     let node = Stopped::open(&args.dir)?;
+    node.check()?;
     let log = node.log.context("the log cannot be opened")?;
     let failed = |e: Box<dyn std::error::Error + Send + Sync>| anyhow!(e);
     let stands = standing(&args.dir, &node.identity, &log).map_err(failed)?;

@@ -296,6 +296,28 @@ fn restored_directory_opens_only_with_its_store() {
 }
 
 #[test]
+fn offline_tools_notice_a_log_older_than_the_checkpoint() {
+    let fixture = Fixture::new(&[]);
+    let dir = fixture.node.dir.to_str().unwrap();
+    let warns = || {
+        let saved = cli(
+            &["backup", "save", &format!("{dir}.backup"), "--dir", dir],
+            &[],
+        );
+        assert_eq!(saved.code, Some(0), "{saved:?}");
+        saved.err.contains("may lack acknowledged writes")
+    };
+    assert!(!warns());
+    fixture.damage(Revert, &["log.append", WITNESS, HIGH_WATER]);
+    assert!(warns());
+    let recovered = cli(&["recover", dir, "--accept-loss"], &[]);
+    assert!(
+        recovered.code == Some(1) && recovered.err.contains("older"),
+        "{recovered:?}"
+    );
+}
+
+#[test]
 fn offline_backup_refuses_a_stale_log() {
     let fixture = Fixture::new(&[]);
     fixture.damage(Revert, &["log.append", WITNESS]);

@@ -7,6 +7,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
+use crate::cli::log::Stopped;
 use crate::cli::output::say;
 use crate::log::{EngineKind, Identity};
 use crate::raft::{self, Coverage};
@@ -17,7 +18,16 @@ const STORE: &str = "state/state.redb";
 /// Blocks. The backup reads from `scratch`, which must outlive it.
 pub fn open(dir: &Path, scratch: &Path) -> Result<(Backup, Coverage)> {
     copy_data(dir, scratch)?;
-    raft::backup_offline(scratch, env!("BUILD_VERSION")).map_err(|error| anyhow!(error))
+    let consistent = Stopped::open(scratch)?.check();
+    let backup =
+        raft::backup_offline(scratch, env!("BUILD_VERSION")).map_err(|error| anyhow!(error))?;
+    // This directory may be the last copy, so an incomplete backup is better than none.
+    if let Err(error) = consistent {
+        say(&format!(
+            "warning: the backup may lack acknowledged writes: {error:#}"
+        ));
+    }
+    Ok(backup)
 }
 
 fn copy_data(dir: &Path, scratch: &Path) -> Result<()> {

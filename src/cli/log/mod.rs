@@ -171,7 +171,7 @@ impl Stopped {
 
 impl Stopped {
     /// Checks that identity, log and checkpoint fit together, as a starting node does.
-    fn check(&self) -> Result<()> {
+    pub(super) fn check(&self) -> Result<()> {
         check_directory(&self.dir)?;
         let log = self
             .log
