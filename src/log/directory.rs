@@ -170,7 +170,7 @@ fn remove_logs_except(dir: &Path, kept: Option<EngineKind>) -> Result<(), LogFau
     files::sync_folder(dir)
 }
 
-fn open_engine(dir: &Path, engine: EngineKind) -> Result<Box<dyn Engine>, LogFault> {
+pub(super) fn open_engine(dir: &Path, engine: EngineKind) -> Result<Box<dyn Engine>, LogFault> {
     files::make_folder(dir)?;
     let found = EngineKind::found(dir);
     let engine = match (engine, found) {

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 /// What to do about any missing, stale or corrupt file.
 pub(crate) const REBUILD: &str = "put the current files back if you have them. Otherwise move the \
      directory away, let a node with a new id and an empty directory --join the cluster, and run \
-     `horolog cluster remove` for this one. If this is the only node, run `horolog backup restore`";
+     `horolog cluster remove` for this one. If this is the only node, run `horolog backup restore`; \
+     `horolog backup save FILE --dir DIR --salvage` makes a backup of the data that is still intact";
 
 /// A failure of the log. None of them is a refusal of one request: after any of them but
 /// [`LogFault::NotConsecutive`], [`LogFault::TooLarge`] and [`LogFault::Closed`] the node has to stop.

@@ -22,7 +22,7 @@
 //!
 //! Its modules, each of which uses only those before it: the fault, `rows` (what is stored), `disk`
 //! (files and blocks), `engine`, `tail`, `state`, `shared`, `read`, `writer`, `store`, `directory`,
-//! `scrub`. Beside them `segments` keeps records of any kind in files that are appended to.
+//! `salvage`, `scrub`. Beside them `segments` keeps records of any kind in files that are appended to.
 
 mod directory;
 mod disk;
@@ -30,6 +30,7 @@ mod engine;
 mod fault;
 mod read;
 mod rows;
+mod salvage;
 mod scrub;
 mod segments;
 mod shared;
@@ -52,6 +53,7 @@ pub use engine::{AppendEngine, Engine, Frame, Op, RedbEngine, SWEEP_ROWS, page_b
 pub use fault::LogFault;
 pub(crate) use fault::REBUILD;
 pub use rows::{Bounds, Entry, HEADER_BYTES, Head, Kind, PAYLOAD_BYTES_MAX, Position};
+pub(crate) use salvage::SalvagedLog;
 pub use scrub::{LogScrub, Slice};
 pub use segments::{Place, Scan, Segments};
 pub use state::{Done, QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX};

@@ -45,7 +45,7 @@ pub(crate) fn recover(engine: &dyn Engine) -> Result<(Head, u64), LogFault> {
 }
 
 /// One entry from the disk, checked.
-fn entry_at(engine: &dyn Engine, index: u64) -> Result<Entry, LogFault> {
+pub(super) fn entry_at(engine: &dyn Engine, index: u64) -> Result<Entry, LogFault> {
     let mut rows = engine.read(index..index + 1, 0)?.into_iter();
     let (_, bytes) = rows.next().ok_or(LogFault::Missing { index })?;
     checked(index, &bytes)

@@ -1,6 +1,6 @@
 //! Missing, stale and corrupt files in a data directory: a node refuses to start, or loses nothing.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -143,6 +143,34 @@ impl Fixture {
                 }
             }
         }
+    }
+
+    /// Runs `backup save --dir`.
+    fn save_backup(&self, flags: &[&str]) -> Ran {
+        let dir = self.node.dir.to_str().unwrap();
+        let file = format!("{dir}.backup");
+        cli(
+            &[&["backup", "save", &file, "--dir", dir], flags].concat(),
+            &[],
+        )
+    }
+
+    /// Salvages the directory, and asserts that a node restored from the backup has exactly `tasks`.
+    fn salvage(&self, tasks: &[&str]) -> Ran {
+        let saved = self.save_backup(&["--salvage", "--json"]);
+        assert_eq!(saved.code, Some(0), "{saved:?}");
+        let report: Value = serde_json::from_str(&saved.out).unwrap();
+        assert_eq!(report["tasks"], tasks.len(), "{saved:?}");
+
+        let root = tempfile::tempdir().unwrap();
+        let mut node = Node::new(root.path(), 1);
+        let file = format!("{}.backup", self.node.dir.display());
+        let dir = node.dir.to_str().unwrap();
+        let restored = cli(&["backup", "restore", &file, "--dir", dir], &[]);
+        assert_eq!(restored.code, Some(0), "{restored:?}");
+        try_start(&mut node).unwrap();
+        tasks.iter().for_each(|id| assert_has(&node, id));
+        saved
     }
 
     /// Whether the node starts. Asserts that it then has every task, that a refusal has advice and
@@ -296,40 +324,73 @@ fn restored_directory_opens_only_with_its_store() {
 }
 
 #[test]
-fn offline_tools_notice_a_log_older_than_the_checkpoint() {
+fn offline_tools_refuse_a_stale_log() {
     let fixture = Fixture::new(&[]);
     let dir = fixture.node.dir.to_str().unwrap();
-    let warns = || {
-        let saved = cli(
-            &["backup", "save", &format!("{dir}.backup"), "--dir", dir],
-            &[],
-        );
-        assert_eq!(saved.code, Some(0), "{saved:?}");
-        saved.err.contains("may lack acknowledged writes")
-    };
-    assert!(!warns());
-    fixture.damage(Revert, &["log.append", WITNESS, HIGH_WATER]);
-    assert!(warns());
-    let recovered = cli(&["recover", dir, "--accept-loss"], &[]);
-    assert!(
-        recovered.code == Some(1) && recovered.err.contains("older"),
-        "{recovered:?}"
-    );
+    assert_eq!(fixture.save_backup(&[]).code, Some(0));
+    for files in [
+        &["log.append", WITNESS][..],
+        &["log.append", WITNESS, HIGH_WATER],
+    ] {
+        fixture.damage(Revert, files);
+        let recovered = cli(&["recover", dir, "--accept-loss"], &[]);
+        for output in [fixture.save_backup(&[]), recovered] {
+            assert!(
+                output.code == Some(1) && output.err.contains("older copy"),
+                "{output:?}"
+            );
+            assert!(output.err.contains("--salvage"), "{output:?}");
+        }
+    }
 }
 
 #[test]
-fn offline_backup_refuses_a_stale_log() {
-    let fixture = Fixture::new(&[]);
-    fixture.damage(Revert, &["log.append", WITNESS]);
-    let dir = fixture.node.dir.to_str().unwrap();
-    let saved = cli(
-        &["backup", "save", &format!("{dir}.backup"), "--dir", dir],
-        &[],
-    );
-    assert!(
-        saved.code == Some(1) && saved.err.contains("older copy"),
-        "{saved:?}"
-    );
+fn salvage_keeps_everything_before_a_corrupt_entry() {
+    let mut fixture = Fixture::new(&[]);
+    try_start(&mut fixture.node).unwrap();
+    submit(&fixture.node, "after-the-gap");
+    fixture.node.kill();
+    fixture.current = save(&fixture.node, "current");
+    let path = fixture.node.dir.join("log.append");
+    let file = fs::read(&path).unwrap();
+    let flipped = |id: &str| {
+        let mut bytes = file.clone();
+        bytes[memchr::memmem::find(&file, id.as_bytes()).unwrap()] ^= 1;
+        bytes
+    };
+    let all = ["old", "checkpointed", "logged", "after-the-gap"];
+    for (bytes, kept) in [
+        (flipped("checkpointed"), 4),
+        (file[..file.len() - 1].to_vec(), 4),
+        (flipped("logged"), 2),
+    ] {
+        fixture.damage(Delete, &[]);
+        fs::write(&path, &bytes).unwrap();
+        assert_eq!(fixture.save_backup(&[]).code, Some(1));
+        let output = fixture.salvage(&all[..kept]);
+        assert_eq!(output.err.contains("are lost"), kept < 4, "{output:?}");
+        assert!(fs::read(&path).unwrap() == bytes, "the log has changed");
+    }
+}
+
+#[test]
+fn salvage_needs_only_a_checkpoint_or_a_complete_log() {
+    for engine in ENGINES {
+        let fixture = Fixture::new(&[("HOROLOG_LOG_ENGINE", engine)]);
+        let log = format!("log.{engine}");
+        for damage in [Delete, Empty, Truncate, Revert] {
+            fixture.damage(damage, &[&log]);
+            fixture.salvage(&["old", "checkpointed"]);
+        }
+        fixture.damage(Delete, &[IDENTITY, STORE]);
+        fixture.salvage(&["old", "checkpointed", "logged"]);
+        fixture.damage(Delete, &[&log, STORE]);
+        let output = fixture.save_backup(&["--salvage"]);
+        assert!(
+            output.code == Some(1) && output.err.contains("no checkpoint"),
+            "{output:?}"
+        );
+    }
 }
 
 #[test]

@@ -33,6 +33,10 @@ pub enum Verb {
         /// majority, leaves the directory unchanged, and needs space for a copy of it in TMPDIR.
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
+        /// Accept a missing, stale or corrupt log, and back up everything before the first
+        /// unreadable entry that follows the checkpoint. Acknowledged writes may be lost.
+        #[arg(long, requires = "dir")]
+        salvage: bool,
     },
     /// Checks that a backup is whole, and shows what it has.
     Check {
@@ -68,11 +72,14 @@ pub async fn run(args: Asked<Verb>) -> Result<()> {
 async fn execute(Asked { verb, remote }: Asked<Verb>) -> Result<()> {
     let json = remote.json;
     match verb {
-        Verb::Save { file, dir: None } => save::from_server(&Server::new(&remote)?, &file).await,
+        Verb::Save {
+            file, dir: None, ..
+        } => save::from_server(&Server::new(&remote)?, &file).await,
         Verb::Save {
             file,
             dir: Some(dir),
-        } => save::from_directory(&dir, &file, json).await,
+            salvage,
+        } => save::from_directory(&dir, &file, salvage, json).await,
         Verb::Check { file, deep: false } => {
             tell(&spawn_blocking(move || check(open(&file)?)).await??, json)
         }

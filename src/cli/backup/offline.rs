@@ -7,42 +7,32 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::cli::log::Stopped;
 use crate::cli::output::say;
-use crate::log::{EngineKind, Identity};
+use crate::log::{Identity, check_directory};
 use crate::raft::{self, Coverage};
 use crate::state::Backup;
 
 const STORE: &str = "state/state.redb";
 
 /// Blocks. The backup reads from `scratch`, which must outlive it.
-pub fn open(dir: &Path, scratch: &Path) -> Result<(Backup, Coverage)> {
+pub fn open(dir: &Path, scratch: &Path, salvage: bool) -> Result<(Backup, Coverage)> {
+    let lock = lock(dir)?;
+    let identity = match salvage {
+        true => Identity::load(dir).ok().flatten(),
+        false => Some(check_directory(dir)?.context("it is not a node's data directory")?),
+    };
     copy_data(dir, scratch)?;
-    let consistent = Stopped::open(scratch)?.check();
-    let backup =
-        raft::backup_offline(scratch, env!("BUILD_VERSION")).map_err(|error| anyhow!(error))?;
-    // This directory may be the last copy, so an incomplete backup is better than none.
-    if let Err(error) = consistent {
-        say(&format!(
-            "warning: the backup may lack acknowledged writes: {error:#}"
-        ));
-    }
-    Ok(backup)
+    drop(lock);
+    raft::backup_offline(scratch, identity, salvage, env!("BUILD_VERSION"))
+        .map_err(|error| anyhow!(error))
 }
 
 fn copy_data(dir: &Path, scratch: &Path) -> Result<()> {
-    let _lock = lock(dir)?;
-    let entries = fs::read_dir(dir)?;
-    if EngineKind::found(dir).is_none() {
-        bail!("it has no log, so it is not a complete data directory");
-    }
-    let identity = Identity::load(dir)?.context("it has no identity")?;
-    identity.store(scratch)?;
     let copy_entry = |name: &Path| {
         copy(&dir.join(name), &scratch.join(name))
             .with_context(|| format!("cannot copy {}", name.display()))
     };
-    for entry in entries {
+    for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
         if name.as_encoded_bytes().starts_with(b"log.") || name == "high-water" {
             copy_entry(name.as_ref())?;
@@ -82,18 +72,29 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Prints to standard error what the backup covers.
-pub fn describe(coverage: &Coverage) {
+pub fn describe(coverage: &Coverage, salvage: bool) {
     let Coverage {
         node,
         term,
         index,
         replayed,
         unconfirmed,
+        lost,
     } = coverage;
+    let node = node.map_or("an unknown node".to_owned(), |id| format!("node {id}"));
     say(&format!(
-        "This backup covers the log of node {node} up to term {term}, index {index}: its checkpoint \
+        "This backup covers the log of {node} up to term {term}, index {index}: its checkpoint \
          and {replayed} later entries,\nof which {unconfirmed} may never have been acknowledged. \
          Writes that reached only other nodes are missing.\nIf other nodes survived, back them up \
          too, and restore the one with the highest term, then the highest index."
     ));
+    if *lost > 0 {
+        say(&format!(
+            "warning: log entry {} is missing or corrupt, so the writes in at least {lost} entries \
+             are lost",
+            index + 1
+        ));
+    } else if salvage {
+        say("warning: if the end of the log was lost, the backup lacks acknowledged writes");
+    }
 }

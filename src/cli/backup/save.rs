@@ -29,10 +29,10 @@ pub async fn from_server(server: &Server, file: &Place) -> Result<()> {
     }
 }
 
-pub async fn from_directory(dir: &Path, file: &Place, json: bool) -> Result<()> {
+pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool) -> Result<()> {
     let scratch = scratch("save")?;
     let (source, copy) = (dir.to_owned(), scratch.path().to_owned());
-    let (backup, coverage) = spawn_blocking(move || offline::open(&source, &copy))
+    let (backup, coverage) = spawn_blocking(move || offline::open(&source, &copy, salvage))
         .await?
         .with_context(|| format!("cannot back up {} ({})", dir.display(), scratch_hint()))?;
     let chunks = pieces(backup).map(|chunk| chunk.map_err(anyhow::Error::from));
@@ -46,7 +46,7 @@ pub async fn from_directory(dir: &Path, file: &Place, json: bool) -> Result<()> 
         }
         (false, false) => tell(&contents, false)?,
     }
-    offline::describe(&coverage);
+    offline::describe(&coverage, salvage);
     Ok(())
 }
 

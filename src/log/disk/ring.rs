@@ -19,6 +19,7 @@
 //! cut leaves each sector with its old or its new content. `recovery` detects what else it can.
 
 mod recovery;
+mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -122,6 +123,23 @@ impl Ring {
     /// Size of a slot, including its head, in format 1. Only tests use another size.
     pub const SLOT_BYTES: u64 = 4 << 20;
 
+    /// A ring whose slot table is not loaded yet.
+    fn new(backend: Box<dyn StorageBackend>, slot_bytes: u64) -> Ring {
+        Ring {
+            backend,
+            slot_bytes,
+            slots: Mutex::default(),
+            writer: Mutex::default(),
+        }
+    }
+
+    /// The head of a slot, if it is intact.
+    fn read_head(&self, slot: u64) -> io::Result<Option<Head>> {
+        let mut head = [0; SLOT_HEAD];
+        self.backend.read(self.offset(slot), &mut head)?;
+        Ok(Head::decode(&head))
+    }
+
     /// Bytes of the stream in one slot.
     fn piece_bytes(&self) -> u64 {
         self.slot_bytes - BLOCK
@@ -132,20 +150,22 @@ impl Ring {
         BLOCK + slot * self.slot_bytes
     }
 
+    /// Whether every piece of `place..place + length` has a slot.
+    fn holds(&self, place: u64, length: u64) -> bool {
+        let last = place.saturating_add(length - 1) / self.piece_bytes();
+        let slots = lock(&self.slots);
+        (place / self.piece_bytes()..=last).all(|piece| slots.held.contains_key(&piece))
+    }
+
     /// The record at a place, if there is a whole one.
     fn record(&self, place: u64) -> io::Result<Option<Vec<u8>>> {
-        let pieces = lock(&self.slots)
-            .held
-            .last_key_value()
-            .map(|(last, _)| last + 1);
-        let left = (pieces.unwrap_or(0) * self.piece_bytes()).saturating_sub(place);
-        if left < RECORD_HEAD as u64 {
+        if !self.holds(place, Ring::HEAD) {
             return Ok(None);
         }
         let mut head = [0; RECORD_HEAD];
         self.read(place, &mut head)?;
         let length = u32::from_le_bytes([head[8], head[9], head[10], head[11]]);
-        if head[..8] != place.to_le_bytes() || u64::from(length) > left - RECORD_HEAD as u64 {
+        if head[..8] != place.to_le_bytes() || !self.holds(place, Ring::HEAD + u64::from(length)) {
             return Ok(None);
         }
         let mut bytes = vec![0; length as usize];

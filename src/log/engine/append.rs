@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes};
+use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
 use super::{Engine, Frame, Op};
@@ -90,6 +91,48 @@ impl AppendEngine {
             }
         }
         AppendEngine::with(watched, Ring::SLOT_BYTES, Some(blocks))
+    }
+
+    /// Opens a copy of a corrupt log for reading, and returns it with the highest index in the file.
+    ///
+    /// The engine holds only the newest run of adjacent frames that contains entry `first`. A lost frame
+    /// may have truncated the log, so entries from both sides of it must not be combined.
+    pub(in crate::log) fn salvage(
+        copy: &Path,
+        first: u64,
+    ) -> Result<(AppendEngine, Option<u64>), LogFault> {
+        let failed = |error| LogFault::io("reading the log's file", error);
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .open(copy.join(APPEND_FILE));
+        let backend = FileBackend::new(file.map_err(failed)?);
+        let backend = backend.map_err(|error| failed(io::Error::other(error)))?;
+        AppendEngine::salvage_from(backend, Ring::SLOT_BYTES, first).map_err(failed)
+    }
+
+    pub(in crate::log) fn salvage_from(
+        backend: impl StorageBackend,
+        slot_bytes: u64,
+        first: u64,
+    ) -> io::Result<(AppendEngine, Option<u64>)> {
+        let (mut runs, mut end) = (Vec::<Rows>::new(), None);
+        let ring = Ring::salvage(Box::new(backend), slot_bytes, &mut |place, frame| {
+            if end != Some(place) {
+                runs.push(Rows::default());
+            }
+            let taken = runs.last_mut().and_then(|run| run.take(place, &frame));
+            end = taken.map(|()| place + Ring::HEAD + frame.len() as u64);
+        })?;
+        let last = runs.iter().filter_map(|run| run.rows.back());
+        let last = last.map(|row| row.index).max();
+        let has_first = |run: &Rows| run.rows.iter().any(|row| row.index == first);
+        let engine = AppendEngine {
+            ring,
+            rows: Mutex::new(runs.into_iter().rfind(has_first).unwrap_or_default()),
+            blocks: None,
+        };
+        Ok((engine, last))
     }
 
     /// Opens a log on any storage, as a simulation does.

@@ -2,6 +2,9 @@
 //!
 //! The log is replayed to its end, not just to the commit index that the node recorded. A follower
 //! learns of a commit after the client does, so any of its entries may have been acknowledged.
+//!
+//! A salvage stops at the first unreadable entry. Later entries refer to the results of earlier ones,
+//! so replaying across a gap would produce a state that never existed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,9 +12,10 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::recover::Failed;
-use crate::log::{EngineKind, Entry, Identity, Kind, LogStore};
+use crate::log::{EngineKind, Entry, Identity, Kind, LogFault, LogStore, SalvagedLog};
 use crate::model::{Batch, Level, NodeId};
 use crate::raft::base::folder::Directory;
+use crate::raft::consensus::consistency;
 use crate::raft::consensus::snapshots::Snapshots;
 use crate::raft::consensus::types::position;
 use crate::state::{Backup, State};
@@ -22,39 +26,67 @@ const REPLAY_BYTES: usize = 8 << 20;
 /// The part of a node's log that a backup covers.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Coverage {
-    pub node: NodeId,
+    /// `None` if a salvaged directory has no identity.
+    pub node: Option<NodeId>,
     /// Term and index of the last entry. Among nodes, the highest pair is the most complete.
     pub term: u64,
     pub index: u64,
     /// Entries replayed on top of the checkpoint.
     pub replayed: u64,
-    /// Entries that the node did not know to be committed.
+    /// Entries that the node did not know to be committed. A salvage counts all that it replayed.
     pub unconfirmed: u64,
+    /// Entries after `index` that a salvage knows of but could not replay. More may be lost.
+    pub lost: u64,
 }
 
-/// Replays the log in `copy` into the store there, which leaves `copy` unfit to start a node.
+enum Log {
+    Intact(LogStore),
+    Salvaged(SalvagedLog),
+}
+
+impl Log {
+    fn read(&self, from: u64) -> Result<Vec<Entry>, LogFault> {
+        match self {
+            Log::Intact(log) => log.read(from..u64::MAX, REPLAY_BYTES),
+            Log::Salvaged(log) => log.read(from, REPLAY_BYTES),
+        }
+    }
+}
+
+/// Replays the log in `copy` into the store there, which leaves `copy` unfit to start a node. With
+/// `salvage`, the log and the identity may be missing, stale or corrupt.
 ///
 /// # Errors
 /// Files are missing, corrupt or from a newer version, or the disk is full.
-pub fn backup_offline(copy: &Path, version: &str) -> Result<(Backup, Coverage), Failed> {
+pub fn backup_offline(
+    copy: &Path,
+    identity: Option<Identity>,
+    salvage: bool,
+    version: &str,
+) -> Result<(Backup, Coverage), Failed> {
     const EMPTY: &str = "this node has no data: it never joined a cluster";
-    let identity = Identity::load(copy)?.ok_or(EMPTY)?;
-    let log = LogStore::open(copy, EngineKind::Auto)?;
     let folder = Arc::new(Directory::open(copy.join("state"))?);
     let (mut state, attachment) = Snapshots::open(folder)?.state()?;
     let checkpoint = attachment.applied().map(|id| position(&id));
     let first = checkpoint.map_or(0, |at| at.index + 1);
-    if let Some(purged) = log.bounds().purged.filter(|at| at.index >= first) {
-        return Err(format!(
-            "entries {first} to {} are in neither the checkpoint nor the log; use another node",
-            purged.index
-        )
-        .into());
-    }
+    let log = if salvage {
+        Log::Salvaged(SalvagedLog::open(copy, first)?)
+    } else {
+        let log = LogStore::open(copy, EngineKind::Auto)?;
+        consistency::check(&identity.ok_or(EMPTY)?, &log, &attachment)?;
+        if let Some(purged) = log.bounds().purged.filter(|at| at.index >= first) {
+            return Err(format!(
+                "entries {first} to {} are in neither the checkpoint nor the log; use another node",
+                purged.index
+            )
+            .into());
+        }
+        Log::Intact(log)
+    };
 
     let (mut last, mut next) = (checkpoint, first);
     loop {
-        let entries = log.read(next..u64::MAX, REPLAY_BYTES)?;
+        let entries = log.read(next)?;
         // Entries of an older term were superseded by a snapshot just before the node stopped.
         let continues = |entry: &Entry| last.is_none_or(|at| at.term <= entry.at.term);
         if !entries.first().is_some_and(continues) {
@@ -71,17 +103,26 @@ pub fn backup_offline(copy: &Path, version: &str) -> Result<(Backup, Coverage), 
     }
     check_level(state.level())?;
 
-    let last = last.ok_or(EMPTY)?;
-    let confirmed = log.committed().map_or(0, |at| at.index + 1).max(first);
+    let last = last.ok_or(match salvage {
+        true => "there is no checkpoint, and the beginning of the log is missing or corrupt",
+        false => EMPTY,
+    })?;
+    let (committed, last_found) = match &log {
+        Log::Intact(log) => (log.committed(), None),
+        Log::Salvaged(log) => (None, log.last_index()),
+    };
+    let confirmed = committed.map_or(0, |at| at.index + 1).max(first);
     let coverage = Coverage {
-        node: identity.node,
+        node: identity.map(|identity| identity.node),
         term: last.term,
         index: last.index,
         replayed: next - first,
         unconfirmed: next.saturating_sub(confirmed),
+        lost: last_found.map_or(0, |found| found.saturating_sub(last.index)),
     };
     let (image, ..) = state.image()?.ok_or(EMPTY)?;
-    let backup = Backup::new(image, version, format!("{:032x}", identity.cluster))?;
+    let cluster = identity.map_or(0, |identity| identity.cluster);
+    let backup = Backup::new(image, version, format!("{cluster:032x}"))?;
     Ok((backup.ok_or(EMPTY)?, coverage))
 }
 

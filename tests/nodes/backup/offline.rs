@@ -69,5 +69,5 @@ fn incomplete_directory_is_rejected() {
     fs::remove_dir_all(node.dir.join("state")).unwrap();
     fails(&save(), "use another node");
     fs::remove_file(node.dir.join("log.append")).unwrap();
-    fails(&save(), "no log");
+    fails(&save(), "its log is missing");
 }

@@ -8,13 +8,10 @@
 //! ends in the zeroes of a completed append is not searched, and a match must have its exact place.
 
 use std::io;
-use std::sync::Mutex;
 
 use redb::StorageBackend;
 
-use super::{
-    BLOCK, BLOCK_BYTES, Head, MAGIC, RECORD_HEAD, Ring, SLOT_HEAD, damaged, lock, record_head,
-};
+use super::{BLOCK, BLOCK_BYTES, MAGIC, RECORD_HEAD, Ring, damaged, lock, record_head};
 
 impl Ring {
     /// Opens a file, which may be empty, and passes each record to `each`, in order, with its place.
@@ -29,12 +26,7 @@ impl Ring {
         slot_bytes: u64,
         each: &mut dyn FnMut(u64, Vec<u8>) -> io::Result<()>,
     ) -> io::Result<Ring> {
-        let ring = Ring {
-            backend,
-            slot_bytes,
-            slots: Mutex::default(),
-            writer: Mutex::default(),
-        };
+        let ring = Ring::new(backend, slot_bytes);
         ring.check_magic()?;
         let (start, headless) = ring.load_slots()?;
         let (mut last, mut end) = (start, start);
@@ -82,9 +74,7 @@ impl Ring {
         let total = (length - BLOCK) / self.slot_bytes;
         let (mut heads, mut headless) = (Vec::new(), Vec::new());
         for slot in 0..total {
-            let mut head = [0; SLOT_HEAD];
-            self.backend.read(self.offset(slot), &mut head)?;
-            match Head::decode(&head) {
+            match self.read_head(slot)? {
                 Some(head) => heads.push((slot, head)),
                 None => headless.push(slot),
             }
@@ -137,7 +127,12 @@ impl Ring {
 
     /// Searches a slot for an intact record whose place is at least `from`. `number` is the piece that
     /// the slot holds, if known.
-    fn find_record(&self, slot: u64, number: Option<u64>, from: u64) -> io::Result<Option<u64>> {
+    pub(super) fn find_record(
+        &self,
+        slot: u64,
+        number: Option<u64>,
+        from: u64,
+    ) -> io::Result<Option<u64>> {
         let offset = self.offset(slot) + BLOCK;
         let length = self.piece_bytes().min(self.backend.len()? - offset);
         let mut piece = vec![0; length as usize];
