@@ -155,9 +155,11 @@ impl Ring {
             let plausible = place >= from
                 && place % self.piece_bytes() == at as u64
                 && number.is_none_or(|number| place / self.piece_bytes() == number);
-            // The second test finds a record that continues in the next slot.
+            // The second test finds a record that continues in the next slot. It reads by piece, so
+            // it says nothing about a slot whose piece is unknown.
             if plausible
-                && (starts_with_record(&piece[at..], place) || self.record(place)?.is_some())
+                && (starts_with_record(&piece[at..], place)
+                    || (number.is_some() && self.record(place)?.is_some()))
             {
                 return Ok(Some(place));
             }
