@@ -3,6 +3,9 @@
 //! A poll alternates between two requests to the owner. A *claim* leases what is ready and does not wait. A
 //! *watch* waits until something is ready and leases nothing. A poll that is abandoned while it waits, because
 //! the worker disconnected or this node died, therefore never receives a task.
+//!
+//! Each owner remembers its own responses to a `request`. A poll with several owners first asks all of them
+//! for those, because a new lease from one owner would take the place of the lost ones from another.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +79,10 @@ pub async fn fetch(
     stop: &CancellationToken,
 ) -> Result<Claimed, Gone> {
     let deadline = clock.steady() + fetch.wait.std();
+    let replayed = replay(cluster, &fetch).await?;
+    if replayed.tasks().next().is_some() {
+        return Ok(replayed);
+    }
     let mut fast_retries = 0;
     while !stop.is_cancelled() {
         let owners = by_owner(cluster, fetch.queues.iter().cloned(), |queue| queue);
@@ -97,6 +104,30 @@ pub async fn fetch(
 }
 
 type OwnedQueues = (NodeId, Vec<Arc<str>>);
+
+/// The leases that an earlier try of this request received. A sole owner replays them on the first claim.
+async fn replay(cluster: &Cluster, fetch: &Fetch) -> Result<Claimed, Gone> {
+    if fetch.request.is_none() || fetch.queues.len() < 2 {
+        return Ok(Claimed::default());
+    }
+    let owners = by_owner(cluster, fetch.queues.iter().cloned(), |queue| queue);
+    if owners.len() < 2 {
+        return Ok(Claimed::default());
+    }
+    let requests = owners.into_iter().map(|(owner, queues)| {
+        let fetch = Fetch {
+            queues,
+            max: 0,
+            wait: Span::ZERO,
+            ..fetch.clone()
+        };
+        let claim = tokio::spawn(claim(cluster.clone(), owner, fetch));
+        tokio::time::timeout(MULTI_WATCH_TIMEOUT, claim)
+    });
+    let responses = futures::future::join_all(requests).await;
+    let claims = responses.into_iter().flatten().flatten();
+    claims.collect::<Result<_, _>>().map(Claimed)
+}
 
 async fn claim_from(
     cluster: &Cluster,

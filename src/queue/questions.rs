@@ -21,6 +21,13 @@ pub struct Fetch {
     pub request: Option<Arc<str>>,
 }
 
+impl Fetch {
+    /// Whether this neither claims nor waits, and only asks for the earlier response to `request`.
+    pub(super) fn is_replay_only(&self) -> bool {
+        self.max == 0 && self.wait == Span::ZERO
+    }
+}
+
 /// A task that a worker gets.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Given {

@@ -70,7 +70,7 @@ impl Inner {
             let replayed = cluster
                 .state()
                 .read(|state| known.leases.replay(&fetch, state, now.0));
-            if !replayed.is_empty() {
+            if !replayed.is_empty() || fetch.is_replay_only() {
                 return Answer::Given(replayed);
             }
             known.waiting.add(fetch, now.1)

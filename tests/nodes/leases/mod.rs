@@ -218,6 +218,26 @@ fn repeated_request_does_not_return_a_released_lease() {
 }
 
 #[test]
+fn repeated_request_returns_its_lease_from_any_owner() {
+    let mut cluster = Cluster::new(3).start();
+    let node = cluster.node(1);
+    for queue in QUEUES {
+        let settings = json!({ "lease": "1h" });
+        request(node, "PUT", &format!("/v1/queues/{queue}"), &settings);
+        for n in 0..20 {
+            submit(node, queue, &format!("{queue}-{n}"));
+        }
+    }
+    // Each poll asks the owners in a random order, and all of them have more tasks.
+    for n in 0..20 {
+        let poll = json!({ "worker": "w", "queues": QUEUES, "request": n.to_string() });
+        let fetch = || request(node, "POST", "/v1/leases", &poll)["tasks"][0]["lease"].take();
+        let first = wait_for("a lease", || Some(fetch()).filter(Value::is_string));
+        assert_eq!(fetch(), first);
+    }
+}
+
+#[test]
 fn scoped_token_cannot_touch_another_applications_worker() {
     let node = Node::single(&[("HOROLOG_API_TOKEN", "admin")]);
     let send = |token: &str, method: &str, path: &str, body: Value| {
