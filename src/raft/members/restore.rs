@@ -58,7 +58,7 @@ pub fn restore(
     let boots = state.shards().map(|(_, held)| held.boot);
     let boot = boots.max().unwrap_or_default();
     let reason = format!("restored from the backup of {}", contents.at);
-    let silenced = state.begin_anew(by, &reason.into(), now)?;
+    let silenced = state.begin_anew((node, boot), by, &reason.into(), now)?;
     let missed = silenced.schedules.iter().filter_map(|s| {
         let missed = missed(s, now);
         (missed > 0).then(|| (s.id.clone(), missed))

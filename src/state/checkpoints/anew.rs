@@ -10,14 +10,14 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{
-    Again, Batch, By, Epoch, Event, Fence, Key, Level, PauseSchedule, Paused, Schedule, Seq, Span,
-    Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
+    Again, Batch, Boot, By, Epoch, Event, Fence, Key, Level, NodeId, PauseSchedule, Paused,
+    Schedule, Seq, Span, Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
 };
 use crate::state::fold::State;
 use crate::state::fold::hold::RESTORE_MEMO;
 use crate::state::read::{Filter, Listing};
-use crate::state::records::Memo;
 use crate::state::records::layer::has_deadline;
+use crate::state::records::{Memo, Ownership};
 use crate::state::store::StoreFault;
 use crate::state::table::deadlines::Suspended;
 use crate::state::table::queue::Queue;
@@ -52,13 +52,16 @@ pub struct Silenced {
 struct Inventory {
     /// Every application that the backup names, with the deadlines of its tasks.
     apps: Suspended,
-    /// Attempts that wait in a queue for a worker.
-    queued: Vec<(Seq, Fence)>,
+    /// Attempts that wait for a worker, or that belong to a node of the old cluster.
+    redispatch: Vec<(Seq, Fence)>,
     report: Silenced,
 }
 
 impl State {
     /// Pauses every schedule and holds every application, as `by`. Returns what is due at `now`.
+    ///
+    /// Gives every shard to `owner`, a start of the first node that has already ended. Otherwise a node
+    /// that joins with the id of an old one would inherit its shards and fencing tokens.
     ///
     /// Raises the feature level to [`Level::SAFETY`], which the hold needs. That is safe because
     /// the new cluster has no other member yet.
@@ -67,12 +70,13 @@ impl State {
     /// The store cannot be read or written.
     pub fn begin_anew(
         &mut self,
+        owner: (NodeId, Boot),
         by: &By,
         reason: &Arc<str>,
         now: Time,
     ) -> Result<Silenced, StoreFault> {
-        let inventory = self.inventory(now)?;
-        self.jump_ahead(now.since(self.core.stamp));
+        let inventory = self.inventory(owner.0, now)?;
+        self.jump_ahead(owner, now.since(self.core.stamp));
         self.core.level = self.core.level.max(Level::SAFETY);
         self.hold_apps(inventory.apps, by, reason);
         let pauses = inventory.report.schedules.iter().map(|schedule| {
@@ -84,9 +88,9 @@ impl State {
             })
         });
         self.apply_unlogged(pauses.collect())?;
-        // Assigning shards renews the fences of calls, but not of queued attempts, which the old
-        // cluster may have leased since.
-        for attempts in inventory.queued.chunks(ASSIGN_MAX) {
+        // The first start renews only the fences of that node's own calls. The old cluster may have
+        // run or leased the other attempts too.
+        for attempts in inventory.redispatch.chunks(ASSIGN_MAX) {
             let again = Again {
                 attempts: attempts.to_vec(),
                 cause: by.clone(),
@@ -99,15 +103,14 @@ impl State {
         Ok(inventory.report)
     }
 
-    fn jump_ahead(&mut self, age: Span) {
+    fn jump_ahead(&mut self, (node, boot): (NodeId, Boot), age: Span) {
         self.core.applied += INDEXES_AHEAD + age.0 * INDEXES_PER_MS;
         let epoch = u64::from(self.core.epoch.0) + epochs_ahead(age);
         if !bugs::on(Bug::RestoreKeepsEpoch) {
             self.core.epoch = Epoch(u32::try_from(epoch).unwrap_or(u32::MAX));
         }
-        for shard in &mut self.core.shards {
-            shard.epoch = self.core.epoch;
-        }
+        let epoch = self.core.epoch;
+        self.core.shards.fill(Ownership { node, boot, epoch });
         self.hashes.clear();
     }
 
@@ -146,7 +149,7 @@ impl State {
         Ok(())
     }
 
-    fn inventory(&self, now: Time) -> Result<Inventory, StoreFault> {
+    fn inventory(&self, node: NodeId, now: Time) -> Result<Inventory, StoreFault> {
         let mut inventory = Inventory::default();
         for schedule in self.schedules().filter(|s| s.deleted.is_none()) {
             inventory.add_schedule(schedule);
@@ -157,7 +160,7 @@ impl State {
             while !self.list_slice(&mut listing)? {}
             let page = listing.into_page();
             for task in &page.tasks {
-                inventory.add_task(task, now);
+                inventory.add_task(task, node, now);
             }
             after = page.next;
             if after.is_none() {
@@ -199,15 +202,23 @@ impl Inventory {
         }
     }
 
-    fn add_task(&mut self, task: &Task, now: Time) {
+    fn add_task(&mut self, task: &Task, node: NodeId, now: Time) {
         self.add_chain(&task.key, &task.spec);
         let app = &task.key.app;
         if has_deadline(task.stage) {
             let deadlines = self.apps.entry(app.clone()).or_default();
             deadlines.insert((task.at, task.seq));
         }
-        match (task.stage, is_fetched(&task.spec)) {
-            (Stage::Triggered, true) => self.queued.push((task.seq, task.fence)),
+        let queued = is_fetched(&task.spec);
+        let redispatch = match (task.stage, queued) {
+            (Stage::Triggered, true) => true,
+            (Stage::Triggered | Stage::Running, false) => task.owner != node,
+            _ => false,
+        };
+        if redispatch {
+            self.redispatch.push((task.seq, task.fence));
+        }
+        match (task.stage, queued) {
             (Stage::Accepted, _) | (Stage::Running, true) => {
                 *self.report.in_flight.entry(app.clone()).or_default() += 1;
             }

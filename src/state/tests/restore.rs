@@ -5,13 +5,16 @@ use crate::state::Silenced;
 use crate::state::format::golden_state;
 
 const HOUR: u64 = 3_600_000;
+const FIRST_NODE: crate::model::NodeId = 77;
 
 impl Desk {
     /// Restores this state `age` milliseconds after its last entry.
     pub(super) fn restore_after(&mut self, age: u64) -> Silenced {
         self.now = self.state.stamp().0 + age;
         let (by, reason) = (State::RESTORE_ACTOR.into(), "drill".into());
-        let report = self.state.begin_anew(&by, &reason, Time(self.now));
+        let report = self
+            .state
+            .begin_anew((FIRST_NODE, 1), &by, &reason, Time(self.now));
         self.index = self.state.applied();
         report.unwrap()
     }
@@ -128,5 +131,20 @@ fn overdue_is_judged_by_the_next_attempt() {
         let report = desk.restore_after(age);
         assert_eq!(report.apps["shop"].tasks, overdue);
         assert_eq!(report.in_flight["shop"], 1);
+    }
+}
+
+#[test]
+fn nodes_of_the_old_cluster_keep_no_shard_or_attempt() {
+    let (mut desk, stages) = (Desk::new(), [Stage::Triggered, Stage::Running]);
+    for stage in stages {
+        desk.bring(stage.name(), stage);
+    }
+    let old_fences = stages.map(|stage| desk.fence(stage.name()));
+    desk.restore_after(HOUR);
+    assert!(desk.state.owns_all(FIRST_NODE, 1));
+    assert_eq!(desk.state.busy(), [FIRST_NODE].into());
+    for (stage, old) in stages.into_iter().zip(old_fences) {
+        assert!(desk.fence(stage.name()).epoch > old.epoch);
     }
 }
