@@ -273,7 +273,11 @@ fn event(
                 reason: request.reason.as_deref().map(Into::into),
                 by,
             };
-            (schedule.paused.is_some() != paused).then(|| event.into())
+            let changes = match &schedule.paused {
+                Some(pause) => !paused || *pause.by == *crate::state::State::RESTORE_ACTOR,
+                None => paused,
+            };
+            changes.then(|| event.into())
         }
         Action::Run => Some(api.run_event(id, Vec::new(), Span::ZERO, by).into()),
         Action::Delete => Some(DeleteSchedule { id, if_version, by }.into()),

@@ -20,7 +20,7 @@ pub struct ResumeArgs {
     /// What becomes of tasks whose next attempt is overdue.
     #[arg(long, value_enum, default_value = "run")]
     overdue: Fate,
-    /// So many of them at most, such as 100/s or 30/m.
+    /// Maximum rate of overdue tasks for each application, such as 100/s or 30/m.
     #[arg(long, value_name = "RATE", value_parser = str::parse::<Rate>)]
     pace: Option<Rate>,
 }

@@ -112,6 +112,34 @@ fn schedules_resume_whoever_paused_or_resumed_their_application() {
 }
 
 #[test]
+fn schedule_paused_after_the_restore_stays_paused() {
+    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    for id in ["bank.bulk", "shop.off", "shop.on"] {
+        create(
+            &mut old.client(),
+            &definition(id, "1d", &receiver.url, json!({})),
+        );
+    }
+    let root = tempdir().unwrap();
+    let (node, _) = start_restored(root.path(), &save(&old, root.path()));
+    succeed(&node, &["schedule", "pause", "shop.off"]);
+    let bulk = json!({ "filter": { "group": "bank" }, "action": "pause" });
+    node.post("/v1/schedules/bulk", &bulk).expect(200);
+    succeed(&node, &["backup", "resume"]);
+    for (id, state) in [
+        ("bank.bulk", "paused"),
+        ("shop.off", "paused"),
+        ("shop.on", "active"),
+    ] {
+        assert_eq!(
+            node.get(&format!("/v1/schedules/{id}")).json()["state"],
+            state,
+            "{id}"
+        );
+    }
+}
+
+#[test]
 fn each_restore_leases_with_a_higher_fence() {
     let (old, root) = (Node::single(&[]), tempdir().unwrap());
     enqueue(&old, APP, "one");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{decide, forget_old, occurrences::Occurrence, pass_pauses};
 use crate::model::limits::*;
 use crate::model::{
-    By, DeleteSchedule, Fate, News, Notice, NoticeKind, Outcome, PauseSchedule, PutSchedule,
+    By, DeleteSchedule, Fate, Level, News, Notice, NoticeKind, Outcome, PauseSchedule, PutSchedule,
     Refusal, Schedule, ScheduleBound, SchedulePause, Time, Version,
 };
 use crate::state::fold::State;
@@ -145,7 +145,19 @@ impl State {
         if let Err(refusal) = self.living(&event.id, None) {
             return Outcome::Refused(refusal);
         }
+        // `backup resume` lifts the pauses of a restore, so an operator's pause must replace one.
+        let replaces_restore =
+            self.core.level >= Level::SAFETY && *event.by != *State::RESTORE_ACTOR;
         let new = self.edit_schedule(&event.id, |_, s| match (event.paused, s.paused.take()) {
+            (true, Some(pause)) if replaces_restore && *pause.by == *State::RESTORE_ACTOR => {
+                s.paused = Some(SchedulePause {
+                    reason: event.reason.clone(),
+                    by: event.by.clone(),
+                    ..pause
+                });
+                s.index = entry.index;
+                true
+            }
             (true, None) => {
                 s.paused = Some(SchedulePause {
                     since: entry.now,
