@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::base::rim::Rim;
 use super::cluster::{Cluster, Rooms};
 use super::consensus::receive::Receiving;
-use super::consensus::wire;
+use super::consensus::{divergence, wire};
 use super::entry::result::told;
 use super::members::wiped;
 use super::nodes::hearing::Caller;
@@ -111,6 +111,10 @@ impl Service {
             // Entries, or a heartbeat, of whoever leads.
             kinds::APPEND => {
                 let request = wire::read_append_request(body).map_err(text)?;
+                if let Err(diverged) = divergence::check(&replica.log, &request) {
+                    replica.here.fail(&diverged);
+                    return Err(text(diverged));
+                }
                 replica.record_append(request.vote.leader_id().term);
                 let response = raft.append_entries(request).await.map_err(text)?;
                 let is_followed = !matches!(response, AppendEntriesResponse::HigherVote(_));

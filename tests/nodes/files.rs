@@ -481,6 +481,35 @@ fn follower_that_lost_its_last_write_is_refused_before_it_replicates() {
 }
 
 #[test]
+fn node_with_entries_that_the_cluster_lost_stops_with_advice() {
+    let mut cluster = Cluster::new(3).start();
+    cluster.node(2).kill();
+    submit(cluster.node(1), "before");
+    cluster.node(3).freeze();
+    let snapshot = save(cluster.node(3), "snapshot");
+    cluster.node(3).resume();
+    for n in 0..20 {
+        submit(cluster.node(1), &format!("lost-{n}"));
+    }
+    assert_has(cluster.node(1), "lost-19");
+    cluster.node(1).kill();
+    copy(&snapshot, &cluster.node(3).crash());
+    // A write that was in progress during the copy may have reached only these.
+    for name in [WITNESS, HIGH_WATER] {
+        remove(&cluster.node(3).dir.join(name));
+    }
+    cluster.node(2).start();
+    cluster.node(3).start();
+    submit(cluster.node(2), "after");
+
+    let node = cluster.node(1);
+    node.start();
+    assert_eq!(node.exits().code(), Some(1));
+    let output = node.said();
+    assert!(output.contains("lost committed log entries"), "{output}");
+}
+
+#[test]
 fn leader_repairs_a_follower_whose_log_went_back_undetected() {
     // At this level peers do not compare log positions.
     let mut cluster = Cluster::new(2)

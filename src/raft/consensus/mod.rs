@@ -3,6 +3,7 @@
 
 pub(crate) mod chronicle;
 pub(crate) mod consistency;
+pub(crate) mod divergence;
 pub(crate) mod gathered;
 pub(crate) mod levels;
 pub(crate) mod machine;
