@@ -54,6 +54,9 @@ pub(crate) struct Gathered {
     writing: watch::Sender<bool>,
     /// It became full, or is full and may be written.
     pub(crate) full: Notify,
+    /// The value of `bytes` that [`Gathered::grown_by`] waits for.
+    threshold: AtomicU64,
+    threshold_reached: Notify,
 }
 
 /// A checkpoint that is being written; it is over when this is dropped.
@@ -81,6 +84,8 @@ impl Gathered {
             bytes_before: AtomicU64::new(0),
             writing: watch::Sender::new(false),
             full: Notify::new(),
+            threshold: AtomicU64::new(u64::MAX),
+            threshold_reached: Notify::new(),
         }
     }
 
@@ -91,6 +96,18 @@ impl Gathered {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         if !was && self.is_full() {
             self.full.notify_one();
+        }
+        if self.bytes() >= self.threshold.load(Ordering::Relaxed) {
+            self.threshold_reached.notify_one();
+        }
+    }
+
+    /// Waits until `bytes` more bytes of events have been applied. Supports one waiter at a time.
+    pub(crate) async fn grown_by(&self, bytes: u64) {
+        let threshold = self.bytes().saturating_add(bytes);
+        self.threshold.store(threshold, Ordering::Relaxed);
+        while self.bytes() < threshold {
+            self.threshold_reached.notified().await;
         }
     }
 
@@ -222,6 +239,20 @@ mod tests {
         assert!(!gathered.holds_back());
         assert!(gathered.room_for_herd().now_or_never().is_some());
         assert!(gathered.full.notified().now_or_never().is_some(), "again");
+    }
+
+    #[test]
+    fn growth_wakes_its_waiter_at_the_threshold() {
+        let gathered = Gathered::new(10, 1_000);
+        gathered.note(1, 500);
+        for _ in 0..2 {
+            let mut grown = std::pin::pin!(gathered.grown_by(100));
+            assert!(grown.as_mut().now_or_never().is_none());
+            gathered.note(1, 99);
+            assert!(grown.as_mut().now_or_never().is_none());
+            gathered.note(1, 1);
+            assert!(grown.now_or_never().is_some());
+        }
     }
 
     #[test]

@@ -25,6 +25,8 @@ const EVERY: Duration = Duration::from_secs(1);
 /// could write what is left within a second.
 const EVERY_NEAR: Duration = Duration::from_millis(100);
 const NEAR_TIMES: u64 = 4;
+/// Bounds the cost of checks when the watermark is tiny or zero.
+const CHECK_BYTES_MIN: u64 = 256 << 10;
 /// A watermark in bytes is at most this part of the file system, so that small ones can be used.
 const PART_MAX: u64 = 10;
 /// Free pages are counted for no more than one part in so many of the time.
@@ -124,6 +126,11 @@ impl Room {
         self.free.load(Ordering::Relaxed)
     }
 
+    /// Whether the file system alone has less free space than the watermark.
+    pub(super) fn is_scarce(&self) -> bool {
+        self.scarce.load(Ordering::Relaxed)
+    }
+
     /// Free bytes, unless the file system has not reported its size.
     pub(super) fn measured_free(&self) -> Option<u64> {
         (self.total.load(Ordering::Relaxed) > 0).then(|| self.free())
@@ -132,7 +139,7 @@ impl Room {
     /// Bytes that the store can write without the file system, after so many bytes of events; 0 while
     /// that has room enough. No more of them than the log has room for.
     fn reusable(&self, folded: u64) -> u64 {
-        if !self.scarce.load(Ordering::Relaxed) {
+        if !self.is_scarce() {
             return 0;
         }
         let since = folded.saturating_sub(self.counted_at.load(Ordering::Relaxed));
@@ -150,7 +157,7 @@ impl Room {
             0 => cadence.kept_bytes,
             total => cadence.kept_bytes.min(total / KEPT_PARTS),
         };
-        match self.scarce.load(Ordering::Relaxed) {
+        match self.is_scarce() {
             true => (0, bytes),
             false => (cadence.kept, bytes),
         }
@@ -179,10 +186,22 @@ impl Disk {
             self.proposer.shut(self.refuses_submits());
             #[allow(clippy::disallowed_methods)] // Nothing tells when a file system fills up.
             let rested = tokio::time::sleep(if near { EVERY_NEAR } else { EVERY });
-            if self.here.stop.run_until_cancelled(rested).await.is_none() {
-                return;
+            // A burst of submits can use up the watermark between two timed checks.
+            let written = self.replica.folded.gathered.grown_by(self.check_bytes());
+            tokio::select! {
+                () = rested => {}
+                () = written => {}
+                () = self.here.stop.cancelled() => return,
             }
         }
+    }
+
+    /// Bytes of events after which free space is checked again: they take half the watermark at most.
+    fn check_bytes(&self) -> u64 {
+        let mark = self
+            .watermark
+            .bytes(self.room.total.load(Ordering::Relaxed));
+        (mark / EVENT_TIMES / 2).max(CHECK_BYTES_MIN)
     }
 
     /// Counts the free pages while that matters.
@@ -195,7 +214,7 @@ impl Disk {
                 return;
             }
             rest = EVERY;
-            if !self.room.scarce.load(Ordering::Relaxed) {
+            if !self.room.is_scarce() {
                 continue;
             }
             let began = tokio::time::Instant::now();
@@ -228,7 +247,7 @@ impl Disk {
         // before the refusals began.
         let unsaved = self.replica.folded.gathered.unsaved();
         let left = free.saturating_sub(unsaved.saturating_mul(EVENT_TIMES));
-        let was = room.scarce.load(Ordering::Relaxed);
+        let was = room.is_scarce();
         let scarce = self.watermark.is_low(left, total, was);
         room.scarce.store(scarce, Ordering::Relaxed);
         let reusable = self.reusable();

@@ -179,6 +179,11 @@ impl Disk {
                 if self.here.stop.is_cancelled() {
                     return;
                 }
+                // The store cannot reuse pages during its walk, so a slow one could fill the disk.
+                let pins_space = matches!(walk, Walk::Store(_)) && self.room.is_scarce();
+                if pins_space {
+                    pause = Duration::ZERO;
+                }
                 if !hurry && pause > PAUSE_MIN {
                     match self.asked(std::mem::take(&mut pause)).await {
                         Some(now) => hurry = now,

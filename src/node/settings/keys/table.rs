@@ -100,7 +100,7 @@ pub const KEYS: &[Key] = &[
     key("scrub.every", Span, "",
         "time between two scrubs, which search log and store for damage; the first one starts with the node; `0s`: only on request"),
     key("scrub.bytes_per_second", Number, "",
-        "how fast a scrub reads"),
+        "how fast a scrub reads; while the disk is nearly full it reads the store without a limit"),
     key("disk.refuse_below", Text, "",
         "free disk space below which submits are refused, while outcomes and cancels are still accepted: `512MiB` (at most a tenth of the file system) or `5%`; `0`: off"),
 
