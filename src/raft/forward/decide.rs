@@ -12,6 +12,9 @@ use crate::raft::entry::result::{Busy, Decided, ProposalResult};
 use crate::raft::entry::waiting::Class;
 use crate::raft::peer::kinds;
 
+/// If a majority has disk space, a leader without any is about to transfer leadership.
+const RETRY_AFTER_FULL_LEADER: Span = Span::seconds(1);
+
 /// Events on their way to the leader.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct Propose {
@@ -33,11 +36,12 @@ impl Forward {
             .any(|e| matches!(e, Event::Cancel(_) | Event::Change(_) | Event::Complete(_)));
         let kept = if keep { events.clone() } else { Vec::new() };
         let results = self.propose(class, events).await;
+        let patience = Patience::begin();
         let mut answers = Vec::with_capacity(results.len());
         for (n, result) in results.into_iter().enumerate() {
             answers.push(self.told(match kept.get(n) {
                 // Boxed, as is the way to another leader: what every submit holds stays small.
-                Some(event) => Box::pin(self.with_owner(class, event, result)).await,
+                Some(event) => Box::pin(self.with_owner(class, event, result, &patience)).await,
                 None => result,
             }));
         }
@@ -119,7 +123,10 @@ impl Forward {
                 retry_after: Span(retry_after_ms),
             }),
             ProposalResult::NoRoom { retry_after_ms } => Err(Busy::NoRoom {
-                retry_after: Span(retry_after_ms),
+                retry_after: match self.disk.has_majority() {
+                    true => RETRY_AFTER_FULL_LEADER,
+                    false => Span(retry_after_ms),
+                },
                 full: self.disk.full_disks(),
             }),
             ProposalResult::Level { needs, reached } => Err(Busy::Level { needs, reached }),

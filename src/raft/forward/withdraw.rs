@@ -12,13 +12,15 @@ use super::{Forward, packed, unpacked};
 use crate::model::{
     Cancel, ChangeTask, Complete, Event, Fence, NodeId, Outcome, Refusal, Seq, Stage,
 };
-use crate::raft::base::patience::{LEADER_WITHIN, LOOK, OUTCOME_WITHIN, Patience};
+use crate::raft::base::patience::{LEADER_WITHIN, OUTCOME_WITHIN, Patience};
 use crate::raft::entry::result::ProposalResult;
 use crate::raft::entry::waiting::Class;
 use crate::raft::peer::kinds;
 
 /// Between two proposals of what nobody decides.
 const PAUSE: Duration = Duration::from_millis(60);
+/// How long a request waits for the tasks of an unreachable owner to move. Longer than a takeover.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks an owner to take an attempt back and to propose the event with its fence.
 #[derive(Clone, Debug, Encode, Decode)]
@@ -31,22 +33,24 @@ pub(crate) struct Withdraw {
 
 impl Forward {
     /// Where the fold says that the owner must withdraw an attempt first, has it do so. The task may
-    /// change hands meanwhile, and then it is the next owner's to do.
+    /// change hands meanwhile, and then it is the next owner's to do. The events of one request share
+    /// `request`, so that each of them does not wait for a whole takeover.
     pub(super) async fn with_owner(
         self: &Arc<Self>,
         class: Class,
         event: &Event,
         mut result: ProposalResult,
+        request: &Patience,
     ) -> ProposalResult {
         let patience = Patience::begin();
         while let Some(held) = owner_asked_for(&result) {
             result = self.withdraw(held, event.clone()).await;
-            if patience.is_over(LEADER_WITHIN) {
+            if patience.is_over(LEADER_WITHIN) && request.is_over(TAKEOVER_TIMEOUT) {
                 break;
             }
             if has_moved(&result) || matches!(result, ProposalResult::NotLeader) {
                 #[allow(clippy::disallowed_methods)] // Until another node owns it.
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(PAUSE).await;
                 let again = self.propose(class, vec![event.clone()]).await.pop();
                 result = again.unwrap_or(ProposalResult::Unknown);
             }

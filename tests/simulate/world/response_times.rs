@@ -99,3 +99,30 @@ fn submits_continue_through_a_rolling_restart() {
     }
     assert_eq!(world.ledger.starts, 6);
 }
+
+#[test]
+fn cancel_waits_for_the_tasks_of_a_dead_follower_to_move() {
+    const TASKS: u64 = 12;
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = World::settled(&dir);
+    let cluster = world.request(1, "/v1/cluster", None);
+    let leader = cluster.body["leader"].as_u64().unwrap();
+    let paused = world.request(leader, "/v1/apps/shop/pause", Some(json!({})));
+    assert_eq!(paused.status, 200);
+    for n in 0..TASKS {
+        let target = json!({ "http": { "url": "http://receiver.test/hook" } });
+        let task = json!({ "app": "shop", "id": n.to_string(), "target": target });
+        assert_eq!(world.request(leader, "/v1/tasks", Some(task)).status, 201);
+    }
+    world.advance(SECOND_US);
+    world.begin(
+        What::Ends(End::Killed, vec![leader % 3 + 1]),
+        60 * SECOND_US,
+    );
+    let cancel = json!({ "filter": { "app": "shop" }, "action": "cancel" });
+    world.within(5, |world| {
+        let response = world.request(leader, "/v1/tasks/bulk", Some(cancel.clone()));
+        assert_eq!(response.body["changed"], TASKS, "{}", response.body);
+        true
+    });
+}
