@@ -22,6 +22,7 @@ pub struct RecoverArgs {
 /// # Errors
 /// The directory cannot be read or written; or nothing was done because the loss is not accepted.
 pub fn run(args: &RecoverArgs) -> Result<()> {
+    crate::log::fail_when_disk_is_full();
     let node = Stopped::open(&args.dir)?;
     node.check()?;
     let log = node.log.context("the log cannot be opened")?;

@@ -2,6 +2,8 @@
 
 use crate::disk::Disk;
 use crate::support::cluster::Cluster;
+use crate::support::node::binary;
+use crate::support::process::SpawnGuarded as _;
 use crate::support::receiver::Receiver;
 use crate::support::work::{APP, submit, submit_surely, task};
 use crate::support::{now_ms, wait_for};
@@ -197,6 +199,23 @@ fn nodes_with_full_disks_replace_a_dead_node() {
 #[test]
 fn nodes_with_full_disks_replace_a_blocked_leader() {
     full_nodes_take_over(true);
+}
+
+#[test]
+fn log_verify_does_not_wait_for_disk_space() {
+    let Some(disk) = Disk::make(64) else { return };
+    let mut node = disk.node();
+    node.start();
+    node.wait_ready();
+    node.kill();
+    // An empty store has to be initialised, which takes space.
+    std::fs::write(node.dir.join("state/state.redb"), "").unwrap();
+    disk.fill();
+    let mut command = binary();
+    command.args(["log", "verify"]).arg(&node.dir);
+    let mut verify = command.spawn_guarded().unwrap();
+    let status = wait_for("log verify to exit", || verify.try_wait().unwrap());
+    assert_eq!(status.code(), Some(1));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `backup save`: from a running node, or from a stopped node's data directory.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use futures::channel::mpsc::{self, Sender};
 use futures::{SinkExt as _, Stream, StreamExt as _, join, stream};
@@ -30,6 +30,9 @@ pub async fn from_server(server: &Server, file: &Place) -> Result<()> {
 }
 
 pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool) -> Result<()> {
+    if !is_standard(file) && file.path().is_some_and(|path| is_inside(path, dir)) {
+        bail!("{file} is inside the data directory; save the backup elsewhere");
+    }
     let scratch = scratch("save")?;
     let (source, copy) = (dir.to_owned(), scratch.path().to_owned());
     let (backup, coverage) = spawn_blocking(move || offline::open(&source, &copy, salvage))
@@ -48,6 +51,18 @@ pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool)
     }
     offline::describe(&coverage, salvage);
     Ok(())
+}
+
+/// Whether `file`, which need not exist, lies below `dir`.
+fn is_inside(file: &Path, dir: &Path) -> bool {
+    let (Ok(file), Ok(dir)) = (std::path::absolute(file), dir.canonicalize()) else {
+        return false;
+    };
+    let existing = file
+        .ancestors()
+        .skip(1)
+        .find_map(|up| up.canonicalize().ok());
+    existing.is_some_and(|parent| parent.starts_with(dir))
 }
 
 /// Writes a backup and verifies it on the way. `file` is replaced only if the backup is intact.

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use super::output::{data, line};
 use crate::log::{
     Bounds, DirLock, EngineKind, Entry, Identity, LogFault, LogStore, check_directory,
+    fail_when_disk_is_full,
 };
 use crate::raft::check_consistency;
 use crate::state::{RedbStore, State};
@@ -105,6 +106,7 @@ impl Directory {
 /// # Errors
 /// The directory cannot be read, or something in it is wrong.
 pub fn run(args: &LogArgs) -> Result<()> {
+    fail_when_disk_is_full();
     match &args.verb {
         Verb::Show { of } => show(of.path()),
         Verb::Export {
@@ -157,7 +159,13 @@ impl Stopped {
                 dir.display()
             );
         };
-        let lock = DirLock::acquire(dir).context("stop the node first")?;
+        let lock = DirLock::acquire(dir).map_err(|fault| {
+            let advice = match fault {
+                LogFault::InUse { .. } => "stop the node first",
+                _ => "this command needs a writable directory; run it on a copy",
+            };
+            anyhow!(fault).context(advice)
+        })?;
         let identity = Identity::load(dir)?;
         let identity = identity.context("the directory does not say which node it belongs to")?;
         Ok(Stopped {

@@ -63,7 +63,7 @@ impl fmt::Display for Place {
 
 impl Place {
     /// The path, unless this is in a bucket.
-    pub(super) fn path(&self) -> Option<&Path> {
+    pub(crate) fn path(&self) -> Option<&Path> {
         match self {
             Place::File(path) => Some(path),
             #[cfg(feature = "s3")]

@@ -66,6 +66,11 @@ fn incomplete_directory_is_rejected() {
     node.kill();
     let save = || backup(&["save", "-", "--dir", utf8(&node.dir)]);
     assert!(done(&save()).starts_with("HBAK"));
+    for name in ["log.append", "new/backup"] {
+        let inside = node.dir.join(name);
+        let output = backup(&["save", utf8(&inside), "--dir", utf8(&node.dir)]);
+        fails(&output, "inside the data directory");
+    }
     fs::remove_dir_all(node.dir.join("state")).unwrap();
     fails(&save(), "use another node");
     fs::remove_file(node.dir.join("log.append")).unwrap();
