@@ -71,15 +71,17 @@ fn compare_with_log(
         let matches = match (logged, restored) {
             (Some(logged), Some(restored)) if restored.index > index => {
                 // The new cluster triggers and redispatches due tasks; the pause holds them there.
+                let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
+                    && is_run_in_operator_pause(restore, key);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
-                    && (restored.stage == "triggered" || restored.stage == logged.stage)
+                    && (restored.stage == "triggered" || restored.stage == logged.stage || skipped)
                     && restored.due_ms == logged.due_ms
                     && restored.attempt >= logged.attempt
             }
             (None, Some(restored)) => {
                 restored.index > index
                     && ["scheduled", "triggered"].contains(&restored.stage.as_str())
-                    && is_run_from_before_pause(restore, key) == Some(true)
+                    && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
             }
             (Some(_), None) => folded.model.retired.contains(key),
             _ => logged == restored,
@@ -92,14 +94,28 @@ fn compare_with_log(
     }
 }
 
-/// A pause covers only later occurrences, so the new cluster still creates the runs that the old one owed.
-fn is_run_from_before_pause(restore: &Value, (app, id): &Key) -> Option<bool> {
+/// The pause of the schedule that a task is a run of.
+struct Pause {
+    by_restore: bool,
+    /// A pause covers only later occurrences, so the new cluster still creates the runs that the old one owed.
+    covers_run: bool,
+}
+
+fn pause_of_run(restore: &Value, (app, id): &Key) -> Option<Pause> {
     let (name, rest) = id.split_once(':')?;
     let planned_ms: i64 = rest.rsplit(':').next()?.parse().ok()?;
     let (mut schedules, wanted) = (items(&restore["schedules"]).iter(), format!("{app}.{name}"));
-    let schedule = schedules.find(|schedule| schedule["id"] == wanted)?;
-    let since: jiff::Timestamp = schedule["paused"]["since"].as_str()?.parse().ok()?;
-    Some(planned_ms <= since.as_millisecond())
+    let pause = &schedules.find(|schedule| schedule["id"] == wanted)?["paused"];
+    let since: jiff::Timestamp = pause["since"].as_str()?.parse().ok()?;
+    Some(Pause {
+        by_restore: pause["by"] == "restore",
+        covers_run: planned_ms > since.as_millisecond(),
+    })
+}
+
+/// The old cluster would have skipped such a run too.
+fn is_run_in_operator_pause(restore: &Value, key: &Key) -> bool {
+    pause_of_run(restore, key).is_some_and(|pause| pause.covers_run && !pause.by_restore)
 }
 
 fn is_paused(restore: &Value, tasks: &BTreeMap<Key, Seen>, found: &mut Findings) {

@@ -67,10 +67,18 @@ fn compare_with_log(run: &Run, folded: &Folded, hold: &Hold<'_>, found: &mut Fin
             format!("I-7: {hold}, but it was due at {} ms", attempt.at)
         });
     }
-    found.check(
-        hold.stage != "done" || is_done(folded, &hold.task, hold.fence),
-        || format!("I-1: an acknowledged settlement is not in the log: {hold}"),
-    );
+    // The response has the task's current stage, so a slow one to a failure may show a later success.
+    let later = (hold.task.clone(), hold.fence + 1)..=(hold.task.clone(), u64::MAX);
+    let mut later = folded
+        .model
+        .leases
+        .range(later)
+        .map(|((_, fence), _)| *fence);
+    let done = is_done(folded, &hold.task, hold.fence)
+        || (!hold.completed && later.any(|fence| is_done(folded, &hold.task, fence)));
+    found.check(hold.stage != "done" || done, || {
+        format!("I-1: an acknowledged settlement is not in the log: {hold}")
+    });
 }
 
 #[cfg(test)]
@@ -120,6 +128,25 @@ mod tests {
         let mut b = Build::queued(&["k"]);
         b.grant("a", (0, 1), "k", 3_999);
         b.fails(NAME, "I-7");
+    }
+
+    #[test]
+    fn only_a_failure_may_be_answered_with_a_later_success() {
+        let run = |first_outcome: &str| {
+            let mut b = leased();
+            b.record(
+                "settle",
+                6_000,
+                json!({ "worker": "a", "outcome": first_outcome }),
+            );
+            let mut b = regrant(b, 6_001);
+            b.record("settle", 7_000, json!({ "worker": "b", "outcome": "done" }));
+            b.log("done", 7_005, outcome(FIRST, fence(2, 2), 6_001, 200));
+            b.record("settled", 8_000, json!({ "worker": "a", "stage": "done" }));
+            b
+        };
+        run("failed").passes(NAME);
+        run("done").fails(NAME, "is not in the log");
     }
 
     #[test]
