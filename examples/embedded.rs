@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use horolog::node::settings::Settings;
 use horolog::node::{Config, HandlerError, Handlers, Node, RegisterError};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// What this program can do.
 fn handlers() -> Result<Handlers, RegisterError> {
@@ -53,10 +54,12 @@ pub fn run(file: Option<PathBuf>) -> anyhow::Result<()> {
             eprintln!("the node cannot go on: {why}");
             std::process::exit(1);
         });
+        // Installed first: the node may run tasks before `start` returns.
+        let mut interrupt = signal(SignalKind::interrupt())?;
         let node = Node::start(config, fault).await?;
         println!("the node takes part; its API is http://{}", node.http());
         // …and whatever else this program is for.
-        tokio::signal::ctrl_c().await?;
+        interrupt.recv().await;
         node.stop().await;
         Ok(())
     })
