@@ -126,6 +126,11 @@ impl Inner {
         let (mut tasks, mut undelivered) = (Vec::new(), Vec::new());
         // A store that cannot be read stops the node.
         let _ = cluster.read(|state| {
+            // An overlapping try of the same request may have received leases meanwhile.
+            if wanted {
+                tasks = known.leases.replay(&poll.fetch, state, now.0);
+            }
+            let wanted = wanted && tasks.is_empty();
             for one in &chosen {
                 let same_owner = state.queue_owner(&one.queue).epoch == one.epoch
                     || bugs::on(Bug::LeaseGrantedTwice);

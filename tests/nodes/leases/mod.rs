@@ -238,6 +238,25 @@ fn repeated_request_returns_its_lease_from_any_owner() {
 }
 
 #[test]
+fn overlapping_tries_of_a_request_get_the_same_lease() {
+    let node = Node::single(&[]);
+    request(&node, "PUT", "/v1/queues/q", &json!({ "lease": "1h" }));
+    for n in 0..40 {
+        submit(&node, "q", &n.to_string());
+    }
+    for n in 0..10 {
+        let poll =
+            json!({ "worker": "w", "queues": ["q"], "wait": "30s", "request": n.to_string() });
+        let fetch = || request(&node, "POST", "/v1/leases", &poll)["tasks"].take();
+        let [first, second] = std::thread::scope(|scope| {
+            [scope.spawn(fetch), scope.spawn(fetch)].map(|poll| poll.join().unwrap())
+        });
+        assert_eq!(first.as_array().unwrap().len(), 1);
+        assert_eq!(first, second);
+    }
+}
+
+#[test]
 fn scoped_token_cannot_touch_another_applications_worker() {
     let node = Node::single(&[("HOROLOG_API_TOKEN", "admin")]);
     let send = |token: &str, method: &str, path: &str, body: Value| {
