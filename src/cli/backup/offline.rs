@@ -79,22 +79,31 @@ pub fn describe(coverage: &Coverage, salvage: bool) {
         index,
         replayed,
         unconfirmed,
-        lost,
+        last_found,
     } = coverage;
     let node = node.map_or("an unknown node".to_owned(), |id| format!("node {id}"));
     say(&format!(
         "This backup covers the log of {node} up to term {term}, index {index}: its checkpoint \
-         and {replayed} later entries,\nof which {unconfirmed} may never have been acknowledged. \
-         Writes that reached only other nodes are missing.\nIf other nodes survived, back them up \
-         too, and restore the one with the highest term, then the highest index."
+         and {replayed} later entries."
     ));
-    if *lost > 0 {
+    if !salvage {
         say(&format!(
-            "warning: log entry {} is missing or corrupt, so the writes in at least {lost} entries \
+            "Of those, {unconfirmed} may never have been acknowledged."
+        ));
+    } else if let Some(last) = last_found.filter(|last| last > index) {
+        say(&format!(
+            "warning: entry {} cannot be read, so the writes from there to at least entry {last} \
              are lost",
             index + 1
         ));
-    } else if salvage {
-        say("warning: if the end of the log was lost, the backup lacks acknowledged writes");
+    } else {
+        say(
+            "warning: a salvage cannot tell where the log ended; assume that writes are missing \
+             from the time of this backup on",
+        );
     }
+    say(
+        "Writes that reached only other nodes are missing. If other nodes survived, back them up \
+         too,\nand restore the one with the highest term, then the highest index.",
+    );
 }

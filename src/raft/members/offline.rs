@@ -35,8 +35,9 @@ pub struct Coverage {
     pub replayed: u64,
     /// Entries that the node did not know to be committed. A salvage counts all that it replayed.
     pub unconfirmed: u64,
-    /// Entries after `index` that a salvage knows of but could not replay. More may be lost.
-    pub lost: u64,
+    /// The highest index that a salvage found in the log. The log may have been longer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_found: Option<u64>,
 }
 
 enum Log {
@@ -118,7 +119,7 @@ pub fn backup_offline(
         index: last.index,
         replayed: next - first,
         unconfirmed: next.saturating_sub(confirmed),
-        lost: last_found.map_or(0, |found| found.saturating_sub(last.index)),
+        last_found,
     };
     let (image, ..) = state.image()?.ok_or(EMPTY)?;
     let cluster = identity.map_or(0, |identity| identity.cluster);
