@@ -121,7 +121,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(crate::thorough::cases(24))]
+    #![proptest_config(crate::thorough::cases(72))]
 
     /// I-7, I-10, I-13, I-14, I-15, I-18, I-19 and the counts, at every entry.
     #[test]
