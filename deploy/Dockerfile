@@ -4,16 +4,16 @@ WORKDIR /src
 COPY . .
 RUN deploy/release program
 
-# The program brings its certificates and time zones.
+# The binary embeds its root certificates and time zone data.
 FROM scratch
 COPY --from=build /src/target/package/root /
 COPY --from=build --chown=10001:10001 /src/target/package/data /data
-# There is no other folder that it may write to.
+# /data is the only writable directory.
 ENV PATH=/usr/local/bin TMPDIR=/data
 USER 10001:10001
 VOLUME /data
 EXPOSE 7400 7500
-# SIGTERM hands over the lead and lets calls end; give it 30 s.
+# On SIGTERM the node transfers leadership and waits for deliveries in flight. Allow 30 s.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/horolog"]
 CMD ["--help"]

@@ -1,5 +1,5 @@
-# Makes each rule of alerts.yaml fire and stop. tests/contract/deploy.rs compares the metrics and labels with
-# those of a node.
+# Tests that each alert in alerts.yaml fires and resolves. tests/contract/deploy.rs checks that a real node
+# exports the metrics and labels used here.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
@@ -13,8 +13,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: horolog, instance: n1, severity: critical }
             exp_annotations:
-              summary: 'n1 does not answer'
-              description: 'If a majority of the nodes is down, no task is accepted or called. The last lines that the process logged say what to do.'
+              summary: 'n1 is down'
+              description: 'If a majority of the nodes is down, no task is accepted or delivered. The last lines of the node''s log say what to do.'
       - { eval_time: 20m, alertname: HorologDown, exp_alerts: [] }
   - name: HorologNoLeader
     interval: 1m
@@ -27,8 +27,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
-              summary: 'n1 hears no leader, and accepts nothing'
-              description: 'If all nodes report this, a majority is down or cannot be reached. If one does, it is cut off, or the others refuse it. Its `/readyz` says why.'
+              summary: 'n1 has no leader and rejects writes'
+              description: 'If all nodes report this, a majority is down or unreachable. If only one does, it is partitioned or its peers reject it. Its `/readyz` gives the reason.'
       - { eval_time: 20m, alertname: HorologNoLeader, exp_alerts: [] }
   - name: HorologNodeSilent
     interval: 1m
@@ -41,8 +41,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: 'A member of the cluster has not answered for minutes'
-              description: '`horolog cluster status` names it. Start it again, or replace it: if one more node is lost, the majority may be gone.'
+              summary: 'A cluster member has been unreachable for 5 minutes'
+              description: '`horolog cluster status` shows which. Restart or replace it: losing one more node may cost the quorum.'
       - { eval_time: 25m, alertname: HorologNodeSilent, exp_alerts: [] }
   - name: HorologRestarts
     interval: 1m
@@ -54,8 +54,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
-              summary: 'n1 stops and restarts again and again'
-              description: 'The last line of each run, `this node cannot go on`, says why, and what to do.'
+              summary: 'n1 is restarting repeatedly'
+              description: 'The last log line before each exit, `this node cannot go on`, gives the cause and the remedy.'
       - { eval_time: 90m, alertname: HorologRestarts, exp_alerts: [] }
   - name: HorologClockSkew
     interval: 1m
@@ -67,8 +67,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
-              summary: 'The clock of n1 is off the others'''
-              description: 'Beyond half a second the node neither leads nor makes calls. Check its time service (NTP).'
+              summary: 'The clock of n1 is skewed relative to its peers'
+              description: 'Above 500 ms of skew the node stops leading and delivering. Check its time service (NTP).'
       - { eval_time: 25m, alertname: HorologClockSkew, exp_alerts: [] }
   - name: HorologOpenFiles
     interval: 1m
@@ -81,8 +81,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: horolog, instance: n1, severity: warning }
             exp_annotations:
-              summary: 'n1 has 80 % of its allowed files and connections open'
-              description: 'Raise its limit (`LimitNOFILE` in the systemd unit, `ulimit -n`), or find the client that opens so many.'
+              summary: 'n1 is using over 80% of its file descriptor limit'
+              description: 'Raise the limit (`LimitNOFILE` in the systemd unit, `ulimit -n`), or find the client that opens so many connections.'
       - { eval_time: 25m, alertname: HorologOpenFiles, exp_alerts: [] }
   - name: HorologLate
     interval: 1m
@@ -96,8 +96,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
-              summary: 'Calls begin more than a second late (p99)'
-              description: '`horolog task explain` on a late task says what it waited for: its turn at the target, the log, or the owner.'
+              summary: 'Deliveries start more than 1 s late (p99)'
+              description: '`horolog task explain` on a late task shows what it waited for: a delivery slot for its target, the log, or the shard owner.'
       - { eval_time: 40m, alertname: HorologLate, exp_alerts: [] }
   - name: HorologCallsFail
     interval: 1m
@@ -111,8 +111,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: 'More than a tenth of the calls fail'
-              description: '`horolog task list --stage retrying` shows the tasks.'
+              summary: 'More than 10% of deliveries are failing'
+              description: '`horolog task list --stage retrying` lists the affected tasks.'
       - { eval_time: 60m, alertname: HorologCallsFail, exp_alerts: [] }
   - name: HorologDeadLetters
     interval: 1m
@@ -125,8 +125,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: 'Tasks have failed for good'
-              description: '`horolog task list --stage dead` shows them; `horolog task run APP ID` tries one again.'
+              summary: 'Tasks have been dead-lettered'
+              description: '`horolog task list --stage dead` lists them; `horolog task run APP ID` retries one.'
       - { eval_time: 90m, alertname: HorologDeadLetters, exp_alerts: [] }
   - name: HorologSlowLog
     interval: 1m
@@ -140,8 +140,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
-              summary: 'The log answers slowly on n1'
-              description: 'The disk or the network is slow. When a commit takes longer than 250 ms, tasks become late.'
+              summary: 'Log commits are slow on n1'
+              description: 'The disk or the network is slow. Commits that take longer than 250 ms make tasks late.'
       - { eval_time: 40m, alertname: HorologSlowLog, exp_alerts: [] }
   - name: HorologNoCheckpoint
     interval: 1m
@@ -154,8 +154,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
-              summary: 'n1 has made no checkpoint for an hour'
-              description: 'Its store cannot be written, and its log grows. The process logs the reason.'
+              summary: 'n1 has not written a checkpoint for an hour'
+              description: 'The store cannot be written, so the Raft log keeps growing. The node logs the reason.'
       - { eval_time: 100m, alertname: HorologNoCheckpoint, exp_alerts: [] }
   - name: HorologDiverges
     interval: 1m
@@ -168,8 +168,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n2, severity: warning }
             exp_annotations:
-              summary: 'n2 is far behind'
-              description: 'It is slow, cut off, or receiving a snapshot.'
+              summary: 'n2 is far behind in applying the log'
+              description: 'The node is slow, partitioned, or receiving a snapshot.'
       - { eval_time: 30m, alertname: HorologDiverges, exp_alerts: [] }
   - name: HorologWatchdog
     interval: 1m
@@ -182,8 +182,8 @@ tests:
         exp_alerts:
           - exp_labels: { duty: watchdog, instance: n1, severity: warning }
             exp_annotations:
-              summary: 'Attempts were lost and handed out again'
-              description: 'That is a defect. The node''s log and each task''s events say which; please report it.'
+              summary: 'The watchdog redispatched lost attempts'
+              description: 'This is a bug; please report it. The node''s log and each task''s events identify the attempts.'
       - { eval_time: 90m, alertname: HorologWatchdog, exp_alerts: [] }
   - name: HorologDamage
     interval: 1m
@@ -195,8 +195,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
-              summary: 'The scrub of n1 has found damage'
-              description: 'Follow `Damaged files` in docs/operating.md.'
+              summary: 'The scrub found corruption on n1'
+              description: 'Follow `Corrupt files` in docs/operating.md.'
       - { eval_time: 20m, alertname: HorologDamage, exp_alerts: [] }
   - name: HorologNoScrub
     interval: 1h
@@ -208,7 +208,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: info }
             exp_annotations:
-              summary: 'The scrub of n1 has not finished for three days'
+              summary: 'n1 has not completed a scrub for three days'
               description: 'Raise `scrub.bytes_per_second`.'
       - { eval_time: 7h, alertname: HorologNoScrub, exp_alerts: [] }
   - name: HorologBreakerOpen
@@ -222,8 +222,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
-              summary: 'n1 has made no calls to a receiver for ten minutes, because they fail'
-              description: 'Its tasks wait. `GET /v1/targets` on that node names it; see `What holds work back` in docs/operating.md.'
+              summary: 'A circuit breaker on n1 has been open for 10 minutes'
+              description: 'Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/operating.md.'
       - { eval_time: 30m, alertname: HorologBreakerOpen, exp_alerts: [] }
   - name: HorologPlannerBehind
     interval: 1m
@@ -235,8 +235,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
-              summary: 'Occurrences of schedules are not planned'
-              description: 'There is no leader, or its planner is stuck: look at `horolog cluster status`, then at the leader''s log. Each schedule catches up on missed occurrences as it is configured.'
+              summary: 'Schedule occurrences are not being planned'
+              description: 'There is no leader, or its planner is stuck. Check `horolog cluster status`, then the leader''s log. Each schedule handles missed occurrences according to its catch-up policy.'
       - { eval_time: 20m, alertname: HorologPlannerBehind, exp_alerts: [] }
   - name: HorologOccurrencesMissed
     interval: 1m
@@ -248,8 +248,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: 'An occurrence of a schedule could not become a task'
-              description: 'There already was a task with the id of its run. `horolog schedule fires` names it.'
+              summary: 'A schedule occurrence could not create its task'
+              description: 'A task with the run''s id already existed. `horolog schedule fires` shows the occurrence.'
       - { eval_time: 40m, alertname: HorologOccurrencesMissed, exp_alerts: [] }
   - name: HorologPaused
     interval: 1m
@@ -262,7 +262,7 @@ tests:
           - exp_labels: { severity: info }
             exp_annotations:
               summary: 'An application has been paused for a day'
-              description: '`horolog app list` says by whom and why. Its tasks pile up meanwhile.'
+              description: '`horolog app list` shows who paused it and why. Its tasks accumulate until it is resumed.'
       - { eval_time: 25h, alertname: HorologPaused, exp_alerts: [] }
   - name: HorologBridgeFails
     interval: 1m
@@ -274,8 +274,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: 'A bridge to another system has not worked for 5 minutes'
-              description: '`horolog bridge list` says which, and why. What waits there is not lost.'
+              summary: 'A bridge has been failing for 5 minutes'
+              description: '`horolog bridge list` shows the bridge and its error. Pending messages are not lost.'
       - { eval_time: 20m, alertname: HorologBridgeFails, exp_alerts: [] }
   - name: HorologDiskLow
     interval: 1m
@@ -288,7 +288,7 @@ tests:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
               summary: 'The disk of n1 is nearly full'
-              description: 'Submits are refused (503 no-room) when no majority has room. See `What holds work back` in docs/operating.md.'
+              description: 'Submits are rejected (503 no-room) when no quorum has free space. See `When work is blocked` in docs/operating.md.'
       - { eval_time: 20m, alertname: HorologDiskLow, exp_alerts: [] }
   - name: HorologCertificateEnds
     interval: 1h
@@ -300,8 +300,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
-              summary: 'The certificate between nodes of n1 ends within a week'
-              description: 'Replace it and send SIGHUP. After its end no other node accepts a new connection.'
+              summary: 'The peer certificate of n1 expires within a week'
+              description: 'Replace it and send SIGHUP. Once it has expired, peers reject new connections.'
       - { eval_time: 4h, alertname: HorologCertificateEnds, exp_alerts: [] }
   - name: HorologBackupOverdue
     interval: 1m
@@ -313,6 +313,6 @@ tests:
         exp_alerts:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
-              summary: 'n1 has made no backup for two periods'
-              description: 'Its log says why: `no backup was made`.'
+              summary: 'n1 has not completed a backup for two backup intervals'
+              description: 'Search the node''s log for `backup failed` to find the cause.'
       - { eval_time: 2h, alertname: HorologBackupOverdue, exp_alerts: [] }

@@ -3,8 +3,8 @@
 #   HOROLOG_CLUSTER_SECRET=$(openssl rand -hex 32) HOROLOG_API_TOKEN=$(openssl rand -hex 32) \
 #       docker compose -f deploy/compose.yaml up --build
 #
-# Then ask http://127.0.0.1:7401/v1/cluster, with `Authorization: Bearer <token>`. In production put each
-# node on its own machine: here all three are lost with one.
+# Then request http://127.0.0.1:7401/v1/cluster with `Authorization: Bearer <token>`. In production, run each
+# node on its own machine: here, one machine failure takes down all three.
 
 x-node: &node
   build:
@@ -16,7 +16,7 @@ x-node: &node
   environment: &environment
     HOROLOG_CLUSTER_SECRET: ${HOROLOG_CLUSTER_SECRET:?set a secret, the same for all nodes}
     HOROLOG_API_TOKEN: ${HOROLOG_API_TOKEN:?set a token for clients}
-    # Callbacks to the other containers. Without it private addresses are refused.
+    # Set this to deliver to other containers: private addresses are rejected by default.
     HOROLOG_CALLBACKS_ALLOW: ${HOROLOG_CALLBACKS_ALLOW:-}
 
 services:

@@ -1,8 +1,8 @@
 apiVersion: v2
 name: horolog
-description: A scheduler for delayed tasks and cron, on nodes of its own
+description: A self-contained scheduler for delayed webhooks, cron and job queues
 type: application
 version: 0.1.0
 appVersion: "0.1.0"
-# Pods are numbered from 1.
+# Needed to number the StatefulSet's pods from 1.
 kubeVersion: ">=1.28.0-0"

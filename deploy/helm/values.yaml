@@ -1,19 +1,20 @@
-# Nodes: 3 or 5. Fewer than before only after `horolog cluster remove`: then set removed to true, once.
+# Number of nodes: 3 or 5. To scale down, run `horolog cluster remove` first, then set `removed` to true for that
+# one upgrade.
 replicas: 3
 removed: false
 
-# Build it with deploy/Dockerfile.
+# Build the image with deploy/Dockerfile.
 image:
   repository: horolog
   tag: ""
   pullPolicy: IfNotPresent
 
-# A secret with the keys cluster-secret (32 characters or more, known to the nodes) and api-token (what clients
-# show). It must be there.
+# Required. The name of an existing Secret with the keys cluster-secret (at least 32 characters, shared by the
+# nodes) and api-token (the bearer token for clients).
 existingSecret: ""
 
-# Everything in docs/settings.md. Where the receivers of calls have private addresses, as within Kubernetes, these
-# must be allowed.
+# Contents of horolog.toml; see docs/settings.md. Receivers with private addresses, such as those inside
+# Kubernetes, must be listed in callbacks.allow.
 config: |
   [callbacks]
   allow = []
@@ -26,7 +27,7 @@ resources:
   requests: { cpu: 200m, memory: 512Mi }
   limits: { memory: 2Gi }
 
-# For the Prometheus operator: what it scrapes, and the alerts.
+# Creates a PodMonitor and the alert rules for the Prometheus Operator.
 monitoring: false
 
 nodeSelector: {}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# After the files are there. The node is not started: it needs its number first.
+# Post-install script. Does not start the node, because its id must be configured first.
 set -e
 getent passwd horolog >/dev/null ||
     useradd --system --user-group --home-dir /var/lib/horolog --shell /usr/sbin/nologin horolog

@@ -1,12 +1,12 @@
-# deb and rpm: `just release`.
+# Defines the deb and rpm packages that `just release` builds.
 name: horolog
 arch: ${GOARCH}
 platform: linux
 version: ${VERSION}
 maintainer: horolog
 description: |
-  A scheduler for delayed tasks and cron
-  Nodes that share a replicated log call your services, or hand tasks to workers, at their time.
+  A scheduler for delayed webhooks, cron and job queues
+  Nodes share a replicated log. When a task is due, they call your service or lease the task to a worker.
 license: MIT OR Apache-2.0
 section: net
 contents:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Before the files go; not when a newer version replaces them. Data and settings stay.
+# Pre-removal script. Stops the node on uninstall, but not on upgrade. Data and settings are kept.
 set -e
 case "$1" in
     remove | 0)

@@ -1,4 +1,7 @@
-"""A worker in another language than the tests: it says what it had, from when to when, a line for each task."""
+"""A queue worker that uses the HTTP API from outside Rust.
+
+Prints one JSON line per leased task: [id, key, fencing token, start, end, done]. Times are Unix microseconds.
+"""
 
 import http.client
 import json
@@ -8,15 +11,15 @@ import time
 from typing import Any
 
 
-def ask(nodes: list[str], path: str, body: object) -> Any:
-    """Asks any node until one answers."""
+def post(nodes: list[str], path: str, body: object) -> Any:
+    """Posts to random nodes until one responds with 200, and returns the decoded body."""
     while True:
         connection = http.client.HTTPConnection(random.choice(nodes), timeout=30)
         try:
             connection.request("POST", path, json.dumps(body), {"content-type": "application/json"})
-            answer = connection.getresponse()
-            text = answer.read()
-            if answer.status == 200:
+            response = connection.getresponse()
+            text = response.read()
+            if response.status == 200:
                 return json.loads(text)
         except (OSError, http.client.HTTPException):
             pass
@@ -27,18 +30,18 @@ def ask(nodes: list[str], path: str, body: object) -> Any:
 
 def main(name: str, queue: str, nodes: list[str]) -> None:
     while True:
-        asked = {"worker": name, "queues": [queue], "max": 5, "wait": "2s"}
-        tasks = ask(nodes, "/v1/leases", asked)["tasks"]
-        begun = time.time_ns() // 1_000
+        request = {"worker": name, "queues": [queue], "max": 5, "wait": "2s"}
+        tasks = post(nodes, "/v1/leases", request)["tasks"]
+        started = time.time_ns() // 1_000
         if not tasks:
             continue
         time.sleep(random.uniform(0.001, 0.009))
         ended = time.time_ns() // 1_000
         leases = [{"lease": task["lease"]} for task in tasks]
-        settled = ask(nodes, "/v1/leases/settle", {"leases": leases})["leases"]
-        for task, told in zip(tasks, settled, strict=True):
-            done = told.get("stage") == "done"
-            print(json.dumps([task["id"], task["key"], task["fence"], begun, ended, done]))
+        settled = post(nodes, "/v1/leases/settle", {"leases": leases})["leases"]
+        for task, result in zip(tasks, settled, strict=True):
+            done = result.get("stage") == "done"
+            print(json.dumps([task["id"], task["key"], task["fence"], started, ended, done]))
         sys.stdout.flush()
 
 

@@ -13,7 +13,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
-{{- /* Where each node is found, whatever address its pod has: 1=horolog-1.horolog-nodes.default.svc:7500,… */ -}}
+{{- /* The peer list, as DNS names that survive pod IP changes: 1=horolog-1.horolog-nodes.default.svc:7500,… */ -}}
 {{- define "horolog.nodes" -}}
 {{- $name := include "horolog.name" . -}}
 {{- $nodes := list -}}

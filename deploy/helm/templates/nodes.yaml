@@ -1,7 +1,7 @@
 {{- $name := include "horolog.name" . }}
 {{- $old := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if and $old (lt (int .Values.replicas) (int $old.spec.replicas)) (not .Values.removed) }}
-{{- fail (printf "%d nodes instead of %d: without the others there may be no majority. First run `horolog cluster remove NUMBER` for each that goes, the highest number first; then set removed=true" (int .Values.replicas) (int $old.spec.replicas)) }}
+{{- fail (printf "scaling down to %d nodes from %d may lose the quorum. First run `horolog cluster remove NUMBER` for each departing node, highest number first, then set removed=true" (int .Values.replicas) (int $old.spec.replicas)) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -12,9 +12,9 @@ spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
   ordinals: { start: 1 }
-  # Nodes that have all stopped can only meet again if none waits for another.
+  # Readiness needs a quorum, so after a full outage the pods must start without waiting for each other.
   podManagementPolicy: Parallel
-  # Kubernetes would not wait until a node has caught up: NOTES.txt says how to replace one after the other.
+  # A rolling update would not wait for each node to catch up. NOTES.txt shows how to replace pods one at a time.
   updateStrategy: { type: OnDelete }
   selector:
     matchLabels: {{- include "horolog.selector" . | nindent 6 }}
@@ -26,7 +26,7 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       automountServiceAccountToken: false
-      # A node hands over the lead, and lets calls end.
+      # Time to transfer leadership and finish deliveries in flight.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -49,7 +49,7 @@ spec:
             - { name: HOROLOG_CLUSTER_NODES, value: {{ include "horolog.nodes" . | quote }} }
             - { name: HOROLOG_CLUSTER_SECRET_FILE, value: /etc/horolog-secret/cluster-secret }
             - { name: HOROLOG_API_TOKEN_FILE, value: /etc/horolog-secret/api-token }
-            # For commands within the pod.
+            # For CLI commands run inside the pod.
             - name: HOROLOG_TOKEN
               valueFrom: { secretKeyRef: { name: {{ .Values.existingSecret }}, key: api-token } }
           ports:

@@ -1,5 +1,5 @@
 {{- $name := include "horolog.name" . }}
-# Any node that is ready takes any request.
+# Any ready node can serve any request.
 apiVersion: v1
 kind: Service
 metadata:
@@ -10,7 +10,7 @@ spec:
   ports:
     - { name: http, port: 7400, targetPort: http }
 ---
-# The nodes find each other here, also while none of them is ready.
+# Headless service for peer discovery, which must work before any node is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -38,7 +38,7 @@ spec:
       authorization:
         credentials: { name: {{ .Values.existingSecret }}, key: api-token }
       relabelings:
-        # The alerts name it.
+        # The alert rules expect this job name.
         - { targetLabel: job, replacement: horolog }
 ---
 apiVersion: monitoring.coreos.com/v1

@@ -1,6 +1,6 @@
-// Whoever has chosen colours gets them before anything is painted.
+// Applies the saved theme before the first paint.
 "use strict";
 {
-  const chosen = localStorage.getItem("theme");
-  if (chosen) document.documentElement.dataset.theme = chosen;
+  const theme = localStorage.getItem("theme");
+  if (theme) document.documentElement.dataset.theme = theme;
 }

@@ -1,13 +1,13 @@
-/** The browser, and what every test does with it. */
+/** Browser helpers: launching, creating contexts and signing in. */
 
 import { accessSync, constants } from "node:fs";
 import { delimiter, join } from "node:path";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
 import { type Cluster, TOKEN, until } from "./cluster.js";
 
-/** Names by which browsers go that can be driven. */
-const NAMES = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
-const QUIET = [
+/** Executable names of the supported browsers. */
+const BROWSER_NAMES = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
+const BROWSER_ARGS = [
   "--disable-gpu",
   "--disable-quic",
   "--no-first-run",
@@ -16,57 +16,57 @@ const QUIET = [
   "--disable-sync",
 ];
 
-/** `CHROMIUM`, or whatever is found on the path. */
-function installed(): string {
-  const given = process.env["CHROMIUM"];
-  if (given) return given;
+/** Returns `$CHROMIUM`, or the first supported browser on `PATH`. */
+function findBrowser(): string {
+  const configured = process.env["CHROMIUM"];
+  if (configured) return configured;
   const folders = (process.env["PATH"] ?? "").split(delimiter);
-  for (const place of folders.flatMap((folder) => NAMES.map((name) => join(folder, name)))) {
+  for (const candidate of folders.flatMap((folder) => BROWSER_NAMES.map((name) => join(folder, name)))) {
     try {
-      accessSync(place, constants.X_OK);
-      return place;
+      accessSync(candidate, constants.X_OK);
+      return candidate;
     } catch {
-      // The next one.
+      // Try the next candidate.
     }
   }
-  throw new Error(`none of ${NAMES.join(", ")} is on the path; name a browser in CHROMIUM`);
+  throw new Error(`none of ${BROWSER_NAMES.join(", ")} is on PATH; set CHROMIUM to a browser executable`);
 }
 
-export async function browse(): Promise<Browser> {
-  return chromium.launch({ executablePath: installed(), args: QUIET });
+export async function launchBrowser(): Promise<Browser> {
+  return chromium.launch({ executablePath: findBrowser(), args: BROWSER_ARGS });
 }
 
-export type Look = "light" | "dark";
+export type Theme = "light" | "dark";
 
-/** Somebody with an empty browser. */
-export async function visitor(
+/** Creates a browser context with no cookies or stored preferences. */
+export async function newContext(
   browser: Browser,
   cluster: Cluster,
-  { look = "light", width = 1280 }: { look?: Look; width?: number } = {},
+  { theme = "light", width = 1280 }: { theme?: Theme; width?: number } = {},
 ): Promise<BrowserContext> {
   const context = await browser.newContext({
     baseURL: cluster.url,
-    colorScheme: look,
+    colorScheme: theme,
     viewport: { width, height: width < 600 ? 844 : 900 },
     timezoneId: "Europe/Berlin",
   });
-  // A page refreshes itself after half a minute at the latest.
+  // Pages can take up to 30 s to auto-refresh.
   context.setDefaultTimeout(60_000);
   return context;
 }
 
 export async function signIn(page: Page, to = "/ui", token = TOKEN): Promise<void> {
   await page.goto(to);
-  await enter(page, token);
+  await submitToken(page, token);
 }
 
-/** Fills in the form. A cluster that has just begun may be without a leader for a moment, and says so. */
-export async function enter(page: Page, token: string): Promise<void> {
-  await until("being let in", async () => {
+/** Submits the sign-in form. Retries, because a new cluster rejects sign-in while it briefly has no leader. */
+export async function submitToken(page: Page, token: string): Promise<void> {
+  await until("sign-in to succeed", async () => {
     await page.getByLabel("Token").fill(token);
-    const answer = page.waitForResponse((answer) => answer.request().method() === "POST");
+    const response = page.waitForResponse((response) => response.request().method() === "POST");
     await page.getByRole("button", { name: "Sign in" }).click();
-    return (await answer).status() === 303;
+    return (await response).status() === 303;
   });
   await page.waitForURL((url) => !url.pathname.endsWith("/sign-in"));
 }

@@ -1,4 +1,4 @@
-/** Nodes of the real binary, and a receiver for their calls. */
+/** Test fixtures: a cluster of real horolog processes, and a webhook receiver. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,28 +9,28 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 
 const BINARY = resolve(process.env["HOROLOG"] ?? join(import.meta.dirname, "../../../target/debug/horolog"));
-/** Machines that run tests are busy. */
-const PATIENCE_MS = 60_000;
+/** Generous, because test machines are often overloaded. */
+const TIMEOUT_MS = 60_000;
 
 export const TOKEN = "0perator";
 
-/** Asks until there is an answer, or for too long. */
-export async function until<T>(what: string, look: () => Promise<T | undefined | false>): Promise<T> {
-  const end = Date.now() + PATIENCE_MS;
+/** Polls `probe` until it returns a value other than `undefined` or `false`. Throws on timeout. */
+export async function until<T>(what: string, probe: () => Promise<T | undefined | false>): Promise<T> {
+  const end = Date.now() + TIMEOUT_MS;
   let last: unknown;
   while (Date.now() < end) {
     try {
-      const found = await look();
+      const found = await probe();
       if (found !== undefined && found !== false) return found;
     } catch (error) {
       last = error;
     }
     await new Promise((done) => setTimeout(done, 50));
   }
-  throw new Error(`waited too long for ${what}`, { cause: last });
+  throw new Error(`timed out waiting for ${what}`, { cause: last });
 }
 
-/** Below the ephemeral range, where another socket could take a port before its node binds it. */
+/** Stays below the ephemeral range, in which another socket could take a port before the node binds it. */
 let nextPort = 10_000 + Math.floor(Math.random() * 9_000);
 
 async function freePort(): Promise<number> {
@@ -56,10 +56,10 @@ export class Cluster {
   private readonly dir = mkdtempSync(join(tmpdir(), "horolog-console-"));
   private readonly nodes: Node[] = [];
 
-  /** Starts so many nodes as one cluster, and waits until it works. */
+  /** Starts a cluster of `count` nodes and waits until all are ready. */
   static async start(count: number, settings: Record<string, string> = {}): Promise<Cluster> {
     const cluster = new Cluster(settings);
-    for (let id = 1; id <= count; id++) cluster.nodes.push(await cluster.place(id));
+    for (let id = 1; id <= count; id++) cluster.nodes.push(await cluster.allocateNode(id));
     for (const node of cluster.nodes) cluster.run(node, cluster.nodes);
     await cluster.ready();
     return cluster;
@@ -67,27 +67,27 @@ export class Cluster {
 
   private constructor(private readonly settings: Record<string, string>) {}
 
-  private async place(id: number): Promise<Node> {
+  private async allocateNode(id: number): Promise<Node> {
     return { id, http: await freePort(), peer: await freePort() };
   }
 
   private run(node: Node, members: Node[]): void {
     const peers = members.map(({ id, peer }) => `${id}=127.0.0.1:${peer}`).join(",");
-    const words = [
+    const args = [
       ...["serve", "--id", String(node.id), "--dir", join(this.dir, String(node.id))],
       ...["--http", `127.0.0.1:${node.http}`, "--peer", `127.0.0.1:${node.peer}`, "--cluster", peers],
     ];
     const log = openSync(join(this.dir, `${node.id}.log`), "a");
-    const own = {
+    const env = {
       HOROLOG_API_TOKEN: TOKEN,
       HOROLOG_CLUSTER_SECRET: "a secret of this test",
       HOROLOG_CALLBACKS_PRIVATE: "true",
       HOROLOG_FEED_KEEP: "1h",
-      // One receiver has good and bad addresses.
+      // Disable the circuit breaker: one receiver serves both succeeding and failing paths.
       HOROLOG_CALLBACKS_BREAKER_PERCENT: "0",
       ...this.settings,
     };
-    node.process = spawn(BINARY, words, { stdio: ["ignore", log, log], env: { ...process.env, ...own } });
+    node.process = spawn(BINARY, args, { stdio: ["ignore", log, log], env: { ...process.env, ...env } });
   }
 
   async ready(): Promise<void> {
@@ -99,7 +99,7 @@ export class Cluster {
     }
   }
 
-  /** What a node wrote for its operator. */
+  /** Returns a node's log output. */
   log(id: number): string {
     return readFileSync(join(this.dir, `${id}.log`), "utf8");
   }
@@ -108,50 +108,50 @@ export class Cluster {
     return `http://127.0.0.1:${this.nodes[0]?.http ?? 0}`;
   }
 
-  /** Starts a node that waits to be taken in; its peer address. */
-  async waiting(id: number): Promise<string> {
-    const node = await this.place(id);
+  /** Starts a node that waits to be added to the cluster. Returns its peer address. */
+  async startSpareNode(id: number): Promise<string> {
+    const node = await this.allocateNode(id);
     this.run(node, [...this.nodes, node]);
     this.nodes.push(node);
     return `127.0.0.1:${node.peer}`;
   }
 
-  /** Asks the API as the operator, or as somebody else. */
-  async ask(method: string, path: string, body?: unknown, token = TOKEN): Promise<Json> {
+  /** Sends an API request, by default with the admin token. Throws unless the response is 2xx. */
+  async request(method: string, path: string, body?: unknown, token = TOKEN): Promise<Json> {
     const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
     const sent = body === undefined ? {} : { body: JSON.stringify(body) };
-    const answer = await fetch(this.url + path, { method, headers, ...sent });
-    const text = await answer.text();
-    if (!answer.ok) throw new Error(`${method} ${path}: ${answer.status} ${text}`);
+    const response = await fetch(this.url + path, { method, headers, ...sent });
+    const text = await response.text();
+    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`);
     return JSON.parse(text) as Json;
   }
 
-  /** Submits many tasks at once. */
+  /** Submits tasks in one batch. */
   async submit(tasks: Json[]): Promise<void> {
     const headers = { authorization: `Bearer ${TOKEN}`, "content-type": "application/x-ndjson" };
     const body = tasks.map((task) => JSON.stringify(task)).join("\n");
-    const answer = await fetch(`${this.url}/v1/tasks/batch`, { method: "POST", headers, body });
-    const lines = (await answer.text()).trim().split("\n").map((line) => JSON.parse(line) as Json);
-    const refused = lines.find((line) => typeof line["status"] === "number" && line["status"] >= 400);
-    if (!answer.ok || refused) throw new Error(`a batch was refused: ${JSON.stringify(refused)}`);
+    const response = await fetch(`${this.url}/v1/tasks/batch`, { method: "POST", headers, body });
+    const lines = (await response.text()).trim().split("\n").map((line) => JSON.parse(line) as Json);
+    const rejected = lines.find((line) => typeof line["status"] === "number" && line["status"] >= 400);
+    if (!response.ok || rejected) throw new Error(`a batch was rejected: ${JSON.stringify(rejected)}`);
   }
 
   async stop(): Promise<void> {
-    const ends = this.nodes.map(async ({ process }) => {
+    const exits = this.nodes.map(async ({ process }) => {
       if (process?.exitCode !== null) return;
       const end = new Promise((done) => process.once("exit", done));
       process.kill("SIGKILL");
       await end;
     });
-    await Promise.all(ends);
+    await Promise.all(exits);
     rmSync(this.dir, { recursive: true, force: true });
   }
 }
 
-/** Answers calls: `/STATUS` with that status; others with what they are set to. */
+/** A webhook receiver. Responds with the status given to `set`, else the one that starts the path (`/404/…`), else 200. */
 export class Receiver {
-  readonly calls: string[] = [];
-  private readonly answers = new Map<string, number>();
+  readonly requests: string[] = [];
+  private readonly statuses = new Map<string, number>();
 
   private constructor(private readonly server: Server) {}
 
@@ -160,9 +160,9 @@ export class Receiver {
     const receiver = new Receiver(server);
     server.on("request", (request, response) => {
       const path = request.url ?? "/";
-      receiver.calls.push(path);
+      receiver.requests.push(path);
       request.resume();
-      const status = receiver.answers.get(path) ?? (Number(path.slice(1, 4)) || 200);
+      const status = receiver.statuses.get(path) ?? (Number(path.slice(1, 4)) || 200);
       response.writeHead(status, { "content-type": "text/plain" });
       response.end(status < 300 ? "thank you" : "<b>no</b> such order");
     });
@@ -177,7 +177,7 @@ export class Receiver {
   }
 
   set(path: string, status: number): void {
-    this.answers.set(path, status);
+    this.statuses.set(path, status);
   }
 
   async stop(): Promise<void> {

@@ -1,9 +1,9 @@
-/** What people come to the console for, done as they do it. */
+/** End-to-end tests of the main user journeys in the console. */
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { browse, enter, signIn, visitor } from "./browser.js";
+import { launchBrowser, newContext, signIn, submitToken } from "./browser.js";
 import { Cluster, Receiver, until } from "./cluster.js";
 
 let cluster: Cluster;
@@ -11,7 +11,7 @@ let receiver: Receiver;
 let browser: Browser;
 
 before(async () => {
-  [cluster, receiver, browser] = await Promise.all([Cluster.start(3), Receiver.start(), browse()]);
+  [cluster, receiver, browser] = await Promise.all([Cluster.start(3), Receiver.start(), launchBrowser()]);
 });
 
 after(async () => {
@@ -19,43 +19,43 @@ after(async () => {
   await Promise.all([cluster.stop(), receiver.stop()]);
 });
 
-/** Somebody who has signed in; no page may ask for anything that its policy forbids, or fail in a script. */
-async function person(run: (page: Page) => Promise<void>, token?: string): Promise<void> {
-  const context = await visitor(browser, cluster);
+/** Runs `run` as a signed-in user. Fails on any Content Security Policy violation or JavaScript error. */
+async function withSignedInPage(run: (page: Page) => Promise<void>, token?: string): Promise<void> {
+  const context = await newContext(browser, cluster);
   const page = await context.newPage();
-  const complaints: string[] = [];
-  page.on("pageerror", (error) => complaints.push(error.message));
+  const errors: string[] = [];
+  page.on("pageerror", (error) => errors.push(error.message));
   page.on("console", (message) => {
-    if (message.type() === "error" && !message.text().includes("status of")) complaints.push(message.text());
+    if (message.type() === "error" && !message.text().includes("status of")) errors.push(message.text());
   });
   await signIn(page, "/ui", token);
   await run(page);
   await context.close();
-  assert.deepEqual(complaints, []);
+  assert.deepEqual(errors, []);
 }
 
-/** Presses "yes" on the question that a button has led to. */
+/** Accepts the confirmation prompt whose text matches `about`. */
 async function confirm(page: Page, about: RegExp): Promise<void> {
   await page.getByText(about).waitFor();
   await page.getByRole("button", { name: "Yes, do it" }).click();
 }
 
-/** Goes where the navigation leads. */
-async function go(page: Page, name: string): Promise<void> {
+/** Opens a page through the navigation bar. */
+async function navigate(page: Page, name: string): Promise<void> {
   await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name, exact: true }).click();
   await page.getByRole("heading", { name, level: 1 }).waitFor();
 }
 
 const http = (url: string) => ({ http: { url, method: "POST" } });
 
-test("signing in leads to the page that was asked for, and no script can read the session", async () => {
-  const context = await visitor(browser, cluster);
+test("sign-in redirects to the requested page and hides the session from scripts", async () => {
+  const context = await newContext(browser, cluster);
   const page = await context.newPage();
   await page.goto("/ui/cluster");
   await page.getByLabel("Token").fill("a guess");
   await page.getByRole("button", { name: "Sign in" }).click();
   await page.getByRole("alert").waitFor();
-  await enter(page, "0perator");
+  await submitToken(page, "0perator");
   await page.getByRole("heading", { name: "Cluster" }).waitFor();
   assert.equal(await page.evaluate(() => document.cookie), "");
   const [cookie] = await context.cookies();
@@ -67,103 +67,103 @@ test("signing in leads to the page that was asked for, and no script can read th
   await context.close();
 });
 
-test("a late task is found on the first page, and its own page says why", async () => {
-  await cluster.ask("POST", "/v1/apps/store/pause", { reason: "the scanners are being replaced" });
-  await cluster.ask("POST", "/v1/tasks", { app: "store", id: "pick-1", target: http(receiver.at("/pick")) });
-  await person(async (page) => {
-    // It becomes late while the page is open, which shows it without being loaded again.
+test("the overview lists a late task and the task page explains the delay", async () => {
+  await cluster.request("POST", "/v1/apps/store/pause", { reason: "the scanners are being replaced" });
+  await cluster.request("POST", "/v1/tasks", { app: "store", id: "pick-1", target: http(receiver.at("/pick")) });
+  await withSignedInPage(async (page) => {
+    // The task becomes late while the page is open, so auto-refresh must show it.
     await page.getByRole("heading", { name: "Late now" }).waitFor();
     await page.getByRole("link", { name: "pick-1" }).click();
     await page.getByText(/paused/).first().waitFor();
-    await go(page, "Overview");
+    await navigate(page, "Overview");
     await page.getByRole("button", { name: "Resume" }).click();
-    await until("the call", () => Promise.resolve(receiver.calls.includes("/pick")));
+    await until("the delivery", () => Promise.resolve(receiver.requests.includes("/pick")));
   });
 });
 
-test("a schedule is paused with a reason, and resumed", async () => {
-  await cluster.ask("POST", "/v1/schedules", { id: "ops.beat", every: "1h", target: http(receiver.at("/beat")) });
-  await person(async (page) => {
-    await go(page, "Schedules");
+test("pauses a schedule with a reason and resumes it", async () => {
+  await cluster.request("POST", "/v1/schedules", { id: "ops.beat", every: "1h", target: http(receiver.at("/beat")) });
+  await withSignedInPage(async (page) => {
+    await navigate(page, "Schedules");
     await page.getByLabel("Find").fill("bea");
     await page.getByRole("button", { name: "Show" }).click();
     await page.getByRole("link", { name: "ops.beat" }).click();
     await page.getByLabel("Why it is paused").fill("too loud");
     await page.getByRole("button", { name: "Pause" }).click();
     await page.getByText("too loud").first().waitFor();
-    const paused = await cluster.ask("GET", "/v1/schedules/ops.beat");
+    const paused = await cluster.request("GET", "/v1/schedules/ops.beat");
     assert.equal(paused["state"], "paused");
     await page.getByRole("button", { name: "Resume" }).click();
     await page.getByRole("button", { name: "Pause" }).waitFor();
-    assert.equal((await cluster.ask("GET", "/v1/schedules/ops.beat"))["state"], "active");
+    assert.equal((await cluster.request("GET", "/v1/schedules/ops.beat"))["state"], "active");
   });
 });
 
-test("dead letters with one cause run again together", async () => {
+test("retries all dead letters in an error group", async () => {
   receiver.set("/invoices", 500);
   const invoice = (n: number) => ({ app: "bill", id: `invoice-${n}`, target: http(receiver.at("/invoices")), retry: { attempts: 1 } });
   await cluster.submit([1, 2, 3].map(invoice));
-  await cluster.ask("POST", "/v1/tasks", { ...invoice(4), target: http(receiver.at("/404/other")) });
+  await cluster.request("POST", "/v1/tasks", { ...invoice(4), target: http(receiver.at("/404/other")) });
   const dead = async (count: number) => {
-    const stats = await cluster.ask("GET", "/v1/stats?app=bill");
+    const stats = await cluster.request("GET", "/v1/stats?app=bill");
     return (stats["tasks"] as Record<string, number>)["dead"] === count;
   };
   await until("dead tasks", () => dead(4));
   receiver.set("/invoices", 200);
-  await person(async (page) => {
-    await go(page, "Dead letters");
+  await withSignedInPage(async (page) => {
+    await navigate(page, "Dead letters");
     const cause = page.getByRole("row").filter({ hasText: "/invoices" });
     await cause.getByRole("button", { name: "Run these again" }).click();
     await page.getByText("3 tasks").waitFor();
-    assert.ok(await dead(4), "a question changes nothing");
+    assert.ok(await dead(4), "nothing is retried before confirmation");
     await confirm(page, /with this cause run again/);
     await page.getByRole("heading", { name: "Dead letters" }).waitFor();
-    await until("the others to be done", () => dead(1));
+    await until("the retried tasks to finish", () => dead(1));
   });
 });
 
-test("a node is drained and takes work again, and another one is added", async () => {
+test("drains, undrains and adds nodes", async () => {
   const owned = async (node: number) => {
-    const { shards } = (await cluster.ask("GET", "/v1/cluster")) as { shards: { owned: Record<string, number> } };
+    const { shards } = (await cluster.request("GET", "/v1/cluster")) as { shards: { owned: Record<string, number> } };
     return shards.owned[node] ?? 0;
   };
-  const peer = await cluster.waiting(4);
-  await person(async (page) => {
-    await go(page, "Cluster");
+  const peer = await cluster.startSpareNode(4);
+  await withSignedInPage(async (page) => {
+    await navigate(page, "Cluster");
     const node = page.getByRole("row").filter({ hasText: "Let it lead" }).first();
     const id = Number(await node.getByRole("cell").first().innerText());
-    await until("its share", async () => (await owned(id)) > 0);
+    await until("the node to own shards", async () => (await owned(id)) > 0);
     await node.getByRole("button", { name: "Drain" }).click();
     await confirm(page, /gives its work to the others/);
     await page.getByText("takes no work").waitFor();
     assert.equal(await owned(id), 0);
     await page.getByRole("button", { name: "Give it work" }).click();
-    await until("work", async () => (await owned(id)) > 0);
+    await until("the node to own shards again", async () => (await owned(id)) > 0);
 
     await page.getByLabel("Number", { exact: true }).fill("4");
     await page.locator("form", { has: page.getByRole("button", { name: "Add" }) }).getByLabel("Peer address").fill(peer);
     await page.getByRole("button", { name: "Add" }).click();
     await page.getByRole("row").filter({ hasText: peer }).waitFor();
-    await until("a share for the new one", async () => (await owned(4)) > 0);
+    await until("the new node to own shards", async () => (await owned(4)) > 0);
   });
 });
 
-test("whoever may only read sees no button that would fail", async () => {
-  const made = await cluster.ask("POST", "/v1/tokens", { name: "eyes", role: "read" });
-  await cluster.ask("POST", "/v1/tasks", { app: "read", id: "waits", delay: "1h", target: http(receiver.at("/x")) });
-  await cluster.ask("POST", "/v1/schedules", { id: "read.daily", crons: ["@daily"], target: http(receiver.at("/x")) });
-  await person(async (page) => {
+test("a read-only token sees no write actions", async () => {
+  const created = await cluster.request("POST", "/v1/tokens", { name: "eyes", role: "read" });
+  await cluster.request("POST", "/v1/tasks", { app: "read", id: "waits", delay: "1h", target: http(receiver.at("/x")) });
+  await cluster.request("POST", "/v1/schedules", { id: "read.daily", crons: ["@daily"], target: http(receiver.at("/x")) });
+  await withSignedInPage(async (page) => {
     for (const path of ["/ui", "/ui/tasks", "/ui/tasks/read/waits", "/ui/dead", "/ui/schedules", "/ui/schedules/read.daily", "/ui/cluster", "/ui/bridges"]) {
       await page.goto(path);
       const forms = await page.locator("main form[method=post]").count();
       assert.equal(forms, 0, path);
     }
     assert.equal(await page.getByRole("link", { name: "Tokens" }).count(), 0);
-  }, made["token"] as string);
+  }, created["token"] as string);
 });
 
-test("an expression is explained while it is typed", async () => {
-  await person(async (page) => {
+test("previews a cron expression as it is typed", async () => {
+  await withSignedInPage(async (page) => {
     await page.goto("/ui/schedules/preview");
     await page.getByLabel("Expression").pressSequentially("30 2 * * *");
     await page.getByLabel("Time zone").fill("Europe/Berlin");
@@ -173,11 +173,11 @@ test("an expression is explained while it is typed", async () => {
   });
 });
 
-test("what happens is told while it happens, and instants are shown in the zone of one's choice", async () => {
-  await person(async (page) => {
-    await go(page, "Events");
+test("streams events live and shows times in the chosen zone", async () => {
+  await withSignedInPage(async (page) => {
+    await navigate(page, "Events");
     await page.getByText("Listening").waitFor();
-    await cluster.ask("POST", "/v1/tasks", { app: "live", id: "now", due_at: "2030-01-31T23:30:00Z", target: http(receiver.at("/x")) });
+    await cluster.request("POST", "/v1/tasks", { app: "live", id: "now", due_at: "2030-01-31T23:30:00Z", target: http(receiver.at("/x")) });
     await page.getByRole("link", { name: "live/now" }).click();
     await page.getByText("2030-01-31 23:30:00").first().waitFor();
     await page.getByLabel("Times in").selectOption("mine");

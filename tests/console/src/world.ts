@@ -1,15 +1,15 @@
-/** A cluster with a bit of everything: late and dead tasks, schedules of all kinds, long names. */
+/** Sample data for the console: late and dead tasks, schedules of every kind, and long names. */
 
 import { type Cluster, type Json, type Receiver, until } from "./cluster.js";
 
-const LONG = "invoice-reminder-for-customers-who-have-not-answered-the-second-letter-2026-12";
+const LONG_ID = "invoice-reminder-for-customers-who-have-not-answered-the-second-letter-2026-12";
 
-function task(app: string, id: string, url: string, more: Json = {}): Json {
-  return { app, id, target: { http: { url, method: "POST", body: { order: id, note: "<script>alert(1)</script>" } } }, ...more };
+function task(app: string, id: string, url: string, overrides: Json = {}): Json {
+  return { app, id, target: { http: { url, method: "POST", body: { order: id, note: "<script>alert(1)</script>" } } }, ...overrides };
 }
 
-/** Fills a cluster, and waits until what is to fail has failed. */
-export async function fill(cluster: Cluster, receiver: Receiver, tasks = 400): Promise<void> {
+/** Creates the sample data and waits until the expected tasks are dead or late. */
+export async function populate(cluster: Cluster, receiver: Receiver, tasks = 400): Promise<void> {
   const once = { retry: { attempts: 1 } };
   const many = (count: number, make: (n: number) => Json) => Array.from({ length: count }, (_, n) => make(n));
   const schedules: [string, Json][] = [
@@ -23,12 +23,12 @@ export async function fill(cluster: Cluster, receiver: Receiver, tasks = 400): P
   ];
   for (const [id, plan] of schedules) {
     const target = { http: { url: receiver.at(id.startsWith("billing") ? "/500/statement" : "/200/run"), method: "POST" } };
-    await cluster.ask("POST", "/v1/schedules", { id, ...plan, target, ...once });
+    await cluster.request("POST", "/v1/schedules", { id, ...plan, target, ...once });
   }
   const day = 86_400_000;
   const span = (days: number) => ({ from: new Date(Date.now() - days * day), to: new Date(Date.now() - 1000), pace: "1ms" });
-  await cluster.ask("POST", "/v1/schedules/billing.nightly-statement/backfill", span(60));
-  await cluster.ask("POST", "/v1/schedules/shop.sitemap/backfill", span(4));
+  await cluster.request("POST", "/v1/schedules/billing.nightly-statement/backfill", span(60));
+  await cluster.request("POST", "/v1/schedules/shop.sitemap/backfill", span(4));
   await cluster.submit([
     ...many(tasks, (n) =>
       task(["shop", "billing", "mailing"][n % 3] ?? "shop", `order-${String(n).padStart(5, "0")}`, receiver.at("/200/hook"), {
@@ -38,22 +38,22 @@ export async function fill(cluster: Cluster, receiver: Receiver, tasks = 400): P
     ...many(60, (n) => task("shop", `done-${n}`, receiver.at("/200/hook"))),
     ...many(14, (n) => task("billing", `invoice-${710_000 + n}`, receiver.at("/500/invoices"), once)),
     ...many(5, (n) => task("mailing", `letter-${n}`, receiver.at(`/404/letters/${880_000 + n}/send`), once)),
-    task("mailing", LONG, "http://127.0.0.1:9/closed", once),
+    task("mailing", LONG_ID, "http://127.0.0.1:9/closed", once),
     task("billing", "retried", receiver.at("/503/busy"), { retry: { attempts: 4, backoff: { fixed: "300ms" }, jitter: 0 } }),
     task("shop", "answers-later", receiver.at("/202/later"), { labels: { customer: "Zoë & Söhne <b>GmbH</b>" } }),
   ]);
-  await cluster.ask("POST", "/v1/apps/warehouse/pause", { reason: "the scanners are being replaced" });
+  await cluster.request("POST", "/v1/apps/warehouse/pause", { reason: "the scanners are being replaced" });
   await cluster.submit(many(3, (n) => task("warehouse", `pick-${n}`, receiver.at("/200/pick"))));
-  await cluster.ask("POST", "/v1/schedules/ops.certificates/pause", { reason: "moved to the new host" });
-  await until("dead tasks and late ones", async () => {
-    const stats = await cluster.ask("GET", "/v1/stats");
-    const late = await cluster.ask("GET", "/v1/late");
+  await cluster.request("POST", "/v1/schedules/ops.certificates/pause", { reason: "moved to the new host" });
+  await until("dead and late tasks", async () => {
+    const stats = await cluster.request("GET", "/v1/stats");
+    const late = await cluster.request("GET", "/v1/late");
     const { dead, running, triggered } = stats["tasks"] as Record<string, number>;
     return (dead ?? 0) >= 21 && running === 0 && triggered === 3 && late["count"] === 3;
   });
 }
 
-/** Every page, filled. */
+/** The path of every console page, by name. Detail pages refer to the sample data. */
 export const PAGES: Record<string, string> = {
   overview: "/ui",
   tasks: "/ui/tasks",
