@@ -1,7 +1,7 @@
-//! Says what `--version` tells: the package's version, and the commit where that is known.
+//! Sets the version string for `--version`: the package version and, if known, the Git commit.
 //!
-//! Only release builds name their commit: a build script that ran at each commit would have every
-//! debug build compile anew.
+//! Only release builds include the commit. Otherwise every commit would rerun this script and
+//! recompile debug builds.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,19 +9,20 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let version = env!("CARGO_PKG_VERSION");
-    let released = std::env::var_os("PROFILE").is_some_and(|profile| profile == "release");
-    let version = match released.then(commit).flatten() {
+    let is_release = std::env::var_os("PROFILE").is_some_and(|profile| profile == "release");
+    let version = match is_release.then(commit).flatten() {
         Some(commit) => format!("{version} ({commit})"),
         None => version.to_owned(),
     };
-    // Cargo hands it to the programs that it runs, too, and a node refuses `HOROLOG_…` that is no setting.
+    // No `HOROLOG_` prefix: Cargo also passes this variable to the programs that it runs, and a
+    // node rejects unknown `HOROLOG_…` variables.
     println!("cargo::rustc-env=BUILD_VERSION={version}");
 }
 
-/// The commit of this checkout, with a `+` when files differ from it. None: this is a package, or
-/// there is no git.
+/// Returns the commit of this checkout, with `+` appended if it has local changes. Returns `None`
+/// for a packaged crate or if Git is unavailable.
 fn commit() -> Option<String> {
-    // In a package or a vendored copy git would tell of the checkout around it.
+    // In a packaged or vendored copy, Git would describe the enclosing repository instead.
     if !Path::new(".git").exists() {
         return None;
     }
@@ -32,9 +33,9 @@ fn commit() -> Option<String> {
         "--abbrev=9",
         "--dirty=+",
     ])?;
-    // What moves with the commit; and the sources, whose change compiles everything anyway.
-    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
-    for path in [&*moves, "src", "Cargo.toml", "Cargo.lock"] {
+    // Rerun when HEAD moves, and when the sources change, which triggers a rebuild anyway.
+    let head_log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    for path in [&*head_log, "src", "Cargo.toml", "Cargo.lock"] {
         if Path::new(path).exists() {
             println!("cargo::rerun-if-changed={path}");
         }
@@ -42,8 +43,8 @@ fn commit() -> Option<String> {
     Some(described)
 }
 
-fn git(words: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(words).output().ok()?;
+fn git(args: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(args).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     let text = text.trim();
     (output.status.success() && !text.is_empty()).then(|| text.to_owned())

@@ -1,23 +1,23 @@
-//! What an event costs the fold, in memory: `prepare` and `apply`, in batches as large as those of
-//! the log.
+//! Benchmarks the in-memory cost of an event in the state machine: `prepare` and `apply`, in
+//! batches of the log's batch size.
 //!
-//! `submit` folds new tasks, `labelled` new tasks with a label each, and `life` whole lives:
-//! submit, trigger, done. Read `thrpt` as events per second.
+//! `submit` applies new tasks, `labelled` new tasks with one label each, and `life` the full life
+//! cycle: submit, trigger, done. `thrpt` is events per second.
 
 use std::time::Duration;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use horolog::model::Stage;
-// `desk` names them so.
+// The included fixture module refers to these through `crate::`.
 use horolog::{model, state};
 
-#[path = "../src/cli/bench/floors/desk.rs"]
-mod desk;
+#[path = "../src/cli/bench/baselines/state_fixture.rs"]
+mod state_fixture;
 
-use desk::{Desk, submits};
+use state_fixture::{StateFixture, submit_batches};
 
-/// Memory does not fail.
-const MEMORY: &str = "a fold in memory";
+/// Panic message for operations on the in-memory store, which cannot fail.
+const INFALLIBLE: &str = "the in-memory store cannot fail";
 
 fn apply(c: &mut Criterion) {
     let mut group = c.benchmark_group("apply");
@@ -29,25 +29,35 @@ fn apply(c: &mut Criterion) {
         group.throughput(Throughput::Elements(count));
         for (name, labelled) in [("submit", false), ("labelled", true)] {
             group.bench_function(BenchmarkId::new(name, count), |b| {
-                let fold = |(mut desk, batches): (Desk, _)| {
-                    desk.fold_all(batches).expect(MEMORY);
-                    desk
+                let routine = |(mut fixture, batches): (StateFixture, _)| {
+                    fixture.apply_all(batches).expect(INFALLIBLE);
+                    fixture
                 };
-                let setup = || (Desk::new().expect(MEMORY), submits(count, labelled));
-                b.iter_batched(setup, fold, BatchSize::PerIteration);
+                let setup = || {
+                    (
+                        StateFixture::new().expect(INFALLIBLE),
+                        submit_batches(count, labelled),
+                    )
+                };
+                b.iter_batched(setup, routine, BatchSize::PerIteration);
             });
         }
         // Three events for each task.
         group.throughput(Throughput::Elements(count * 3));
         group.bench_function(BenchmarkId::new("life", count), |b| {
-            let fold = |(mut desk, batches): (Desk, _)| {
-                desk.fold_all(batches).expect(MEMORY);
-                desk.live_out().expect(MEMORY);
-                assert_eq!(desk.state.stats(None)[Stage::Done as usize], count);
-                desk
+            let routine = |(mut fixture, batches): (StateFixture, _)| {
+                fixture.apply_all(batches).expect(INFALLIBLE);
+                fixture.run_to_completion().expect(INFALLIBLE);
+                assert_eq!(fixture.state.stats(None)[Stage::Done as usize], count);
+                fixture
             };
-            let setup = || (Desk::new().expect(MEMORY), submits(count, false));
-            b.iter_batched(setup, fold, BatchSize::PerIteration);
+            let setup = || {
+                (
+                    StateFixture::new().expect(INFALLIBLE),
+                    submit_batches(count, false),
+                )
+            };
+            b.iter_batched(setup, routine, BatchSize::PerIteration);
         });
     }
 }

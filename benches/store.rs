@@ -1,11 +1,11 @@
-//! What it costs to write a checkpoint and to load the tasks that are due soon: in a real file, by
-//! size of the checkpoint, size of the store and kind of id. And three layouts of the waiting
-//! tasks, in plain redb.
+//! Benchmarks writing a checkpoint and prefetching the tasks that are due soon, on a real file, by
+//! checkpoint size, store size and kind of id. Also compares three layouts for waiting tasks in
+//! plain redb.
 //!
-//! `cargo bench --bench store` measures stores of up to 100,000 tasks, `cargo bench --bench store
-//! -- 1000000` larger ones, too. It prints rows of a table. Times include the sync.
+//! `cargo bench --bench store` measures stores of up to 100,000 tasks; `cargo bench --bench store
+//! -- 1000000` includes larger ones. The output is a Markdown table. Times include the fsync.
 
-#![allow(clippy::disallowed_methods)] // A measurement reads the real clock.
+#![allow(clippy::disallowed_methods)] // Benchmarks read the real clock.
 
 use std::time::{Duration, Instant};
 
@@ -17,15 +17,15 @@ const START: u64 = 1_790_000_000_000;
 /// Tasks are due over 30 days.
 const SPREAD_MS: u64 = 30 * 24 * 3_600_000;
 const BATCH: u64 = limits::BATCH_EVENTS_MAX as u64;
-const LAYERS: [u64; 3] = [10_000, 100_000, 250_000];
-/// Tasks that are loaded in due order.
+const CHECKPOINT_SIZES: [u64; 3] = [10_000, 100_000, 250_000];
+/// Number of tasks to load in due order.
 const WINDOW: usize = 20_000;
-/// Tasks that are loaded at once.
-const PIECE: usize = 4_096;
+/// Number of tasks to load per read.
+const READ_CHUNK: usize = 4_096;
 
-/// How the ids of tasks follow each other.
+/// Whether task ids are time-ordered, like UUIDv7, or random.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Ids {
+enum IdKind {
     V7,
     Random,
 }
@@ -35,11 +35,11 @@ fn scatter(n: u64) -> u64 {
     (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
 }
 
-fn id(n: u64, ids: Ids) -> String {
+fn id(n: u64, ids: IdKind) -> String {
     match ids {
-        // Ten ids in each millisecond, and the rest random, as in v7.
-        Ids::V7 => format!("{:012x}-7{:015x}", START + n / 10, scatter(n) >> 4),
-        Ids::Random => format!("{:016x}{:012x}", scatter(n), n),
+        // Ten ids per millisecond, with a random suffix, as in UUIDv7.
+        IdKind::V7 => format!("{:012x}-7{:015x}", START + n / 10, scatter(n) >> 4),
+        IdKind::Random => format!("{:016x}{:012x}", scatter(n), n),
     }
 }
 
@@ -47,7 +47,7 @@ fn due(n: u64) -> u64 {
     START + 60_000 + scatter(n) % SPREAD_MS
 }
 
-/// A label of its own, or none.
+/// Encodes a task spec, with a unique label if `label` is given.
 fn spec(label: Option<u64>) -> std::sync::Arc<[u8]> {
     let spec = Spec {
         target: Target::Http(Http {
@@ -68,17 +68,17 @@ fn spec(label: Option<u64>) -> std::sync::Arc<[u8]> {
     spec.encode()
 }
 
-/// A state over a store in a file.
-struct Desk {
+/// A state machine backed by a store in a file.
+struct StoreFixture {
     state: State,
     tasks: u64,
     index: u64,
-    ids: Ids,
-    /// Each task has a label.
+    ids: IdKind,
+    /// Whether each task has a label.
     labelled: bool,
 }
 
-impl Desk {
+impl StoreFixture {
     fn submit(&mut self, count: u64) {
         let plain = spec(None);
         let end = self.tasks + count;
@@ -120,71 +120,73 @@ impl Desk {
     }
 }
 
-fn micros_each(spent: Duration, tasks: u64) -> f64 {
-    spent.as_secs_f64() * 1e6 / tasks as f64
+fn micros_per_task(elapsed: Duration, tasks: u64) -> f64 {
+    elapsed.as_secs_f64() * 1e6 / tasks as f64
 }
 
-/// Writes checkpoints of every size to a store of at least `tasks` tasks, and loads a window.
-fn checkpoints(dir: &std::path::Path, tasks: u64, ids: Ids, labelled: bool) {
+/// Writes checkpoints of each size to a store of at least `tasks` tasks, then loads the earliest
+/// tasks.
+fn bench_checkpoints(dir: &std::path::Path, tasks: u64, ids: IdKind, labelled: bool) {
     let name = if labelled { ", labelled" } else { "" };
     let path = dir.join(format!("{tasks}-{ids:?}.redb"));
     let store = RedbStore::open(&path).expect("a new store");
     let state = State::new(Box::new(store));
-    let mut desk = Desk {
+    let mut fixture = StoreFixture {
         state,
         tasks: 0,
         index: 0,
         ids,
         labelled,
     };
-    while desk.tasks < tasks {
-        desk.submit(100_000.min(tasks - desk.tasks));
-        desk.checkpoint();
+    while fixture.tasks < tasks {
+        fixture.submit(100_000.min(tasks - fixture.tasks));
+        fixture.checkpoint();
     }
-    for layer in LAYERS {
+    for layer in CHECKPOINT_SIZES {
         if layer > tasks * 3 {
             continue;
         }
         let begin = Instant::now();
-        desk.submit(layer);
-        let folded = begin.elapsed();
-        let spent = desk.checkpoint();
+        fixture.submit(layer);
+        let applied = begin.elapsed();
+        let elapsed = fixture.checkpoint();
         println!(
-            "| checkpoint | {ids:?}{name} | {tasks} | {layer} | {:.2} µs/task | fold {:.2} µs/task |",
-            micros_each(spent, layer),
-            micros_each(folded, layer)
+            "| checkpoint | {ids:?}{name} | {tasks} | {layer} | {:.2} µs/task | apply {:.2} \
+             µs/task |",
+            micros_per_task(elapsed, layer),
+            micros_per_task(applied, layer)
         );
     }
     let bytes = std::fs::metadata(&path).expect("the store's file").len();
-    let held = desk.tasks;
-    drop(desk);
+    let stored = fixture.tasks;
+    drop(fixture);
     let begin = Instant::now();
     let store = RedbStore::open(&path).expect("the store opens");
     let opened = begin.elapsed();
     let begin = Instant::now();
     let (mut read, mut last) = (0, None);
     while read < WINDOW {
-        let far = store.far(last, Time(u64::MAX), PIECE);
-        let far = far.expect("the index is read");
-        let Some(end) = far.last() else { break };
+        let on_disk = store.waiting_after(last, Time(u64::MAX), READ_CHUNK);
+        let on_disk = on_disk.expect("the index is read");
+        let Some(end) = on_disk.last() else { break };
         last = Some(*end);
-        for (_, seq) in far {
+        for (_, seq) in on_disk {
             std::hint::black_box(store.record(seq).expect("a record is read"));
             read += 1;
         }
     }
-    let spent = begin.elapsed();
+    let elapsed = begin.elapsed();
     println!(
-        "| window | {ids:?}{name} | {held} | {read} | {:.2} µs/task | {} B/task on disk, opened in {:.1} ms |",
-        micros_each(spent, read as u64),
-        bytes / held,
+        "| window | {ids:?}{name} | {stored} | {read} | {:.2} µs/task | {} B/task on disk, opened in {:.1} ms |",
+        micros_per_task(elapsed, read as u64),
+        bytes / stored,
         opened.as_secs_f64() * 1e3
     );
     drop(store);
     std::fs::remove_file(path).expect("the store's file");
 }
 
-/// Records by number, for the layouts with an index by due time.
+/// Records by sequence number, for the layouts with an index by due time.
 const BY_NUMBER: TableDefinition<u64, &[u8]> = TableDefinition::new("by-number");
 /// Records by due minute.
 const INLINE: TableDefinition<(u32, u64), &[u8]> = TableDefinition::new("inline");
@@ -201,7 +203,8 @@ enum Layout {
     Instants,
 }
 
-/// Writes `tasks` tasks in steps of `layer`, due within `spread` ms, and loads a window.
+/// Writes `tasks` tasks, due within `spread` ms, in transactions of `layer` tasks, then loads the
+/// earliest tasks.
 fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: Layout) {
     let path = dir.join("layout.redb");
     let db = Database::create(&path).expect("a new file");
@@ -225,23 +228,23 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
             Layout::Inline => {
                 minutes.sort_unstable();
                 let mut table = txn.open_table(INLINE).expect("a table");
-                for place in minutes {
-                    table.insert(place, &RECORD[..]).expect("a row");
+                for key in minutes {
+                    table.insert(key, &RECORD[..]).expect("a row");
                 }
             }
             Layout::Minutes => {
                 minutes.sort_unstable();
                 let mut table = txn.open_table(MINUTES).expect("a table");
-                for place in minutes {
-                    let ms = (due(place.1) % 60_000) as u16;
-                    table.insert(place, ms).expect("a row");
+                for key in minutes {
+                    let ms = (due(key.1) % 60_000) as u16;
+                    table.insert(key, ms).expect("a row");
                 }
             }
             Layout::Instants => {
                 instants.sort_unstable();
                 let mut table = txn.open_table(INSTANTS).expect("a table");
-                for place in instants {
-                    table.insert(place, ()).expect("a row");
+                for key in instants {
+                    table.insert(key, ()).expect("a row");
                 }
             }
         }
@@ -280,13 +283,13 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
             read += u64::from(!record.value().to_vec().is_empty());
         }
     }
-    let spent = begin.elapsed();
+    let elapsed = begin.elapsed();
     let bytes = std::fs::metadata(&path).expect("the file").len();
     println!(
         "| layout | {layout:?}, due over {} s | {tasks} | {layer} | last write {:.2} µs/task | window {:.2} µs/task, {} B/task |",
         spread / 1_000,
-        micros_each(last, layer),
-        micros_each(spent, read),
+        micros_per_task(last, layer),
+        micros_per_task(elapsed, read),
         bytes / tasks
     );
     drop((txn, db));
@@ -294,21 +297,21 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
 }
 
 fn main() {
-    let most = std::env::args().filter_map(|arg| arg.parse().ok()).next();
-    let most: u64 = most.unwrap_or(100_000);
-    // In the target folder, because the folder for temporary files may be in memory.
+    let max_tasks = std::env::args().filter_map(|arg| arg.parse().ok()).next();
+    let max_tasks: u64 = max_tasks.unwrap_or(100_000);
+    // Use the target directory, because the system's temporary directory may be in memory.
     let dir =
         tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/target")).expect("a folder");
-    println!("| what | ids or layout | in the store | layer | time | more |");
+    println!("| benchmark | ids or layout | tasks in store | tasks per step | time | details |");
     println!("|---|---|---|---|---|---|");
     for tasks in [100_000, 1_000_000, 10_000_000] {
-        if tasks > most {
+        if tasks > max_tasks {
             break;
         }
-        for ids in [Ids::V7, Ids::Random] {
-            checkpoints(dir.path(), tasks, ids, false);
+        for ids in [IdKind::V7, IdKind::Random] {
+            bench_checkpoints(dir.path(), tasks, ids, false);
         }
-        checkpoints(dir.path(), tasks, Ids::V7, true);
+        bench_checkpoints(dir.path(), tasks, IdKind::V7, true);
         for spread in [SPREAD_MS, 60_000] {
             for kind in [Layout::Inline, Layout::Minutes, Layout::Instants] {
                 layout(dir.path(), tasks, 100_000, spread, kind);

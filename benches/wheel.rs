@@ -1,7 +1,7 @@
-//! What an entry costs the timing wheel: to insert, to expire, and when very many expire at one
+//! Benchmarks the timing wheel: inserting entries, expiring them, and expiring very many in one
 //! tick.
 //!
-//! Read `thrpt` as entries a second: 100 Melem/s are 10 ns for each entry.
+//! `thrpt` is entries per second: 100 Melem/s is 10 ns per entry.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use horolog::wheel::Wheel;
 const HOUR: u64 = 3_600_000;
 const YEAR: u64 = 365 * 24 * HOUR;
 const START: u64 = 1_790_000_000_000;
-/// Entries in one trigger.
-const PIECE: usize = 8_192;
+/// Maximum number of entries in one trigger.
+const BATCH_SIZE: usize = 8_192;
 
-/// A wheel with `count` entries, spread evenly over the `span` after its hand and inserted in any
-/// order.
+/// Builds a wheel with `count` entries, spread uniformly over the next `span` milliseconds and
+/// inserted in random order.
 fn spread(count: u64, span: u64) -> Wheel {
     let mut wheel = Wheel::new(START);
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
@@ -30,7 +30,8 @@ fn spread(count: u64, span: u64) -> Wheel {
     wheel
 }
 
-/// `count` entries at one tick a minute away; a `step` of 1 is the order of their keys.
+/// Builds a wheel with `count` entries due at the same tick, one minute ahead. A `step` of 1
+/// inserts them in key order.
 fn herd(count: u64, step: u64) -> Wheel {
     let mut wheel = Wheel::new(START);
     (0..count).for_each(|i| wheel.insert(START + 60_000, i * step % count));
@@ -38,25 +39,25 @@ fn herd(count: u64, step: u64) -> Wheel {
 }
 
 fn drain(mut wheel: Wheel, until: u64) -> Wheel {
-    let mut out = Vec::with_capacity(PIECE);
-    while wheel.expire(until, PIECE, &mut out) {
+    let mut out = Vec::with_capacity(BATCH_SIZE);
+    while wheel.expire(until, BATCH_SIZE, &mut out) {
         black_box(&out);
         out.clear();
     }
     wheel
 }
 
-/// Goes from one due tick to the next, as the scheduler does.
+/// Advances from one due tick to the next, as the scheduler does.
 fn walk(mut wheel: Wheel) -> Wheel {
-    let mut out = Vec::with_capacity(PIECE);
+    let mut out = Vec::with_capacity(BATCH_SIZE);
     while let Some(due) = wheel.next_due() {
         out.clear();
-        black_box(wheel.expire(due, PIECE, &mut out));
+        black_box(wheel.expire(due, BATCH_SIZE, &mut out));
     }
     wheel
 }
 
-fn spreads(c: &mut Criterion) {
+fn bench_spread(c: &mut Criterion) {
     for (name, span) in [("hour", HOUR), ("year", YEAR)] {
         let mut group = c.benchmark_group(name);
         group
@@ -83,7 +84,7 @@ fn spreads(c: &mut Criterion) {
     }
 }
 
-fn herds(c: &mut Criterion) {
+fn bench_same_tick(c: &mut Criterion) {
     let mut group = c.benchmark_group("herd");
     group
         .sample_size(10)
@@ -96,7 +97,11 @@ fn herds(c: &mut Criterion) {
             b.iter_with_large_drop(|| herd(count, step));
         });
         let first = |mut wheel: Wheel| {
-            wheel.expire(START + 60_000, PIECE, &mut Vec::with_capacity(PIECE));
+            wheel.expire(
+                START + 60_000,
+                BATCH_SIZE,
+                &mut Vec::with_capacity(BATCH_SIZE),
+            );
             wheel
         };
         group.bench_function(BenchmarkId::new("first piece", name), |b| {
@@ -109,5 +114,5 @@ fn herds(c: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, spreads, herds);
+criterion_group!(benches, bench_spread, bench_same_tick);
 criterion_main!(benches);

@@ -15,18 +15,18 @@ use horolog::node::settings::Settings;
 use horolog::node::{Config, HandlerError, Handlers, Node, RegisterError};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// What this program can do.
+/// Registers this program's handlers.
 fn handlers() -> Result<Handlers, RegisterError> {
     Handlers::default()
         // demoTask.demoMethod("a", 'b', true, 2L, 3D, 4)
         .handler("demoTask.demoMethod", |call| async move {
-            let (one, other): (&str, &str) = (call.argument(0)?, call.argument(1)?);
+            let (first, second): (&str, &str) = (call.argument(0)?, call.argument(1)?);
             let flag: bool = call.argument(2)?;
             let (long, double, int): (i64, f64, i32) =
                 (call.argument(3)?, call.argument(4)?, call.argument(5)?);
-            Ok(format!("{one} {other} {flag} {long} {double:?} {int}"))
+            Ok(format!("{first} {second} {flag} {long} {double:?} {int}"))
         })?
-        // stock.take("nails", 3): the first attempt finds nobody in the warehouse.
+        // stock.take("nails", 3): fails on the first attempt.
         .handler("stock.take", |call| async move {
             let (article, count): (&str, i64) = (call.argument(0)?, call.argument(1)?);
             match (count, call.attempt) {
@@ -35,7 +35,7 @@ fn handlers() -> Result<Handlers, RegisterError> {
                 (_, attempt) => Ok(format!("{count} {article}, at attempt {attempt}")),
             }
         })?
-        // clock.tick, of a schedule: says which of its occurrences this is.
+        // clock.tick: returns the schedule and occurrence that started this run.
         .handler("clock.tick", |call| async move {
             let run_of = call.run_of.as_ref();
             Ok(run_of.map(|run| format!("{} at {}", run.schedule, run.planned)))
@@ -48,17 +48,17 @@ pub fn run(file: Option<PathBuf>) -> anyhow::Result<()> {
     let mut config = Config::new(&settings).map_err(anyhow::Error::msg)?;
     config.handlers = handlers()?;
     tokio::runtime::Runtime::new()?.block_on(async {
-        // Called when the node cannot go on, such as for a failing disk. What is on disk is whole;
-        // whatever runs this program starts it again.
-        let fault = Arc::new(|why| {
-            eprintln!("the node cannot go on: {why}");
+        // Called on a fatal error, such as a failing disk. The data on disk stays consistent, so
+        // exit and let a supervisor restart the program.
+        let fault = Arc::new(|reason| {
+            eprintln!("fatal node error: {reason}");
             std::process::exit(1);
         });
         // Installed first: the node may run tasks before `start` returns.
         let mut interrupt = signal(SignalKind::interrupt())?;
         let node = Node::start(config, fault).await?;
         println!("the node takes part; its API is http://{}", node.http());
-        // …and whatever else this program is for.
+        // The rest of the program goes here.
         interrupt.recv().await;
         node.stop().await;
         Ok(())

@@ -1,38 +1,37 @@
-//! Mistakes on purpose, so that the tests can show that they would notice.
+//! Seeded bugs: deliberate defects that check whether the test suite would detect them.
 //!
-//! A build with `--features seeded-bugs` carries all of them; `HOROLOG_BUG=name` chooses the one
-//! that a process makes. Each is the kind of mistake that somebody makes for good reasons, at the
-//! place where it would be made. What catches which of them is printed by `just seeded-bugs` and
-//! kept in docs/testing.md.
+//! A build with `--features seeded-bugs` contains all of them, and `HOROLOG_BUG=name` enables one
+//! per process. Each is a plausible programming error, injected where it would really be made.
+//! `just seeded-bugs` prints which tests catch which bug, and docs/testing.md records the result.
 //!
-//! Without the feature [`on`] is `false` at compile time, nothing is left of any of it, and a
-//! node that is given `HOROLOG_BUG` refuses it as a setting that does not exist. No release can
-//! carry the feature: it does not compile without debug assertions.
+//! Without the feature, [`on`] is `false` at compile time, the bugs are compiled out, and a node
+//! rejects `HOROLOG_BUG` as an unknown setting. Release builds cannot contain the feature, because
+//! it does not compile without debug assertions.
 
 #[cfg(all(feature = "seeded-bugs", not(debug_assertions)))]
 compile_error!(
-    "the feature `seeded-bugs` breaks promises on purpose; it is for debug builds, and no release"
+    "the `seeded-bugs` feature breaks guarantees on purpose and is only allowed in debug builds"
 );
 
-/// The variable that chooses.
+/// The environment variable that selects a seeded bug.
 pub const VARIABLE: &str = "HOROLOG_BUG";
 
-/// Declares each with its name and the mistake that it stands for.
+/// Declares each seeded bug with its name and a one-line description.
 macro_rules! bugs {
     ($(#[doc = $stands_for:literal] $bug:ident = $name:literal,)*) => {
-        /// The mistakes that a build with the feature can make.
+        /// The seeded bugs that a build with the feature can enable.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Bug { $(#[doc = $stands_for] $bug,)* }
 
         impl Bug {
             pub const ALL: &[Bug] = &[$(Bug::$bug),*];
 
-            /// As `HOROLOG_BUG` names it.
+            /// Returns the bug's name, as used in `HOROLOG_BUG`.
             pub const fn name(self) -> &'static str {
                 match self { $(Bug::$bug => $name,)* }
             }
 
-            /// The mistake, in a line.
+            /// Returns a one-line description of the bug.
             pub fn stands_for(self) -> &'static str {
                 match self { $(Bug::$bug => $stands_for.trim_ascii(),)* }
             }
@@ -42,29 +41,29 @@ macro_rules! bugs {
 
 bugs! {
     // The log and its disk.
-    /// The writer answers when the rows are written, not when they are synced.
+    /// The log writer acknowledges rows after writing them, without waiting for the sync.
     AckBeforeSync = "ack-before-sync",
-    /// A row that is read back is taken as it is; its checksum is not looked at.
+    /// The checksum of a row is not verified when the row is read.
     ChecksumUnchecked = "checksum-unchecked",
-    /// A vote is kept in memory, and forgotten by a restart.
+    /// A vote is only kept in memory, so a restart loses it.
     VoteNotSaved = "vote-not-saved",
-    /// The log is purged up to what was folded, not up to what a checkpoint holds.
+    /// The log is purged up to the applied index instead of the checkpoint's index.
     PurgeBeyondCheckpoint = "purge-beyond-checkpoint",
-    /// A node whose log was deleted starts with an empty one, and votes.
+    /// A node whose log was deleted starts with an empty log and votes.
     MissingLogAccepted = "missing-log-accepted",
     /// A node whose disk is full keeps its shards.
     StallIgnored = "stall-ignored",
 
     // Checkpoints and snapshots.
-    /// A checkpoint claims one entry more than it holds, and a restart leaves that one out.
+    /// A checkpoint's index is one too high, so a restart skips an entry.
     CheckpointIndex = "checkpoint-index",
-    /// Ids of finished tasks are left out of a checkpoint: the same submit is new again.
+    /// A checkpoint omits the ids of finished tasks, so duplicate submits are accepted.
     DedupLost = "dedup-lost",
-    /// What waits in the store is not put back into the wheel by a restart.
+    /// A restart does not load waiting tasks from the store into the timing wheel.
     WheelNotRebuilt = "wheel-not-rebuilt",
-    /// A snapshot leaves out the completions that came before their submits.
+    /// A snapshot omits the markers of completions that arrived before their submits.
     SnapshotDropsMarks = "snapshot-drops-marks",
-    /// A snapshot leaves out the histories of tasks that have left.
+    /// A snapshot omits the histories of purged tasks.
     SnapshotDropsHistory = "snapshot-drops-history",
 
     // Worker leases.
@@ -85,96 +84,96 @@ bugs! {
     /// A restored cluster continues with the epoch of the backup, and so reuses fencing tokens.
     RestoreKeepsEpoch = "restore-keeps-epoch",
 
-    // The fold.
-    /// What the fold does follows the order of a hash map, which differs from node to node.
+    // The state machine.
+    /// The state machine depends on hash map order, which differs between nodes.
     HashedOrder = "hash-map-order",
-    /// The fold asks the node's own clock, not the entry.
+    /// The state machine reads the local clock instead of the entry's time.
     OwnClock = "own-clock",
-    /// The jitter of a delay is drawn where the log is folded.
+    /// The state machine draws retry jitter from a local RNG.
     RandomJitter = "random-jitter",
-    /// A report is believed whatever its fence.
+    /// An attempt's outcome is accepted without checking its fencing token.
     FenceUnchecked = "fence-unchecked",
-    /// The same id with other content is answered as if it were the same task.
+    /// A submit with an existing id and different content is treated as a duplicate.
     ContentIgnored = "content-ignored",
-    /// A completion that came before its submit is forgotten when that comes.
+    /// A submit ignores the marker of a completion that arrived earlier.
     MarkIgnored = "mark-ignored",
-    /// One attempt more than the policy allows.
+    /// A task gets one more attempt than its retry policy allows.
     OneRetryTooMany = "one-retry-too-many",
-    /// The next attempt comes at once.
+    /// A retry is due immediately instead of after its back-off.
     BackoffIgnored = "backoff-ignored",
-    /// A task that is to be tried again is not put into the queue.
+    /// A task that should be retried is not queued again.
     RetryLost = "retry-lost",
-    /// An attempt of which nobody hears anything stays open for ever.
+    /// An attempt whose outcome never arrives stays in flight forever.
     DeadlineIgnored = "deadline-ignored",
-    /// An attempt that is handed out again keeps its number.
+    /// A redispatched attempt keeps its attempt number.
     SameAttempt = "same-attempt",
-    /// A task that is done runs again without being told so twice.
+    /// A done task is run again although the request did not set `again`.
     DoneRevived = "done-revived",
-    /// A cancel is answered, and the task stays in the queue.
+    /// A cancel succeeds, but the task stays queued.
     CancelledFires = "cancelled-fires",
-    /// A task that is with its owner is cancelled without asking the owner.
+    /// A triggered task is cancelled without asking its owner to withdraw the attempt.
     OwnerNotAsked = "owner-not-asked",
-    /// The index of finished tasks is believed: who runs again leaves with the finished.
+    /// Purging trusts stale index entries, so it removes tasks that are being re-run.
     RetireDropsPending = "retire-drops-pending",
-    /// Labels that a change gives or takes are not told to the index.
+    /// The label index is not updated when a change adds or removes labels.
     LabelIndexForgotten = "label-index-forgotten",
-    /// A list shows what is in memory, not what lies only in the store.
+    /// Listing returns only tasks in memory and omits those that are only on disk.
     ListSkipsFar = "list-skips-far",
 
     // Schedules.
-    /// A new leader plans from now on, and not from where the log stands.
+    /// A new leader plans from the current time instead of the schedule's watermark.
     OccurrenceLost = "occurrence-lost",
-    /// A stretch of time is taken up wherever it begins, also when it was taken up before.
+    /// A planned range is accepted wherever it starts, even if it was already processed.
     PlannedTwice = "planned-twice",
-    /// A planner that has come to the end of a version is not told that there is another one.
+    /// The planner is not notified of the next version when it reaches the end of one.
     VersionNotTold = "version-not-told",
-    /// What is to be skipped while a run is not over runs beside it.
+    /// An occurrence that the overlap policy should skip runs concurrently instead.
     OverlapIgnored = "overlap-ignored",
-    /// All that was missed runs, where one run is to stand for it.
+    /// All missed occurrences run, although they should be coalesced into one.
     CatchUpAll = "catch-up-all",
     /// A paused schedule fires.
     PauseIgnored = "pause-ignored",
-    /// What a clock shows twice fires twice, though it is to fire once.
+    /// A local time that DST repeats fires twice, although the policy is `once`.
     ClockTwice = "clock-twice",
 
-    // The leader, and whoever asks it.
-    /// A read does not ask whether the leader has gone on without this node.
+    // The leader and request forwarding.
+    /// A linearizable read skips the read barrier and can return stale data.
     StaleRead = "stale-read",
-    /// What is not safe to say twice is sent again after its answer was lost.
+    /// A non-idempotent request is retried after its response was lost.
     BlindRepeat = "blind-repeat",
-    /// A new leader stamps by its own clock, also when the log is ahead of it.
+    /// A new leader uses its own clock as the log timestamp, even if the log is ahead.
     StampGoesBack = "stamp-goes-back",
-    /// A bulk change reaches one waiting task more, which its filter does not name.
+    /// A bulk change also affects one waiting task that does not match its filter.
     BulkOneTooMany = "bulk-one-too-many",
 
-    // The rim.
-    /// A restart hands out what it folds again, as if it had just been triggered.
+    // The executor and the rest of the I/O layer.
+    /// Log replay after a restart dispatches attempts as if they had just been triggered.
     ReplayFires = "replay-fires",
-    /// Calls are begun without a look at the lease.
+    /// Deliveries start without checking the dispatch lease.
     LeaseIgnored = "lease-ignored",
-    /// A call is begun when the task is triggered, which is shortly before it is due.
+    /// A delivery starts when its task is triggered, shortly before it is due.
     EarlyDispatch = "early-dispatch",
-    /// An owner that is asked to withdraw says yes, also when it has begun.
+    /// An owner confirms a withdrawal even if the attempt has already started.
     BegunWithdrawn = "begun-withdrawn",
-    /// One of several that had an attempt withdrawn takes it back for all of them.
+    /// One of several concurrent withdrawals of an attempt restores it for all of them.
     RestoredForAll = "restored-for-all",
-    /// An outcome that no leader takes is dropped.
+    /// An outcome is dropped if no leader accepts it, instead of being retried.
     OutcomeDropped = "outcome-dropped",
-    /// An owner is given up while it holds a lease.
+    /// An owner is declared lost while its lease is still valid.
     DeniedWithLease = "denied-with-lease",
-    /// Shards are made even without a look at who owns many already: more of them move than must.
+    /// Rebalancing ignores which nodes own the most shards, and so moves too many.
     MoreMoves = "more-moves",
-    /// A paused application is called.
+    /// Tasks of a paused application are delivered.
     PausedAppCalled = "paused-app-called",
-    /// However many calls of a target fail, it is called.
+    /// A target's circuit breaker never opens, however many deliveries fail.
     BreakerNeverOpens = "breaker-never-opens",
-    /// An errand goes to another node without the epoch of its owner.
+    /// A remote attempt is sent to another node without its owner's epoch.
     ErrandWithoutEpoch = "errand-without-epoch",
-    /// A wall clock that jumps is believed at once.
+    /// A jump of the wall clock is trusted immediately.
     ClockBelieved = "clock-believed",
 }
 
-/// Whether this process makes this mistake.
+/// Returns whether this seeded bug is enabled. Always false in a normal build.
 #[cfg(not(feature = "seeded-bugs"))]
 #[inline(always)]
 pub const fn on(_: Bug) -> bool {
@@ -182,13 +181,13 @@ pub const fn on(_: Bug) -> bool {
 }
 
 #[cfg(feature = "seeded-bugs")]
-pub use with::*;
+pub use enabled::*;
 #[cfg(not(feature = "seeded-bugs"))]
 pub use without::*;
 
-/// What a normal build has in place of the real thing: it is never called.
+/// Stubs for normal builds, in which no seeded bug is ever enabled.
 #[cfg(not(feature = "seeded-bugs"))]
-mod without {
+mod disabled {
     pub const fn as_hashed<T>(_: &mut Vec<T>) {}
     pub const fn own_clock_ms(now: u64) -> u64 {
         now
@@ -197,77 +196,81 @@ mod without {
         number
     }
     /// # Errors
-    /// None.
+    /// Never fails.
     pub const fn check() -> Result<(), String> {
         Ok(())
     }
 }
 
 #[cfg(feature = "seeded-bugs")]
-mod with {
+mod enabled {
     use std::collections::HashMap;
     use std::hash::{BuildHasher, RandomState};
     use std::sync::OnceLock;
 
     use super::{Bug, VARIABLE};
 
-    /// Read once: a process makes the same mistake all its life.
+    /// Returns the selected bug. The variable is read once, so the choice is fixed for the life of
+    /// the process.
     fn chosen() -> &'static Result<Option<Bug>, String> {
         static CHOSEN: OnceLock<Result<Option<Bug>, String>> = OnceLock::new();
-        #[allow(clippy::disallowed_methods)] // No setting: it must work below all floors.
+        #[allow(clippy::disallowed_methods)] // Not a setting, because the lowest layers need it.
         CHOSEN.get_or_init(|| match std::env::var(VARIABLE) {
-            Ok(name) if !name.is_empty() => named(&name).map(Some),
+            Ok(name) if !name.is_empty() => from_name(&name).map(Some),
             _ => Ok(None),
         })
     }
 
+    /// Looks up a seeded bug by name.
+    ///
     /// # Errors
-    /// There is no such bug; the names that there are.
-    pub(super) fn named(name: &str) -> Result<Bug, String> {
+    /// The name is unknown. The message lists the valid names.
+    pub(super) fn from_name(name: &str) -> Result<Bug, String> {
         let found = Bug::ALL.iter().find(|bug| bug.name() == name);
         found.copied().ok_or_else(|| {
             let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
             let names = names.join(", ");
-            format!("{VARIABLE}={name}: there is no such bug; choose one of {names}")
+            format!("{VARIABLE}={name}: unknown seeded bug; choose one of {names}")
         })
     }
 
-    /// Whether this process makes this mistake.
+    /// Returns whether this seeded bug is enabled.
     ///
     /// # Panics
-    /// When the variable names none; [`check`] says so first where a message can be shown.
+    /// Panics if the variable names an unknown bug. Call [`check`] at startup to report that as an
+    /// error instead.
     pub fn on(bug: Bug) -> bool {
         match chosen() {
             Ok(chosen) => *chosen == Some(bug),
-            Err(why) => panic!("{why}"),
+            Err(reason) => panic!("{reason}"),
         }
     }
 
-    /// Whether the variable names a bug, or is not set; warns of the one that it names.
+    /// Validates the environment variable, and prints a warning if it enables a bug.
     ///
     /// # Errors
-    /// It names none; the names that there are.
+    /// The name is unknown. The message lists the valid names.
     pub fn check() -> Result<(), String> {
         if let Some(bug) = chosen().clone()? {
-            eprintln!("broken on purpose: {}: {}", bug.name(), bug.stands_for());
+            eprintln!("seeded bug enabled: {}: {}", bug.name(), bug.stands_for());
         }
         Ok(())
     }
 
-    /// Some things in the order in which a hash map has them.
+    /// Reorders `items` in the nondeterministic iteration order of a hash map.
     pub fn as_hashed<T>(items: &mut Vec<T>) {
         let map: HashMap<usize, T> = items.drain(..).enumerate().collect();
         items.extend(map.into_values());
     }
 
-    /// The clock of this machine.
-    #[allow(clippy::disallowed_methods)] // That is the mistake.
+    /// Returns the local system time in milliseconds, ignoring the argument.
+    #[allow(clippy::disallowed_methods)] // Reading the clock is the seeded bug.
     pub fn own_clock_ms(_: u64) -> u64 {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         now.map_or(0, |now| now.as_millis() as u64)
     }
 
-    /// Another one each time.
+    /// Returns a different random number on each call.
     pub fn any_number(number: u64) -> u64 {
         RandomState::new().hash_one(number)
     }
@@ -278,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_distinct_and_there_are_enough() {
+    fn bug_names_are_unique_and_well_formed() {
         let mut names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
         names.sort_unstable();
         names.dedup();
@@ -289,20 +292,20 @@ mod tests {
         assert!(Bug::ALL.iter().all(|bug| bug.stands_for().ends_with('.')));
     }
 
-    /// In a normal build, at compile time.
+    /// The check is a constant expression, so the compiler removes the bugs.
     #[cfg(not(feature = "seeded-bugs"))]
     #[test]
-    fn a_normal_build_makes_none() {
+    fn normal_build_enables_no_bugs() {
         const NONE: bool = !on(Bug::AckBeforeSync);
         const { assert!(NONE) };
     }
 
     #[cfg(feature = "seeded-bugs")]
     #[test]
-    fn an_unknown_name_is_answered_with_those_that_there_are() {
-        let error = with::named("none-such").unwrap_err();
+    fn unknown_name_error_lists_all_bugs() {
+        let error = enabled::from_name("none-such").unwrap_err();
         assert!(error.starts_with("HOROLOG_BUG=none-such: "), "{error}");
         assert!(Bug::ALL.iter().all(|bug| error.contains(bug.name())));
-        assert_eq!(with::named("own-clock"), Ok(Bug::OwnClock));
+        assert_eq!(enabled::from_name("own-clock"), Ok(Bug::OwnClock));
     }
 }

@@ -1,15 +1,15 @@
-//! What must never panic, whatever bytes come: the targets of `cargo fuzz` (`.fuzz/`), and of short
-//! runs with mutated samples in the usual tests.
+//! Fuzz targets: code that must not panic on any input. `cargo fuzz` (`.fuzz/`) runs them, and the
+//! regular tests run them briefly on mutated samples.
 //!
-//! Whatever a target accepts must also survive: what was decoded is encoded and decoded again to
-//! the same value.
+//! Accepted input must also round-trip: a decoded value is encoded and decoded again to the same
+//! value.
 
 use bytes::Bytes;
 
 use crate::api;
 use crate::calendar::{Plan, PlanSpec, preview};
 use crate::log::sim_disk::SimDisk;
-use crate::log::{Entry, Head};
+use crate::log::{Entry, LogHead};
 use crate::model::limits::INVOKE_BYTES_MAX;
 use crate::model::{Batch, Invoke, Span, Spec, Time, decode_first};
 use crate::node::settings::Settings;
@@ -17,13 +17,13 @@ use crate::node::settings_load::Sources;
 use crate::raft;
 use crate::state::{MemoryStore, RedbStore, State, Store};
 
-/// A target of the fuzzer.
-pub type Target = fn(&[u8]);
+/// A fuzz target.
+pub type FuzzTarget = fn(&[u8]);
 
-/// Every target by its name.
-pub const TARGETS: [(&str, Target); 8] = [
+/// All fuzz targets, by name.
+pub const TARGETS: [(&str, FuzzTarget); 8] = [
     ("codec", codec),
-    ("fold", fold),
+    ("apply", apply),
     ("body", body),
     ("settings", settings),
     ("snapshot", snapshot),
@@ -32,7 +32,7 @@ pub const TARGETS: [(&str, Target); 8] = [
     ("invoke", invoke),
 ];
 
-/// The log's and the peers' formats.
+/// Fuzzes the decoders for log entries and peer messages.
 pub fn codec(bytes: &[u8]) {
     if let Ok(batch) = Batch::decode(bytes) {
         assert_eq!(Batch::decode(&batch.encode()).as_ref(), Ok(&batch));
@@ -41,17 +41,17 @@ pub fn codec(bytes: &[u8]) {
         assert_eq!(Spec::decode(&spec.encode()).as_ref(), Ok(&spec));
     }
     let shared = Bytes::copy_from_slice(bytes);
-    if let Ok(entry) = Entry::from_frame(&shared) {
-        assert_eq!(entry.frame(), shared);
+    if let Ok(entry) = Entry::decode(&shared) {
+        assert_eq!(entry.encode(), shared);
     }
-    if let Ok(head) = Head::decode(&shared) {
+    if let Ok(head) = LogHead::decode(&shared) {
         assert_eq!(head.encode(), shared);
     }
-    raft::read_anything(bytes);
+    raft::fuzz_decoders(bytes);
 }
 
-/// Batches in a row, folded into an empty state: the fold is total.
-pub fn fold(mut bytes: &[u8]) {
+/// Applies a sequence of batches to an empty state. The state machine must handle every batch.
+pub fn apply(mut bytes: &[u8]) {
     let mut state = State::new(Box::new(MemoryStore::default()));
     let mut index = 0;
     while let Ok((frame, used)) = decode_first::<Vec<u8>>(bytes) {
@@ -60,20 +60,20 @@ pub fn fold(mut bytes: &[u8]) {
             continue;
         };
         index += 1;
-        state.prepare(&batch).expect("memory can be read");
+        state.prepare(&batch).expect("the memory store cannot fail");
         let events = batch.events.len();
         let outcomes = state.apply(index, batch, &mut Vec::new());
         assert_eq!(outcomes.len(), events);
     }
 }
 
-/// What a request may hold: tasks, changes, the old names.
+/// Fuzzes the request body parsers: tasks, updates and the legacy field names.
 pub fn body(bytes: &[u8]) {
-    api::read_anything(bytes);
+    api::fuzz_request_bodies(bytes);
 }
 
-/// A plan as JSON, or one expression in some zone: refused, or it fires, in order, and says in
-/// bounded time what comes next.
+/// Fuzzes a plan, given as JSON or as one cron expression. It must be rejected, or yield increasing
+/// occurrences in bounded time.
 pub fn plan(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -84,10 +84,10 @@ pub fn plan(bytes: &[u8]) {
     });
     let plan = match Plan::parse("fuzz.plan", &spec) {
         Ok(plan) => plan,
-        Err(refused) => return assert_clear(&refused.to_string(), "; allowed is "),
+        Err(error) => return assert_readable_error(&error.to_string(), "; expected "),
     };
     let first = plan.since(Time(0)).next();
-    let mut last = first.expect("what never fires is refused");
+    let mut last = first.expect("a plan that never fires is rejected");
     for next in plan.after(last).without_limit().take(20) {
         assert!(next > last, "{text}: {next} after {last}");
         assert_eq!(plan.next_after(last), Some(next), "{text}");
@@ -97,29 +97,30 @@ pub fn plan(bytes: &[u8]) {
     preview(&plan, last, Span::days(366));
 }
 
-/// An invoke target: what is read is printed, and read again.
+/// Fuzzes the invoke parser. A parsed target must round-trip through `Display`.
 pub fn invoke(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
     let target = match text.parse::<Invoke>() {
         Ok(target) => target,
-        Err(refused) => return assert_clear(&refused.to_string(), "column "),
+        Err(error) => return assert_readable_error(&error.to_string(), "column "),
     };
     let printed = target.to_string();
-    // Escapes may make it longer than what is taken.
+    // Escaping can make the printed form exceed the length limit.
     if printed.len() <= INVOKE_BYTES_MAX {
         assert_eq!(printed.parse::<Invoke>().as_ref(), Ok(&target), "{printed}");
     }
 }
 
-/// A refusal is one line that says where, or what would do; what it quotes is escaped.
-fn assert_clear(refused: &str, says: &str) {
-    let is_clear = refused.contains(says) && !refused.contains(char::is_control);
-    assert!(is_clear, "{refused:?}");
+/// Asserts that an error message contains `expected` and has no unescaped control characters, such
+/// as newlines.
+fn assert_readable_error(error: &str, expected: &str) {
+    let is_clear = error.contains(expected) && !error.contains(char::is_control);
+    assert!(is_clear, "{error:?}");
 }
 
-/// A file of settings, and the same text as a variable.
+/// Fuzzes the settings loader, using the input both as a file and as an environment variable.
 pub fn settings(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -145,30 +146,31 @@ pub fn settings(bytes: &[u8]) {
     }
 }
 
-/// A snapshot from another node.
+/// Fuzzes restoring a snapshot received from another node.
 pub fn snapshot(bytes: &[u8]) {
     if let Ok((state, _)) = State::restore(&mut &*bytes, Box::new(MemoryStore::default())) {
         let _ = state.image();
     }
 }
 
-/// A file that is opened as a store: an error, or something that can be asked.
+/// Fuzzes opening a file as a state store. Opening must fail or yield a store that can be queried.
 ///
-/// redb panics over some files; the store answers with an error then, so the fuzzer's own hook,
-/// which ends the process at once, must not be in the way.
+/// redb panics on some files, and the store converts that into an error. The fuzzer's panic hook
+/// would abort the process first, so it is replaced.
 pub fn store(bytes: &[u8]) {
     #[cfg(fuzzing)]
     {
         static QUIET: std::sync::Once = std::sync::Once::new();
         QUIET.call_once(|| std::panic::set_hook(Box::new(|_| ())));
     }
-    let Ok(store) = RedbStore::with_backend(SimDisk::holding(bytes.to_vec())) else {
+    let Ok(store) = RedbStore::with_backend(SimDisk::from_bytes(bytes.to_vec())) else {
         return;
     };
-    let _ = store.saved();
-    let _ = store.open();
+    let _ = store.checkpoint_meta();
+    let _ = store.open_tasks();
     let _ = store.verify();
-    // Closing writes the map of free pages; redb panics over a bent one, beyond help.
+    // Leak the store: closing writes the free-page map, and redb panics unrecoverably if that is
+    // corrupt.
     std::mem::forget(store);
 }
 
@@ -176,16 +178,16 @@ pub fn store(bytes: &[u8]) {
 mod tests {
     use super::*;
     use crate::model::encode;
-    use crate::state::properties::sample_log;
-    use crate::thorough::cases;
+    use crate::state::proptests::sample_log;
+    use crate::test_config::cases;
     use proptest::prelude::*;
 
-    /// Good input of a target, to be bent.
+    /// Returns valid inputs for a target, to be mutated.
     fn samples(target: &str) -> Vec<Vec<u8>> {
         let batches = sample_log();
         match target {
             "codec" => batches,
-            "fold" => vec![batches.iter().flat_map(encode).collect()],
+            "apply" => vec![batches.iter().flat_map(encode).collect()],
             "body" => [
                 r#"{"app":"shop","id":"o-1","due_at":"2031-05-06T07:08:09Z","target":{"http":{"url":"http://h.example/x","headers":{"a":"b"},"body":{"x":[1,2.5e300]},"timeout":"3s"}},"retry":{"attempts":3,"backoff":{"exponential":{"first":"1s","factor":2.0,"max":"1m"}},"jitter":0.2},"labels":{"order":"17"}}"#,
                 r#"{"due_at":1900000000000,"labels":null,"retry":{"max_age":"2h"}}"#,
@@ -213,19 +215,19 @@ mod tests {
             ]
             .map(|text| text.as_bytes().to_vec())
             .into(),
-            "snapshot" => vec![filled().snapshot_now(b"attachment")],
-            "store" => vec![checkpointed()],
+            "snapshot" => vec![sample_state().snapshot_now(b"attachment")],
+            "store" => vec![sample_store_file()],
             _ => unreachable!("{target}"),
         }
     }
 
-    fn filled() -> State {
+    fn sample_state() -> State {
         let mut state = State::new(Box::new(MemoryStore::default()));
-        fold_all(&mut state);
+        apply_sample_log(&mut state);
         state
     }
 
-    fn fold_all(state: &mut State) {
+    fn apply_sample_log(state: &mut State) {
         for (n, bytes) in sample_log().iter().enumerate() {
             let batch = Batch::decode(bytes).unwrap();
             state.prepare(&batch).unwrap();
@@ -233,11 +235,11 @@ mod tests {
         }
     }
 
-    fn checkpointed() -> Vec<u8> {
+    fn sample_store_file() -> Vec<u8> {
         let disk = SimDisk::new();
         let store = RedbStore::with_backend(disk.clone()).unwrap();
         let mut state = State::new(Box::new(store));
-        fold_all(&mut state);
+        apply_sample_log(&mut state);
         let checkpoint = state.begin_checkpoint(Vec::new()).unwrap();
         checkpoint.write().unwrap();
         state.end_checkpoint().unwrap();
@@ -245,50 +247,50 @@ mod tests {
         disk.bytes()
     }
 
-    /// One change of some bytes.
+    /// A mutation of the input bytes.
     #[derive(Clone, Debug)]
-    enum Bend {
+    enum ByteMutation {
         Flip(prop::sample::Index, u8),
         Cut(prop::sample::Index),
         Insert(prop::sample::Index, Vec<u8>),
         Repeat(prop::sample::Index, u8),
     }
 
-    fn bend() -> impl Strategy<Value = Bend> {
+    fn mutation() -> impl Strategy<Value = ByteMutation> {
         let at = any::<prop::sample::Index>;
         prop_oneof![
-            4 => (at(), any::<u8>()).prop_map(|(at, with)| Bend::Flip(at, with)),
-            1 => at().prop_map(Bend::Cut),
-            1 => (at(), prop::collection::vec(any::<u8>(), 1..12)).prop_map(|(at, what)| Bend::Insert(at, what)),
-            1 => (at(), any::<u8>()).prop_map(|(at, n)| Bend::Repeat(at, n)),
+            4 => (at(), any::<u8>()).prop_map(|(at, mask)| ByteMutation::Flip(at, mask)),
+            1 => at().prop_map(ByteMutation::Cut),
+            1 => (at(), prop::collection::vec(any::<u8>(), 1..12)).prop_map(|(at, extra)| ByteMutation::Insert(at, extra)),
+            1 => (at(), any::<u8>()).prop_map(|(at, n)| ByteMutation::Repeat(at, n)),
         ]
     }
 
-    fn bent(mut bytes: Vec<u8>, bends: &[Bend]) -> Vec<u8> {
-        for bend in bends {
+    fn mutate(mut bytes: Vec<u8>, mutations: &[ByteMutation]) -> Vec<u8> {
+        for mutation in mutations {
             let len = bytes.len() + 1;
-            match bend {
-                Bend::Flip(at, with) => {
+            match mutation {
+                ByteMutation::Flip(at, mask) => {
                     if let Some(byte) = bytes.get_mut(at.index(len)) {
-                        *byte ^= with;
+                        *byte ^= mask;
                     }
                 }
-                Bend::Cut(at) => bytes.truncate(at.index(len)),
-                Bend::Insert(at, what) => {
+                ByteMutation::Cut(at) => bytes.truncate(at.index(len)),
+                ByteMutation::Insert(at, extra) => {
                     let at = at.index(len);
-                    bytes.splice(at..at, what.iter().copied());
+                    bytes.splice(at..at, extra.iter().copied());
                 }
-                Bend::Repeat(at, n) => {
+                ByteMutation::Repeat(at, n) => {
                     let at = at.index(len);
-                    let what = bytes[at..bytes.len().min(at + usize::from(*n))].to_vec();
-                    bytes.splice(at..at, what);
+                    let extra = bytes[at..bytes.len().min(at + usize::from(*n))].to_vec();
+                    bytes.splice(at..at, extra);
                 }
             }
         }
         bytes
     }
 
-    fn run(name: &str, usual: u32) {
+    fn run(name: &str, default_cases: u32) {
         let (_, target) = TARGETS.into_iter().find(|(n, _)| *n == name).unwrap();
         let samples = samples(name);
         for sample in &samples {
@@ -297,13 +299,13 @@ mod tests {
         let random = prop::collection::vec(any::<u8>(), 0..400);
         let mutated = (
             prop::sample::select(samples),
-            prop::collection::vec(bend(), 1..6),
+            prop::collection::vec(mutation(), 1..6),
         )
-            .prop_map(|(sample, bends)| bent(sample, &bends));
+            .prop_map(|(sample, mutations)| mutate(sample, &mutations));
         let input = prop_oneof![1 => random, 8 => mutated];
         let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig {
             failure_persistence: None,
-            ..cases(usual)
+            ..cases(default_cases)
         });
         runner
             .run(&input, |bytes| {
@@ -314,47 +316,47 @@ mod tests {
     }
 
     #[test]
-    fn codecs_refuse_in_good_order() {
+    fn fuzz_codecs() {
         run("codec", 4_000);
     }
 
     #[test]
-    fn any_batches_can_be_folded() {
-        run("fold", 2_000);
+    fn fuzz_state_machine() {
+        run("apply", 2_000);
     }
 
     #[test]
-    fn any_body_is_taken_or_refused() {
+    fn fuzz_request_bodies() {
         run("body", 4_000);
     }
 
     #[test]
-    fn any_settings_are_taken_or_refused() {
+    fn fuzz_settings() {
         run("settings", 1_000);
     }
 
     #[test]
-    fn any_expression_is_taken_or_refused() {
+    fn fuzz_cron_expressions() {
         run("plan", 5_000);
     }
 
     #[test]
-    fn any_invoke_target_is_taken_or_refused() {
+    fn fuzz_invoke_targets() {
         run("invoke", 5_000);
     }
 
     #[test]
-    fn any_snapshot_is_taken_or_refused() {
+    fn fuzz_snapshots() {
         run("snapshot", 1_000);
     }
 
     #[test]
-    fn any_file_is_a_store_or_refused() {
+    fn fuzz_store_files() {
         run("store", 100);
     }
 
     #[test]
-    fn every_target_has_its_program() {
+    fn every_target_has_a_fuzz_binary() {
         for (name, _) in TARGETS {
             let path = format!(
                 "{}/.fuzz/fuzz_targets/{name}.rs",

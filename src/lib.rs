@@ -1,13 +1,12 @@
 //! horolog: an event-sourced scheduler for delayed tasks and cron.
 //!
-//! The modules stand on floors; each uses only the floors below its own:
-//! `model` → `wheel`, `calendar`, `log` → `state` → `feed` → `raft` → `executor`, `queue` → `api` →
-//! `bridge`, `console` → `node` → `cli`.
-//! Below all of them lies `bugs`: mistakes on purpose, of which a normal build has none; and `supervisor`,
-//! which fails the node when an essential task dies.
+//! The modules are layered, and each depends only on lower layers: `model` → `wheel`, `calendar`,
+//! `log` → `state` → `feed` → `raft` → `executor`, `queue` → `api` → `bridge`, `console` → `node` →
+//! `cli`. Below all of them are `bugs`, the seeded bugs that only test builds contain, and
+//! `supervisor`, which fails the node when an essential task dies.
 //!
-//! Programs use `node`, `model`, `calendar` and `wheel`. The others are the server's inside, may change
-//! with any version, and are left out of the documentation.
+//! The public API consists of `node`, `model`, `calendar` and `wheel`. The other modules are
+//! internal to the server, may change in any version, and are hidden from the documentation.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
@@ -41,4 +40,4 @@ mod supervisor;
 pub mod wheel;
 
 #[cfg(test)]
-mod thorough;
+mod test_config;

@@ -1,14 +1,15 @@
-//! The binary: everything is in the library.
+//! Entry point of the `horolog` binary. All logic is in the library.
 #![forbid(unsafe_code)]
 
-/// What a checkpoint frees goes back to the system. The C library's allocator kept the peak: a
-/// generation is allocated by the fold and freed by whoever wrote it, in pieces among others.
+/// mimalloc returns the memory that a checkpoint frees to the operating system. The C library's
+/// allocator stays at the peak, because a generation is allocated by the state machine in fragments
+/// among other data, and freed by the thread that writes it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    if let Err(why) = horolog::bugs::check() {
-        eprintln!("{why}");
+    if let Err(message) = horolog::bugs::check() {
+        eprintln!("{message}");
         return std::process::ExitCode::from(2);
     }
     horolog::cli::run()

@@ -1,8 +1,9 @@
 //! Turns the death of an essential task or thread into a node fault.
 //!
-//! A node that has lost one of its loops still answers heartbeats, so nobody would take over its
-//! work. Every such loop is therefore wrapped in [`essential`], [`guarded`] or [`guarded_blocking`].
-//! Requests, connections and handlers are not: their panics affect only themselves.
+//! A node that has lost one of its loops still responds to heartbeats, so no other node would take
+//! over its work. Every such loop is therefore wrapped in [`essential`], [`guarded`] or
+//! [`guarded_blocking`]. Requests, connections and handlers are not: their panics affect only
+//! themselves.
 //!
 //! The supervisor is task-local, and the wrappers pass it on. That reaches the tasks that openraft
 //! spawns through a static function, and keeps several nodes in one process apart without a panic
@@ -46,12 +47,13 @@ impl Supervisor {
         CURRENT.scope(Some(self.clone()), start).await
     }
 
-    /// Essential tasks may return once this guard has been dropped.
+    /// Returns a guard whose drop marks the start of shutdown. Essential tasks may return after
+    /// that.
     pub(crate) fn running(&self) -> DropGuard {
         self.stopping.clone().drop_guard()
     }
 
-    /// The handler for faults that the node detects itself.
+    /// Returns the handler for faults that the node detects itself.
     pub(crate) fn fault_handler(self: &Arc<Self>) -> FaultHandler {
         let supervisor = self.clone();
         Arc::new(move |reason| supervisor.fail(reason))
@@ -74,7 +76,7 @@ fn current() -> Option<Arc<Supervisor>> {
     CURRENT.try_with(Clone::clone).ok().flatten()
 }
 
-/// A token that is cancelled when the node has failed and its host process lives on.
+/// Returns a token that is cancelled when the node has failed but its host process keeps running.
 pub(crate) fn failure() -> CancellationToken {
     current().map_or_else(CancellationToken::new, |s| s.failed.child_token())
 }
@@ -111,7 +113,8 @@ pub(crate) fn guarded_blocking<T>(
     move || CURRENT.sync_scope(supervisor, work)
 }
 
-/// Reports a panic and resumes it, so that whoever joins the task still sees it.
+/// Reports a panic to the supervisor and resumes it, so that joining the task still observes the
+/// panic.
 fn report_panic<T>(name: &str, result: std::thread::Result<T>) -> T {
     result.unwrap_or_else(|panic| {
         if let Some(supervisor) = current() {

@@ -1,57 +1,57 @@
-//! The outer contract, as a client sees it: every case talks to the real binary over a socket, or
-//! runs it as a command, and asserts what comes back.
+//! Contract tests for the external interface. Each test talks to the real binary over a socket, or
+//! runs it as a command, and checks the result.
 //!
-//! Cases share one node where they can; each has an application of its own, so that they do not
-//! see each other. A scripted receiver in this process plays the targets.
+//! Tests share one node where possible and are isolated by using different applications. A scripted
+//! receiver in this process acts as the webhook target.
 #![allow(clippy::disallowed_methods)] // reason: a black-box test lives in real time
 
 mod support;
 
 mod contract {
-    pub mod task;
+    pub mod task_helpers;
 
-    mod access;
-    mod batch;
-    mod bulk;
+    mod access_control;
+    mod api_tls;
+    mod archived_history;
+    mod async_completion;
+    mod backpressure;
+    mod batch_submit;
+    mod bulk_actions;
     mod calendars;
-    mod callbacks;
-    mod caller;
-    mod chains;
-    mod commands;
-    mod complete;
+    mod cancel_and_update;
+    mod chains_and_groups;
+    mod cli_commands;
+    mod cli_output;
     mod console;
-    mod deploy;
-    mod dev;
-    mod hidden;
-    mod history;
-    mod hostile;
+    mod deploy_files;
+    mod dev_cluster;
+    mod doc_examples;
     mod import;
-    mod insight;
-    mod lifecycle;
-    mod lists;
-    mod log;
-    mod old;
-    mod pages;
-    mod past;
-    mod pressure;
-    mod queues;
-    mod revocation;
-    mod schedule;
-    mod schedule_changes;
-    mod schedule_text;
-    mod scope;
-    mod served;
-    mod shards;
-    mod shown;
-    mod signatures;
+    mod input_values;
+    mod legacy_routes;
+    mod list_tasks;
+    mod log_tools;
+    mod maintenance_jobs;
+    mod malformed_requests;
     #[cfg(feature = "otlp")]
-    mod spans;
-    mod stages;
+    mod otlp_spans;
+    mod queues;
+    mod reports;
+    mod schedule_definitions;
+    mod schedule_preview_and_placement;
+    mod schedule_updates;
+    mod secret_headers;
+    mod shard_sets;
+    mod status_endpoints;
     mod submit;
-    mod tls;
+    mod systemd_unit;
+    mod task_history;
+    mod token_client;
+    mod token_revocation;
+    mod token_scopes;
     mod tokens;
     mod top;
-    mod traces;
-    mod unit;
-    mod values;
+    mod trace_context;
+    mod webhook_delivery;
+    mod webhook_signatures;
 }

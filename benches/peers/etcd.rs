@@ -1,5 +1,5 @@
-//! etcd: a key for each task. It can only keep them: it has nothing that runs due tasks, and no index by
-//! time but the order of its keys.
+//! Benchmark adapter for etcd, with one key per task. Only submits are measured, because etcd
+//! cannot run due tasks and has no time index other than key order.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -14,20 +14,23 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::due::Ran;
-use crate::product::{About, Client, Product, Tasks, launch, ready, version};
+use crate::due_tasks::Executions;
+use crate::external_servers::Server;
+use crate::product::{
+    Client, Product, ProductInfo, TaskBatch, launch, parse_version, retry_until_ready,
+};
 use crate::request::payload;
-use crate::server::Server;
 use crate::support::now_ms;
 use crate::support::ports::free_port;
 
-/// Field numbers of its messages, as bytes before a field that has a length.
+/// Protobuf tags of the length-delimited fields in etcd's messages.
 mod field {
     pub const KEY: u8 = 1 << 3 | 2;
     pub const VALUE: u8 = 2 << 3 | 2;
-    /// Of a transaction: an operation if all comparisons hold, of which there are none.
+    /// `TxnRequest.success`: the operations to run if all comparisons hold. No comparisons are
+    /// sent.
     pub const SUCCESS: u8 = 2 << 3 | 2;
-    /// Of an operation: it is a put.
+    /// `RequestOp.request_put`.
     pub const PUT: u8 = 2 << 3 | 2;
 }
 
@@ -36,19 +39,19 @@ struct Etcd {
     version: String,
 }
 
-pub async fn start(several: bool) -> Result<Option<impl Product>> {
-    let Ok(said) = Command::new("etcd").arg("--version").output() else {
+pub async fn start(replicated: bool) -> Result<Option<impl Product>> {
+    let Ok(output) = Command::new("etcd").arg("--version").output() else {
         return Ok(None);
     };
     let etcd = Etcd {
-        members: launch(move || members(if several { 3 } else { 1 })).await?,
-        version: version(&String::from_utf8_lossy(&said.stdout))?,
+        members: launch(move || members(if replicated { 3 } else { 1 })).await?,
+        version: parse_version(&String::from_utf8_lossy(&output.stdout))?,
     };
     for number in 0..etcd.members.len() {
-        ready(async || {
+        retry_until_ready(async || {
             let mut client = etcd.connect(number).await?;
             let due_ms = now_ms();
-            let tasks = Tasks {
+            let tasks = TaskBatch {
                 first: 0,
                 count: 1,
                 due_ms,
@@ -89,8 +92,8 @@ fn members(count: usize) -> Vec<Server> {
 }
 
 impl Product for Etcd {
-    fn about(&self) -> About {
-        About {
+    fn info(&self) -> ProductInfo {
+        ProductInfo {
             version: self.version.clone(),
             settings: "`Put` over gRPC; batches are a transaction, with `--max-txn-ops 500`",
         }
@@ -102,11 +105,12 @@ impl Product for Etcd {
             let stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await?;
             stream.set_nodelay(true)?;
             let (sender, connection) = h2::client::handshake(stream).await?;
-            // It ends with its sender; what breaks it breaks the request, too.
+            // The connection task ends when the sender is dropped. Its errors also fail the
+            // request.
             tokio::spawn(connection.map(drop));
             let base = format!("http://127.0.0.1:{port}/etcdserverpb.KV");
             let payload = payload();
-            Ok(Box::new(Putter {
+            Ok(Box::new(EtcdClient {
                 sender,
                 base,
                 payload,
@@ -115,40 +119,40 @@ impl Product for Etcd {
         .boxed()
     }
 
-    fn work(&self, _: &Arc<Ran>, _: &mut JoinSet<Result<()>>) -> bool {
+    fn spawn_workers(&self, _: &Arc<Executions>, _: &mut JoinSet<Result<()>>) -> bool {
         false
     }
 }
 
-struct Putter {
+struct EtcdClient {
     sender: SendRequest<Bytes>,
     base: String,
     payload: String,
 }
 
-impl Client for Putter {
-    fn submit(&mut self, tasks: Tasks) -> BoxFuture<'_, Result<()>> {
+impl Client for EtcdClient {
+    fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
         let put = |id: String| {
-            // The earliest first, as a worker would want to find them.
+            // Keys sort by due time, as a worker would need.
             let key = format!("tasks/{}/{id}", tasks.due_ms);
             [
-                part(field::KEY, key.as_bytes()),
-                part(field::VALUE, self.payload.as_bytes()),
+                encode_field(field::KEY, key.as_bytes()),
+                encode_field(field::VALUE, self.payload.as_bytes()),
             ]
             .concat()
         };
         let (method, message) = if tasks.count == 1 {
             ("Put", tasks.ids().flat_map(put).collect())
         } else {
-            let operation = |id| part(field::SUCCESS, &part(field::PUT, &put(id)));
+            let operation = |id| encode_field(field::SUCCESS, &encode_field(field::PUT, &put(id)));
             ("Txn", tasks.ids().flat_map(operation).collect::<Vec<u8>>())
         };
         self.call(method, message).boxed()
     }
 }
 
-impl Putter {
-    /// One call of gRPC.
+impl EtcdClient {
+    /// Makes one unary gRPC call.
     async fn call(&mut self, method: &str, message: Vec<u8>) -> Result<()> {
         let request = Request::post(format!("{}/{method}", self.base))
             .header("content-type", "application/grpc")
@@ -156,7 +160,7 @@ impl Putter {
             .body(())?;
         let mut sender = self.sender.clone().ready().await?;
         let (response, mut body) = sender.send_request(request, false)?;
-        // Not compressed, and so long.
+        // gRPC message prefix: the uncompressed flag, then the length.
         let mut framed = vec![0];
         framed.extend_from_slice(&(message.len() as u32).to_be_bytes());
         framed.extend(message);
@@ -166,18 +170,18 @@ impl Putter {
         while let Some(data) = body.data().await {
             body.flow_control().release_capacity(data?.len())?;
         }
-        // An error comes without a body, and then in the head.
+        // An error response has no body, and carries its status in the headers.
         let trailers = body.trailers().await?.unwrap_or(head.headers);
         let status = trailers
             .get("grpc-status")
-            .context("an answer without a status")?;
-        ensure!(status == "0", "etcd says: {trailers:?}");
+            .context("the response has no gRPC status")?;
+        ensure!(status == "0", "etcd returned an error: {trailers:?}");
         Ok(())
     }
 }
 
-/// A field with a length.
-fn part(field: u8, bytes: &[u8]) -> Vec<u8> {
+/// Encodes a length-delimited protobuf field.
+fn encode_field(field: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![field];
     let mut length = bytes.len();
     while length >= 0x80 {

@@ -1,5 +1,5 @@
-//! horolog: the binary that comes with this build, as users run it. Its tasks are calls over HTTP, and
-//! have run when the receiver has read them.
+//! Benchmark adapter for horolog, using this build's binary with default settings. Tasks are HTTP
+//! deliveries, and count as run once the receiver has read them.
 
 use anyhow::{Result, ensure};
 use bytes::Buf as _;
@@ -10,39 +10,39 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::due::Ran;
-use crate::line::Line;
-use crate::product::{About, Client, Product, Tasks, launch, version};
-use crate::request::{Kind, Template};
+use crate::connection::BufferedConnection;
+use crate::due_tasks::Executions;
+use crate::http_parser::{ResponseParser, head_end, header, parse_decimal};
+use crate::product::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
+use crate::request::{RequestSpec, RequestTemplate};
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
-use crate::wire::{Answers, decimal, head_end, header};
 
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 struct Horolog {
     cluster: Cluster,
     version: String,
     receiver: Arc<TcpListener>,
-    /// What each submit is like.
-    kind: Kind,
+    /// The shape of each submit.
+    kind: RequestSpec,
 }
 
-pub async fn start(several: bool) -> Result<impl Product> {
+pub async fn start(replicated: bool) -> Result<impl Product> {
     let receiver = Arc::new(TcpListener::bind("127.0.0.1:0").await?);
     let url = format!("http://{}/", receiver.local_addr()?);
-    let said = binary().arg("--version").output()?;
+    let output = binary().arg("--version").output()?;
     Ok(Horolog {
-        cluster: launch(move || Cluster::new(if several { 3 } else { 1 }).start()).await?,
-        version: version(&String::from_utf8_lossy(&said.stdout))?,
+        cluster: launch(move || Cluster::new(if replicated { 3 } else { 1 }).start()).await?,
+        version: parse_version(&String::from_utf8_lossy(&output.stdout))?,
         receiver,
-        kind: Kind::new("peers", &url, None),
+        kind: RequestSpec::new("peers", &url, None),
     })
 }
 
 impl Product for Horolog {
-    fn about(&self) -> About {
-        About {
+    fn info(&self) -> ProductInfo {
+        ProductInfo {
             version: self.version.clone(),
             settings: "defaults",
         }
@@ -52,9 +52,9 @@ impl Product for Horolog {
         let nodes = &self.cluster.nodes;
         let port = nodes[number % nodes.len()].http.port();
         async move {
-            let client = Http {
-                line: Line::connect(port).await?,
-                answers: Answers::default(),
+            let client = HttpClient {
+                connection: BufferedConnection::connect(port).await?,
+                responses: ResponseParser::default(),
                 kind: self.kind.clone(),
                 template: None,
             };
@@ -63,36 +63,40 @@ impl Product for Horolog {
         .boxed()
     }
 
-    fn work(&self, ran: &Arc<Ran>, workers: &mut JoinSet<Result<()>>) -> bool {
-        let (receiver, ran) = (self.receiver.clone(), ran.clone());
+    fn spawn_workers(
+        &self,
+        executions: &Arc<Executions>,
+        workers: &mut JoinSet<Result<()>>,
+    ) -> bool {
+        let (receiver, executions) = (self.receiver.clone(), executions.clone());
         workers.spawn(async move {
             let mut connections = JoinSet::new();
             loop {
                 let (stream, _) = receiver.accept().await?;
-                connections.spawn(receive(stream, ran.clone()));
+                connections.spawn(receive(stream, executions.clone()));
             }
         });
         true
     }
 }
 
-struct Http {
-    line: Line,
-    answers: Answers,
-    kind: Kind,
-    /// For so many tasks in a request.
-    template: Option<(usize, Template)>,
+struct HttpClient {
+    connection: BufferedConnection,
+    responses: ResponseParser,
+    kind: RequestSpec,
+    /// The cached request template, and the number of tasks that it holds.
+    template: Option<(usize, RequestTemplate)>,
 }
 
-impl Client for Http {
-    fn submit(&mut self, tasks: Tasks) -> BoxFuture<'_, Result<()>> {
-        let Tasks {
+impl Client for HttpClient {
+    fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
+        let TaskBatch {
             first,
             count,
             due_ms,
         } = tasks;
         let template = match &mut self.template {
-            Some((made, template)) if *made == count => template,
+            Some((cached_count, template)) if *cached_count == count => template,
             other => {
                 let kind = self.kind.clone();
                 let kind = if count == 1 {
@@ -104,25 +108,27 @@ impl Client for Http {
             }
         };
         let request = template.fill(first, |_| due_ms);
-        self.line.out.extend_from_slice(request);
+        self.connection.out.extend_from_slice(request);
         async move {
-            self.line.send().await?;
-            let answer = loop {
-                if let Some(answer) = self.answers.next()? {
-                    break answer;
+            self.connection.send().await?;
+            let response = loop {
+                if let Some(response) = self.responses.next()? {
+                    break response;
                 }
-                self.line.more().await?;
-                self.answers.buffer().unsplit(self.line.input.split());
+                self.connection.read_more().await?;
+                self.responses
+                    .buffer()
+                    .unsplit(self.connection.input.split());
             };
             let created = if count == 1 {
-                usize::from(answer.status == 201)
+                usize::from(response.status == 201)
             } else {
-                answer.created as usize
+                response.created as usize
             };
-            let status = answer.status;
+            let status = response.status;
             ensure!(
                 created == count,
-                "{created} of {count} tasks were taken: {status}"
+                "{created} of {count} tasks were accepted: {status}"
             );
             Ok(())
         }
@@ -130,23 +136,23 @@ impl Client for Http {
     }
 }
 
-/// The receiver's side of a connection, as light as that of `horolog bench`.
-async fn receive(mut stream: TcpStream, ran: Arc<Ran>) -> Result<()> {
+/// Serves one connection of the receiver, with as little overhead as that of `horolog bench`.
+async fn receive(mut stream: TcpStream, executions: Arc<Executions>) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut input = bytes::BytesMut::with_capacity(4 << 10);
     while stream.read_buf(&mut input).await? > 0 {
         while let Some(end) = head_end(&input) {
             let head = &input[..end];
-            let body = header(head, b"content-length").and_then(decimal);
+            let body = header(head, b"content-length").and_then(parse_decimal);
             let length = end + body.unwrap_or(0);
             if input.len() < length {
                 break;
             }
             if let Some(id) = header(head, b"horolog-task") {
-                ran.note(id);
+                executions.record(id);
             }
             input.advance(length);
-            stream.write_all(ANSWER).await?;
+            stream.write_all(OK_RESPONSE).await?;
         }
     }
     Ok(())

@@ -1,25 +1,34 @@
-//! Other products beside horolog, at the same work on the same machine: `just peers`.
+//! Compares horolog with other products, on the same workload and the same machine: `just peers`.
 //!
-//! Each product gets its servers anew in each round, alone on the machine, and all take turns: so the
-//! machine's moods meet everybody. All are spoken to by clients of the same make, a few lines over a
-//! bare connection, so that no library's weight is taken for that of a server.
+//! In each round every product gets fresh servers and has the machine to itself. The products
+//! alternate, so that variations in machine performance affect all of them. Each is driven by a
+//! minimal client on a raw connection, so that client library overhead is not attributed to the
+//! server.
 //!
-//! ```text
-//! main      options and turns        product   what each must know how to do
-//! load      submits                  horolog, redis, postgresql, rabbitmq, etcd
-//! due       tasks that have run      report    medians, ratios, the table
-//! ```
+//! | module | purpose |
+//! |---|---|
+//! | `main` | options and rounds |
+//! | `product` | the traits that each product implements |
+//! | `horolog`, `redis`, `postgresql`, `rabbitmq`, `etcd` | the products |
+//! | `submit_load` | submit throughput |
+//! | `due_tasks` | execution of due tasks |
+//! | `report` | medians, ratios and the table |
 
-#![allow(clippy::disallowed_methods)] // A measurement reads the real clock.
+#![allow(clippy::disallowed_methods)] // Benchmarks read the real clock.
 
-mod due;
+mod connection;
+mod due_tasks;
 mod etcd;
+#[allow(dead_code)]
+#[path = "../../tests/bridges/external_servers.rs"]
+mod external_servers;
 mod horolog;
-#[allow(dead_code, unused_imports)] // Here and below: a part is used, and tests run where it is at home.
+#[allow(dead_code, unused_imports)]
+#[path = "../../src/cli/bench/load/http_parser.rs"]
+mod http_parser;
+#[allow(dead_code, unused_imports)] // The modules included by path are only partly used, and their tests run in their own crates.
 #[path = "../../src/cli/bench/latency.rs"]
 mod latency;
-mod line;
-mod load;
 mod postgresql;
 mod product;
 mod rabbitmq;
@@ -28,14 +37,9 @@ mod report;
 #[allow(dead_code, unused_imports)]
 #[path = "../../src/cli/bench/load/request.rs"]
 mod request;
-#[allow(dead_code)]
-#[path = "../../tests/bridges/server.rs"]
-mod server;
+mod submit_load;
 #[path = "../../tests/support/mod.rs"]
 mod support;
-#[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load/wire.rs"]
-mod wire;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Parser;
@@ -46,38 +50,38 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use due::Ran;
-use product::{ALL, Entry, Maker};
-use report::{Report, Work};
+use due_tasks::Executions;
+use product::{ALL, Contender, ProductKind};
+use report::{Benchmark, Report};
 
-/// A measurement that takes so much longer than planned has failed.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How much longer than planned a measurement may take before it fails.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(120);
 
-/// Measures horolog and other products at the same work, and prints a table in Markdown.
+/// Benchmarks horolog and other products on the same workload, and prints a Markdown table.
 #[derive(Debug, Parser)]
 struct Options {
-    /// Duration of each measurement, in seconds; by default 5.
+    /// Duration of each measurement, in seconds (default: 5).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: Option<u64>,
-    /// How many turns each product has; by default 5.
+    /// Number of rounds; each product is measured once per round (default: 5).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
     /// Measure only these products.
     #[arg(long, value_name = "PRODUCT", value_enum, value_delimiter = ',')]
-    only: Vec<Maker>,
-    /// Only see whether it works: one round, a second each, and fewer tasks that are due at once.
+    only: Vec<ProductKind>,
+    /// Smoke test: one round, one second per measurement, and a smaller burst of due tasks.
     #[arg(long)]
     quick: bool,
-    /// File for the figures of each round, as NDJSON; by default a new one in `target/peers`.
+    /// NDJSON file for the results of each round (default: a new file in `target/peers`).
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Cargo gives this to every bench.
+    /// Ignored; Cargo passes this flag to every benchmark.
     #[arg(long, hide = true)]
     bench: bool,
 }
 
 impl Options {
-    fn span(&self) -> Duration {
+    fn duration(&self) -> Duration {
         Duration::from_secs(self.seconds.unwrap_or(if self.quick { 1 } else { 5 }))
     }
 
@@ -85,8 +89,8 @@ impl Options {
         self.rounds.unwrap_or(if self.quick { 1 } else { 5 })
     }
 
-    /// Tasks that are due at one instant.
-    fn herd(&self) -> u64 {
+    /// Returns the number of tasks that fall due at the same time in the burst measurement.
+    fn burst_size(&self) -> u64 {
         if self.quick { 10_000 } else { 100_000 }
     }
 
@@ -100,84 +104,100 @@ impl Options {
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
     let options = Options::parse();
-    let mut ends = signal(SignalKind::terminate())?;
-    // Whatever ends the measurement drops the servers, and they end with their folders.
+    let mut sigterm = signal(SignalKind::terminate())?;
+    // Cancelling the measurement drops the servers, which stops them and deletes their directories.
     let measured = tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => Err(anyhow!("stopped")),
-        _ = ends.recv() => Err(anyhow!("stopped")),
+        _ = sigterm.recv() => Err(anyhow!("stopped")),
         measured = measure(&options) => measured,
     };
-    Ok(measured.unwrap_or_else(|why| {
-        eprintln!("{why:#}");
+    Ok(measured.unwrap_or_else(|error| {
+        eprintln!("{error:#}");
         ExitCode::FAILURE
     }))
 }
 
 async fn measure(options: &Options) -> Result<ExitCode> {
     if cfg!(debug_assertions) {
-        eprintln!("this is a debug build: its figures mean nothing");
+        eprintln!("warning: this is a debug build, so the results are meaningless");
     }
     let path = options.out();
     let mut report = Report::new(options, &path)?;
-    let chosen = |entry: &&Entry| options.only.is_empty() || options.only.contains(&entry.maker);
+    let chosen = |entry: &&Contender| options.only.is_empty() || options.only.contains(&entry.kind);
     for round in 1..=options.rounds() {
         for entry in ALL.iter().filter(chosen) {
-            if report.is_out(entry) {
+            if report.is_skipped(entry) {
                 continue;
             }
-            // What the one before has left to write is not this one's.
+            // Flush the previous product's dirty pages, so that they do not slow this one down.
             tokio::task::spawn_blocking(rustix::fs::sync).await?;
-            if let Err(why) = turn(entry, options, round, &mut report).await {
-                report.failed(entry, round, &why)?;
+            if let Err(error) = measure_product(entry, options, round, &mut report).await {
+                report.record_failure(entry, round, &error)?;
             }
         }
     }
     report.print(options);
-    eprintln!("the figures of each round are in {}", path.display());
+    eprintln!("the results of each round are in {}", path.display());
     Ok(ExitCode::from(u8::from(report.has_failures())))
 }
 
-/// All that one product is measured at in a round, if this machine has it.
-async fn turn(entry: &Entry, options: &Options, round: u32, report: &mut Report) -> Result<()> {
+/// Runs one round of all measurements for one product, if it is installed.
+async fn measure_product(
+    entry: &Contender,
+    options: &Options,
+    round: u32,
+    report: &mut Report,
+) -> Result<()> {
     let Some(product) = product::start(entry).await? else {
-        report.missing(entry);
+        report.record_missing(entry);
         return Ok(());
     };
-    report.about(entry, product.about());
-    let mut enter = |work, figure| report.enter(round, entry, work, figure);
+    report.record_info(entry, product.info());
+    let mut record = |work, measurement| report.record(round, entry, work, measurement);
     let product: &dyn product::Product = &*product;
-    let patience = options.span() + PATIENCE;
-    let mut numbers = 0;
-    let mut batches = 0.0;
-    for work in [Work::Singles(64), Work::Singles(256), Work::Batches] {
-        let submits = load::closed(product, work, options.span(), &mut numbers);
-        let figure = within(patience, submits).await?;
-        batches = figure.per_second;
-        enter(work, figure)?;
+    let timeout = options.duration() + TIMEOUT_MARGIN;
+    let mut next_task = 0;
+    let mut batch_rate = 0.0;
+    for work in [
+        Benchmark::Singles(64),
+        Benchmark::Singles(256),
+        Benchmark::Batches,
+    ] {
+        let submits = submit_load::closed_loop(product, work, options.duration(), &mut next_task);
+        let measurement = with_timeout(timeout, submits).await?;
+        batch_rate = measurement.per_second;
+        record(work, measurement)?;
     }
 
-    let ran = Arc::new(Ran::default());
+    let executions = Arc::new(Executions::default());
     let mut workers = JoinSet::new();
-    if !product.work(&ran, &mut workers) {
+    if !product.spawn_workers(&executions, &mut workers) {
         return Ok(());
     }
     let due = async {
-        let figure = due::late(product, &ran, options.span(), &mut numbers);
-        enter(Work::Late, within(patience, figure).await?)?;
-        let figure = due::herd(product, &ran, options.herd(), batches, &mut numbers);
-        enter(Work::Herd, within(patience, figure).await?)
+        let measurement =
+            due_tasks::measure_lateness(product, &executions, options.duration(), &mut next_task);
+        record(Benchmark::Late, with_timeout(timeout, measurement).await?)?;
+        let measurement = due_tasks::measure_burst(
+            product,
+            &executions,
+            options.burst_size(),
+            batch_rate,
+            &mut next_task,
+        );
+        record(Benchmark::Herd, with_timeout(timeout, measurement).await?)
     };
     tokio::select! {
         measured = due => measured,
         Some(ended) = workers.join_next() => {
             ended??;
-            bail!("a worker has ended");
+            bail!("a worker exited unexpectedly");
         }
     }
 }
 
-async fn within<T>(patience: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let done = tokio::time::timeout(patience, work).await;
-    done.with_context(|| format!("it takes longer than {patience:?}"))?
+async fn with_timeout<T>(timeout: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let done = tokio::time::timeout(timeout, work).await;
+    done.with_context(|| format!("timed out after {timeout:?}"))?
 }

@@ -1,5 +1,5 @@
-//! PostgreSQL: a table with an index by due time, and workers that take rows with
-//! `FOR UPDATE SKIP LOCKED`.
+//! Benchmark adapter for PostgreSQL: a table with an index on the due time, and workers that claim
+//! rows with `FOR UPDATE SKIP LOCKED`.
 
 use anyhow::{Context as _, Result, bail};
 use bytes::{Buf as _, BytesMut};
@@ -9,15 +9,18 @@ use std::io::Write as _;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-use crate::due::Ran;
-use crate::line::Line;
-use crate::product::{About, Client, POLL, Product, TAKEN, Tasks, launch, ready, version};
+use crate::connection::BufferedConnection;
+use crate::due_tasks::Executions;
+use crate::external_servers::{self, Server};
+use crate::product::{
+    CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
+    parse_version, retry_until_ready,
+};
 use crate::request::payload;
-use crate::server::{self, Server};
 use crate::support::now_ms;
 
 const WORKERS: usize = 2;
-/// The protocol's version, 3.0.
+/// Wire protocol version 3.0.
 const PROTOCOL: i32 = 3 << 16;
 const TABLE: &str = "CREATE TABLE tasks (id text PRIMARY KEY, due bigint NOT NULL, payload text NOT NULL); \
                      CREATE INDEX ON tasks (due)";
@@ -28,19 +31,19 @@ struct Postgres {
 }
 
 pub async fn start() -> Result<Option<impl Product>> {
-    let start = || server::postgres_with(&["-c", "max_connections=300"]);
+    let start = || external_servers::postgres_with(&["-c", "max_connections=300"]);
     let Some(server) = launch(start).await? else {
         return Ok(None);
     };
-    let mut session = ready(async || Session::connect(server.port).await).await?;
-    session.ask(TABLE).await?;
-    let version = version(&session.ask("SHOW server_version").await?.concat())?;
+    let mut session = retry_until_ready(async || Session::connect(server.port).await).await?;
+    session.query(TABLE).await?;
+    let version = parse_version(&session.query("SHOW server_version").await?.concat())?;
     Ok(Some(Postgres { server, version }))
 }
 
 impl Product for Postgres {
-    fn about(&self) -> About {
-        About {
+    fn info(&self) -> ProductInfo {
+        ProductInfo {
             version: self.version.clone(),
             settings: "`fsync` and `synchronous_commit` are `on`, `max_connections=300`; a prepared \
                        `INSERT`, batches by `COPY`",
@@ -54,26 +57,30 @@ impl Product for Postgres {
                 .prepare("INSERT INTO tasks VALUES ($1, $2, $3)")
                 .await?;
             let payload = payload();
-            Ok(Box::new(Inserter { session, payload }) as Box<dyn Client>)
+            Ok(Box::new(PostgresClient { session, payload }) as Box<dyn Client>)
         }
         .boxed()
     }
 
-    fn work(&self, ran: &Arc<Ran>, workers: &mut JoinSet<Result<()>>) -> bool {
+    fn spawn_workers(
+        &self,
+        executions: &Arc<Executions>,
+        workers: &mut JoinSet<Result<()>>,
+    ) -> bool {
         for _ in 0..WORKERS {
-            workers.spawn(work(self.server.port, ran.clone()));
+            workers.spawn(run_worker(self.server.port, executions.clone()));
         }
         true
     }
 }
 
-struct Inserter {
+struct PostgresClient {
     session: Session,
     payload: String,
 }
 
-impl Client for Inserter {
-    fn submit(&mut self, tasks: Tasks) -> BoxFuture<'_, Result<()>> {
+impl Client for PostgresClient {
+    fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
         let due = tasks.due_ms.to_string();
         if tasks.count == 1 {
             let id = tasks.ids().next().unwrap_or_default();
@@ -86,44 +93,44 @@ impl Client for Inserter {
             }
             self.session.message(b'c', b"");
         }
-        async { self.session.answer().await.map(drop) }.boxed()
+        async { self.session.round_trip().await.map(drop) }.boxed()
     }
 }
 
-/// Takes due tasks, runs them, and deletes them in the same transaction: a worker that dies loses none.
-async fn work(port: u16, ran: Arc<Ran>) -> Result<()> {
+/// Claims, runs and deletes due tasks in one transaction, so that a worker crash loses none.
+async fn run_worker(port: u16, executions: Arc<Executions>) -> Result<()> {
     let mut session = Session::connect(port).await?;
     loop {
-        let take = format!(
-            "BEGIN; SELECT id, payload FROM tasks WHERE due <= {} ORDER BY due LIMIT {TAKEN} \
+        let claim = format!(
+            "BEGIN; SELECT id, payload FROM tasks WHERE due <= {} ORDER BY due LIMIT {CLAIM_BATCH_SIZE} \
              FOR UPDATE SKIP LOCKED",
             now_ms()
         );
-        let due = session.ask(&take).await?;
+        let due = session.query(&claim).await?;
         let ids: Vec<&str> = due.iter().step_by(2).map(String::as_str).collect();
-        ids.iter().for_each(|id| ran.note(id.as_bytes()));
+        ids.iter().for_each(|id| executions.record(id.as_bytes()));
         if ids.is_empty() {
-            session.ask("COMMIT").await?;
-            tokio::time::sleep(POLL).await;
+            session.query("COMMIT").await?;
+            tokio::time::sleep(WORKER_POLL_INTERVAL).await;
         } else {
             let ids = ids.join(",");
             let delete = format!("DELETE FROM tasks WHERE id = ANY('{{{ids}}}'); COMMIT");
-            session.ask(&delete).await?;
+            session.query(&delete).await?;
         }
     }
 }
 
-struct Session(Line);
+struct Session(BufferedConnection);
 
 impl Session {
     async fn connect(port: u16) -> Result<Session> {
-        let mut session = Session(Line::connect(port).await?);
+        let mut session = Session(BufferedConnection::connect(port).await?);
         let hello = b"user\0postgres\0database\0postgres\0\0";
         let out = &mut session.0.out;
         out.extend_from_slice(&(hello.len() as i32 + 8).to_be_bytes());
         out.extend_from_slice(&PROTOCOL.to_be_bytes());
         out.extend_from_slice(hello);
-        session.answer().await?;
+        session.round_trip().await?;
         Ok(session)
     }
 
@@ -134,26 +141,26 @@ impl Session {
         out.extend_from_slice(body);
     }
 
-    /// Runs commands; returns the columns of all their rows.
-    async fn ask(&mut self, sql: &str) -> Result<Vec<String>> {
+    /// Runs a simple query and returns the column values of all rows.
+    async fn query(&mut self, sql: &str) -> Result<Vec<String>> {
         self.message(b'Q', format!("{sql}\0").as_bytes());
-        self.answer().await
+        self.round_trip().await
     }
 
     /// Prepares the statement that [`Session::execute`] runs.
     async fn prepare(&mut self, sql: &str) -> Result<()> {
         self.message(b'P', format!("\0{sql}\0\0\0").as_bytes());
         self.message(b'S', b"");
-        self.answer().await.map(drop)
+        self.round_trip().await.map(drop)
     }
 
     fn execute(&mut self, values: &[&str]) {
-        // Names and formats are the unnamed and the usual ones.
+        // Unnamed portal and statement, and default formats.
         let mut bind = vec![0; 4];
         bind.extend_from_slice(&(values.len() as i16).to_be_bytes());
         for value in values {
             bind.extend_from_slice(&(value.len() as i32).to_be_bytes());
-            let _ = bind.write_all(value.as_bytes()); // A vector takes everything.
+            let _ = bind.write_all(value.as_bytes()); // Writing to a `Vec` cannot fail.
         }
         bind.extend_from_slice(&[0; 2]);
         self.message(b'B', &bind);
@@ -161,34 +168,34 @@ impl Session {
         self.message(b'S', b"");
     }
 
-    /// Sends, and waits until the server is ready for more.
-    async fn answer(&mut self) -> Result<Vec<String>> {
+    /// Sends the buffered messages and reads until `ReadyForQuery`.
+    async fn round_trip(&mut self) -> Result<Vec<String>> {
         self.0.send().await?;
         let (mut columns, mut error) = (Vec::new(), None);
         loop {
-            match next(&mut self.0.input) {
+            match next_message(&mut self.0.input) {
                 Some((b'Z', _)) => break,
-                Some((b'D', row)) => read_row(row, &mut columns).context("a row is cut")?,
+                Some((b'D', row)) => read_row(row, &mut columns).context("truncated row")?,
                 Some((b'E', fields)) => {
                     error = Some(String::from_utf8_lossy(&fields).replace('\0', " "))
                 }
                 Some(_) => {}
-                None => match self.0.more().await {
-                    // Whom it turns away hears why, and nothing after it.
+                None => match self.0.read_more().await {
+                    // A server that rejects a connection sends an error and then closes it.
                     Err(_) if error.is_some() => break,
                     more => more?,
                 },
             }
         }
         match error {
-            Some(error) => bail!("PostgreSQL says: {error}"),
+            Some(error) => bail!("PostgreSQL returned an error: {error}"),
             None => Ok(columns),
         }
     }
 }
 
-/// The next message, if it is complete.
-fn next(input: &mut BytesMut) -> Option<(u8, BytesMut)> {
+/// Removes the next message from `input`, if it is complete.
+fn next_message(input: &mut BytesMut) -> Option<(u8, BytesMut)> {
     let length = input.get(1..5)?.try_into().ok()?;
     let length = u32::from_be_bytes(length) as usize + 1;
     if input.len() < length {

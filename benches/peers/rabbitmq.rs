@@ -1,5 +1,5 @@
-//! RabbitMQ: delayed tasks wait in a queue until their time to live is over; then they are dead letters,
-//! which go to the queue that the worker reads.
+//! Benchmark adapter for RabbitMQ. Delayed tasks wait in a queue until their TTL expires, and are
+//! then dead-lettered to the queue that the worker consumes.
 
 use anyhow::{Result, bail, ensure};
 use bytes::{Buf as _, BytesMut};
@@ -12,26 +12,29 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::due::Ran;
-use crate::line::Line;
-use crate::product::{About, Client, Product, TAKEN, Tasks, launch, version};
+use crate::connection::BufferedConnection;
+use crate::due_tasks::Executions;
+use crate::external_servers::Server;
+use crate::product::{
+    CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, launch, parse_version,
+};
 use crate::request::payload;
-use crate::server::Server;
 use crate::support::now_ms;
 use crate::support::ports::free_port;
 
-/// Not the one in the path: that is for root and the user `rabbitmq` only, and has a place of its own.
+/// The real server script. The wrapper in `PATH` runs only as root or `rabbitmq`, and uses a fixed
+/// directory.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-/// Only the first message of a queue can expire: what is due soon must not wait behind what is due later.
+/// Only the head of a queue can expire, so short and long delays need separate queues.
 const SOON: &str = "soon";
 const LATER: &str = "later";
 const SOON_MS: u64 = 600_000;
-/// Where tasks go that are due.
+/// The queue that receives due tasks.
 const DUE: &str = "due";
-/// The kind of queue that its makers advise for what must not be lost, and here the quicker one.
+/// Quorum queues are RabbitMQ's recommendation for durable data, and are also the faster type here.
 const QUORUM: (&str, &str) = ("x-queue-type", "quorum");
 
-/// Class and method of what is sent and read.
+/// AMQP class and method ids.
 mod method {
     pub const START: u32 = 10 << 16 | 10;
     pub const START_OK: u32 = 10 << 16 | 11;
@@ -58,14 +61,14 @@ mod method {
     pub const CONFIRM_OK: u32 = 85 << 16 | 11;
 }
 
-/// The kinds of frames.
+/// AMQP frame types.
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
 const FRAME_END: u8 = 0xce;
-/// The largest frame.
+/// Maximum frame size, in bytes.
 const FRAME_MAX: u32 = 128 << 10;
-/// Of a message: it has a delivery mode, and a time to live.
+/// Property flags of a message: delivery mode and expiration.
 const PROPERTIES: u16 = 1 << 12 | 1 << 8;
 const PERSISTENT: u8 = 2;
 const DURABLE: u8 = 2;
@@ -73,33 +76,37 @@ const DURABLE: u8 = 2;
 struct Rabbit {
     server: Server,
     version: String,
-    /// Nodes of Erlang find each other by it, and do not start without.
-    _names: Server,
+    /// The Erlang port mapper (epmd), without which the server does not start.
+    _epmd: Server,
 }
 
 pub async fn start() -> Result<Option<impl Product>> {
     if !Path::new(PROGRAM).exists() {
         return Ok(None);
     }
-    let (names, server) = launch(servers).await?;
+    let (epmd, server) = launch(servers).await?;
     let mut channel = Channel::open(server.port).await?;
-    let letters = [
+    let dead_letter_args = [
         "x-dead-letter-exchange",
         "",
         "x-dead-letter-routing-key",
         DUE,
     ];
-    for (queue, more) in [(SOON, &letters[..]), (LATER, &letters), (DUE, &[])] {
+    for (queue, more) in [
+        (SOON, &dead_letter_args[..]),
+        (LATER, &dead_letter_args),
+        (DUE, &[]),
+    ] {
         let mut body = vec![0; 2];
-        short(&mut body, queue);
+        put_short_string(&mut body, queue);
         body.push(DURABLE);
         let mut settings = Vec::new();
         for pair in [&[QUORUM.0, QUORUM.1], more].concat().chunks(2) {
-            short(&mut settings, pair[0]);
+            put_short_string(&mut settings, pair[0]);
             settings.push(b'S');
-            long(&mut settings, pair[1].as_bytes());
+            put_long_string(&mut settings, pair[1].as_bytes());
         }
-        long(&mut body, &settings);
+        put_long_string(&mut body, &settings);
         channel
             .call(method::DECLARE, &body, method::DECLARE_OK)
             .await?;
@@ -107,35 +114,36 @@ pub async fn start() -> Result<Option<impl Product>> {
     Ok(Some(Rabbit {
         server,
         version: channel.version,
-        _names: names,
+        _epmd: epmd,
     }))
 }
 
 fn servers() -> (Server, Server) {
     let folder = || TempDir::with_prefix("horolog-rabbitmq-").unwrap();
-    let (names, port, between) = (free_port(), free_port(), free_port());
-    let epmd = Server::new(names, folder(), move |_| {
+    let (epmd_port, port, dist_port) = (free_port(), free_port(), free_port());
+    let epmd = Server::new(epmd_port, folder(), move |_| {
         let mut command = Command::new("epmd");
-        command.args(["-address", "127.0.0.1", "-port", &names.to_string()]);
+        command.args(["-address", "127.0.0.1", "-port", &epmd_port.to_string()]);
         command
     });
     let server = Server::new(port, folder(), move |dir| {
         let mut command = Command::new(PROGRAM);
         command
-            // Without it a shell stays in between, which a signal does not reach.
+            // Without this, an intermediate shell remains and signals do not reach the server.
             .env("RABBITMQ_ALLOW_INPUT", "1")
             .arg("-noinput")
             .args(["-kernel", "inet_dist_use_interface", "{127,0,0,1}"])
             .env("HOME", dir)
-            .env("ERL_EPMD_PORT", names.to_string())
+            .env("ERL_EPMD_PORT", epmd_port.to_string())
             .env("RABBITMQ_NODENAME", "horolog-peers@localhost")
             .env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1")
             .env("RABBITMQ_NODE_PORT", port.to_string())
-            .env("RABBITMQ_DIST_PORT", between.to_string())
+            .env("RABBITMQ_DIST_PORT", dist_port.to_string())
             .env("RABBITMQ_MNESIA_BASE", dir.join("data"))
             .env("RABBITMQ_LOG_BASE", dir)
             .env("RABBITMQ_LOGS", "-")
-            // Neither is there: the machine's own server has other settings.
+            // Point at files that do not exist, so that the system's RabbitMQ configuration is not
+            // used.
             .env("RABBITMQ_CONFIG_FILE", dir.join("settings"))
             .env("RABBITMQ_ENABLED_PLUGINS_FILE", dir.join("plugins"));
         command
@@ -144,8 +152,8 @@ fn servers() -> (Server, Server) {
 }
 
 impl Product for Rabbit {
-    fn about(&self) -> About {
-        About {
+    fn info(&self) -> ProductInfo {
+        ProductInfo {
             version: self.version.clone(),
             settings: "durable quorum queues, persistent messages, publisher confirms; delay by time to \
                        live and dead letters",
@@ -155,8 +163,8 @@ impl Product for Rabbit {
     fn connect(&self, _: usize) -> BoxFuture<'_, Result<Box<dyn Client>>> {
         async {
             let mut channel = Channel::open(self.server.port).await?;
-            let sure = channel.call(method::CONFIRM, &[0], method::CONFIRM_OK);
-            sure.await?;
+            let confirm = channel.call(method::CONFIRM, &[0], method::CONFIRM_OK);
+            confirm.await?;
             let publisher = Publisher {
                 channel,
                 payload: payload(),
@@ -167,8 +175,12 @@ impl Product for Rabbit {
         .boxed()
     }
 
-    fn work(&self, ran: &Arc<Ran>, workers: &mut JoinSet<Result<()>>) -> bool {
-        workers.spawn(work(self.server.port, ran.clone()));
+    fn spawn_workers(
+        &self,
+        executions: &Arc<Executions>,
+        workers: &mut JoinSet<Result<()>>,
+    ) -> bool {
+        workers.spawn(run_worker(self.server.port, executions.clone()));
         true
     }
 }
@@ -176,46 +188,46 @@ impl Product for Rabbit {
 struct Publisher {
     channel: Channel,
     payload: String,
-    /// Messages so far: the server counts them, too.
+    /// Number of messages published so far, which matches the server's delivery tags.
     published: u64,
 }
 
 impl Client for Publisher {
-    fn submit(&mut self, tasks: Tasks) -> BoxFuture<'_, Result<()>> {
+    fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
         let left = tasks.due_ms.saturating_sub(now_ms());
         let queue = if left < SOON_MS { SOON } else { LATER };
         let mut publish = vec![0; 3];
-        short(&mut publish, queue);
-        publish.push(1); // Mandatory: it comes back if there is no such queue.
+        put_short_string(&mut publish, queue);
+        publish.push(1); // The mandatory flag: return the message if the queue does not exist.
         for id in tasks.ids() {
             let text = format!("{id} {}", self.payload);
             let mut header = vec![0, 60, 0, 0];
             header.extend_from_slice(&(text.len() as u64).to_be_bytes());
             header.extend_from_slice(&PROPERTIES.to_be_bytes());
             header.push(PERSISTENT);
-            short(&mut header, &left.to_string());
+            put_short_string(&mut header, &left.to_string());
             self.channel.method(method::PUBLISH, &publish);
             self.channel.frame(HEADER, &header);
             self.channel.frame(BODY, text.as_bytes());
         }
         let first = self.published + 1;
         self.published += tasks.count as u64;
-        let mut open: BTreeSet<u64> = (first..=self.published).collect();
+        let mut unconfirmed: BTreeSet<u64> = (first..=self.published).collect();
         async move {
-            self.channel.line.send().await?;
-            while !open.is_empty() {
+            self.channel.connection.send().await?;
+            while !unconfirmed.is_empty() {
                 let (kind, mut body) = self.channel.next().await?;
-                ensure!(kind == METHOD, "a frame out of turn: {kind}");
+                ensure!(kind == METHOD, "unexpected frame type {kind}");
                 match body.try_get_u32()? {
                     method::ACK => {
                         let tag = body.try_get_u64()?;
                         if body.try_get_u8()? == 1 {
-                            open = open.split_off(&(tag + 1));
+                            unconfirmed = unconfirmed.split_off(&(tag + 1));
                         } else {
-                            open.remove(&tag);
+                            unconfirmed.remove(&tag);
                         }
                     }
-                    other => refused(other, &body)?,
+                    other => unexpected_method(other, &body)?,
                 }
             }
             Ok(())
@@ -224,15 +236,15 @@ impl Client for Publisher {
     }
 }
 
-/// Runs what comes, and acknowledges it.
-async fn work(port: u16, ran: Arc<Ran>) -> Result<()> {
+/// Consumes, records and acknowledges due tasks.
+async fn run_worker(port: u16, executions: Arc<Executions>) -> Result<()> {
     let mut channel = Channel::open(port).await?;
     let mut qos = vec![0; 4];
-    qos.extend_from_slice(&(TAKEN as u16).to_be_bytes());
+    qos.extend_from_slice(&(CLAIM_BATCH_SIZE as u16).to_be_bytes());
     qos.push(0);
     channel.call(method::QOS, &qos, method::QOS_OK).await?;
     let mut consume = vec![0; 2];
-    short(&mut consume, DUE);
+    put_short_string(&mut consume, DUE);
     consume.extend_from_slice(&[0; 6]);
     channel
         .call(method::CONSUME, &consume, method::CONSUME_OK)
@@ -240,10 +252,10 @@ async fn work(port: u16, ran: Arc<Ran>) -> Result<()> {
     let mut tag = 0_u64;
     loop {
         if !channel.has_next() && tag > 0 {
-            // All up to this one.
+            // Acknowledge all deliveries up to this tag.
             let ack = [&tag.to_be_bytes()[..], &[1]].concat();
             channel.method(method::ACK, &ack);
-            channel.line.send().await?;
+            channel.connection.send().await?;
             tag = 0;
         }
         let (kind, mut body) = channel.next().await?;
@@ -251,38 +263,43 @@ async fn work(port: u16, ran: Arc<Ran>) -> Result<()> {
             METHOD => match body.try_get_u32()? {
                 method::DELIVER => {
                     let consumer = body.try_get_u8()?;
-                    ensure!(body.len() > usize::from(consumer) + 8, "a delivery is cut");
+                    ensure!(
+                        body.len() > usize::from(consumer) + 8,
+                        "truncated delivery frame"
+                    );
                     body.advance(consumer.into());
                     tag = body.get_u64();
                 }
-                other => refused(other, &body)?,
+                other => unexpected_method(other, &body)?,
             },
             BODY => {
                 let end = body.iter().position(|byte| *byte == b' ');
-                ran.note(&body[..end.unwrap_or_default()]);
+                executions.record(&body[..end.unwrap_or_default()]);
             }
             _ => {}
         }
     }
 }
 
-/// What a server says that does not do what it should.
-fn refused(method: u32, body: &[u8]) -> Result<()> {
+/// Converts an unexpected method from the server into an error.
+fn unexpected_method(method: u32, body: &[u8]) -> Result<()> {
     let text = String::from_utf8_lossy(body);
     match method {
-        method::NACK => bail!("RabbitMQ does not take a task"),
-        method::RETURN | method::CLOSE | method::CHANNEL_CLOSE => bail!("RabbitMQ says: {text}"),
+        method::NACK => bail!("RabbitMQ rejected a task"),
+        method::RETURN | method::CLOSE | method::CHANNEL_CLOSE => {
+            bail!("RabbitMQ returned an error: {text}")
+        }
         other => bail!(
-            "unexpected from RabbitMQ: {}.{}",
+            "unexpected method from RabbitMQ: {}.{}",
             other >> 16,
             other & 0xffff
         ),
     }
 }
 
-/// The one channel of a connection.
+/// An AMQP connection with a single channel.
 struct Channel {
-    line: Line,
+    connection: BufferedConnection,
     number: u16,
     version: String,
 }
@@ -290,18 +307,21 @@ struct Channel {
 impl Channel {
     async fn open(port: u16) -> Result<Channel> {
         let mut channel = Channel {
-            line: Line::connect(port).await?,
+            connection: BufferedConnection::connect(port).await?,
             number: 0,
             version: String::new(),
         };
-        channel.line.out.extend_from_slice(b"AMQP\0\0\x09\x01");
+        channel
+            .connection
+            .out
+            .extend_from_slice(b"AMQP\0\0\x09\x01");
         let about = channel.expect(method::START).await?;
         let about = String::from_utf8_lossy(&about).into_owned();
-        channel.version = version(about.rsplit("version").next().unwrap_or_default())?;
+        channel.version = parse_version(about.rsplit("version").next().unwrap_or_default())?;
         let mut hello = vec![0; 4];
-        short(&mut hello, "PLAIN");
-        long(&mut hello, b"\0guest\0guest");
-        short(&mut hello, "en_US");
+        put_short_string(&mut hello, "PLAIN");
+        put_long_string(&mut hello, b"\0guest\0guest");
+        put_short_string(&mut hello, "en_US");
         channel.call(method::START_OK, &hello, method::TUNE).await?;
         // One channel, and no heartbeats.
         let tune = [&[0, 1][..], &FRAME_MAX.to_be_bytes(), &[0, 0]].concat();
@@ -317,7 +337,7 @@ impl Channel {
     }
 
     fn frame(&mut self, kind: u8, body: &[u8]) {
-        let out = &mut self.line.out;
+        let out = &mut self.connection.out;
         out.push(kind);
         out.extend_from_slice(&self.number.to_be_bytes());
         out.extend_from_slice(&(body.len() as u32).to_be_bytes());
@@ -329,40 +349,40 @@ impl Channel {
         self.frame(METHOD, &[&method.to_be_bytes(), arguments].concat());
     }
 
-    async fn call(&mut self, method: u32, arguments: &[u8], answer: u32) -> Result<BytesMut> {
+    async fn call(&mut self, method: u32, arguments: &[u8], reply: u32) -> Result<BytesMut> {
         self.method(method, arguments);
-        self.expect(answer).await
+        self.expect(reply).await
     }
 
-    /// Sends, and waits for this answer.
-    async fn expect(&mut self, answer: u32) -> Result<BytesMut> {
-        self.line.send().await?;
+    /// Sends the buffered frames, and waits for the method `reply`.
+    async fn expect(&mut self, reply: u32) -> Result<BytesMut> {
+        self.connection.send().await?;
         let (_, mut body) = self.next().await?;
         let method = body.try_get_u32()?;
-        if method != answer {
-            refused(method, &body)?;
+        if method != reply {
+            unexpected_method(method, &body)?;
         }
         Ok(body)
     }
 
-    /// The length of the next frame, its head and its end included.
+    /// Returns the length of the next frame, including its header and end marker.
     fn next_length(&self) -> Option<usize> {
-        let length = self.line.input.get(3..7)?.try_into().ok()?;
+        let length = self.connection.input.get(3..7)?.try_into().ok()?;
         Some(u32::from_be_bytes(length) as usize + 8)
     }
 
     fn has_next(&self) -> bool {
         self.next_length()
-            .is_some_and(|length| self.line.input.len() >= length)
+            .is_some_and(|length| self.connection.input.len() >= length)
     }
 
     async fn next(&mut self) -> Result<(u8, BytesMut)> {
         while !self.has_next() {
-            self.line.more().await?;
+            self.connection.read_more().await?;
         }
         let length = self.next_length().unwrap_or_default();
-        let mut frame = self.line.input.split_to(length);
-        ensure!(frame.last() == Some(&FRAME_END), "a frame does not end");
+        let mut frame = self.connection.input.split_to(length);
+        ensure!(frame.last() == Some(&FRAME_END), "missing frame end marker");
         frame.truncate(length - 1);
         let kind = frame.get_u8();
         frame.advance(6);
@@ -370,12 +390,12 @@ impl Channel {
     }
 }
 
-fn short(out: &mut Vec<u8>, text: &str) {
+fn put_short_string(out: &mut Vec<u8>, text: &str) {
     out.push(text.len() as u8);
     out.extend_from_slice(text.as_bytes());
 }
 
-fn long(out: &mut Vec<u8>, bytes: &[u8]) {
+fn put_long_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     out.extend_from_slice(bytes);
 }

@@ -1,5 +1,5 @@
-//! Redis: a sorted set by due time, as its users keep delayed tasks, and one worker that takes from its
-//! beginning.
+//! Benchmark adapter for Redis: the usual delayed-task pattern of a sorted set scored by due time,
+//! with one worker that polls its head.
 
 use anyhow::{Result, bail, ensure};
 use bytes::Buf as _;
@@ -10,11 +10,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-use crate::due::Ran;
-use crate::line::Line;
-use crate::product::{About, Client, POLL, Product, TAKEN, Tasks, launch, ready, version};
+use crate::connection::BufferedConnection;
+use crate::due_tasks::Executions;
+use crate::external_servers::{self, Server};
+use crate::product::{
+    CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
+    parse_version, retry_until_ready,
+};
 use crate::request::payload;
-use crate::server::{self, Server};
 use crate::support::now_ms;
 
 const KEY: &str = "tasks";
@@ -25,29 +28,30 @@ struct Redis {
     version: String,
 }
 
-pub async fn start(several: bool) -> Result<Option<impl Product>> {
-    if launch(server::redis).await?.is_none() {
+pub async fn start(replicated: bool) -> Result<Option<impl Product>> {
+    if launch(external_servers::redis).await?.is_none() {
         return Ok(None);
     }
-    // The log of commands is what lasts; snapshots beside it would only take time.
+    // Disable RDB snapshots: the append-only file provides durability, and snapshots would only
+    // cost time.
     let args = |more: &[&str]| {
         let more = [&["--save", ""], more].concat();
         more.into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
     let more = args(&["--repl-diskless-sync-delay", "0"]);
-    let server = launch(|| server::start_redis(more)).await?;
-    let mut line = Line::connect(server.port).await?;
-    let about = call(&mut line, &["INFO", "server"]).await?.concat();
+    let server = launch(|| external_servers::start_redis(more)).await?;
+    let mut connection = BufferedConnection::connect(server.port).await?;
+    let about = call(&mut connection, &["INFO", "server"]).await?.concat();
     let found = about.split("redis_version:").nth(1).unwrap_or_default();
-    let version = version(found)?;
+    let version = parse_version(found)?;
     let mut replica = None;
-    if several {
+    if replicated {
         let more = args(&["--replicaof", "127.0.0.1", &server.port.to_string()]);
-        replica = Some(launch(|| server::start_redis(more)).await?);
-        ready(async || {
-            call(&mut line, &["SET", "replicated", "yes"]).await?;
-            let has = call(&mut line, &["WAIT", "1", "100"]).await?;
-            ensure!(has == ["1"], "the replica follows not yet");
+        replica = Some(launch(|| external_servers::start_redis(more)).await?);
+        retry_until_ready(async || {
+            call(&mut connection, &["SET", "replicated", "yes"]).await?;
+            let replicas = call(&mut connection, &["WAIT", "1", "100"]).await?;
+            ensure!(replicas == ["1"], "the replica has not caught up yet");
             Ok(())
         })
         .await?;
@@ -60,8 +64,8 @@ pub async fn start(several: bool) -> Result<Option<impl Product>> {
 }
 
 impl Product for Redis {
-    fn about(&self) -> About {
-        About {
+    fn info(&self) -> ProductInfo {
+        ProductInfo {
             version: self.version.clone(),
             settings: match self.replica {
                 None => "`appendonly yes`, `appendfsync always`, `save \"\"`; `ZADD`",
@@ -72,8 +76,8 @@ impl Product for Redis {
 
     fn connect(&self, _: usize) -> BoxFuture<'_, Result<Box<dyn Client>>> {
         async {
-            let client = Adder {
-                line: Line::connect(self.server.port).await?,
+            let client = RedisClient {
+                connection: BufferedConnection::connect(self.server.port).await?,
                 wait: self.replica.is_some(),
                 payload: payload(),
             };
@@ -82,30 +86,38 @@ impl Product for Redis {
         .boxed()
     }
 
-    fn work(&self, ran: &Arc<Ran>, workers: &mut JoinSet<Result<()>>) -> bool {
-        workers.spawn(work(self.server.port, self.replica.is_some(), ran.clone()));
+    fn spawn_workers(
+        &self,
+        executions: &Arc<Executions>,
+        workers: &mut JoinSet<Result<()>>,
+    ) -> bool {
+        workers.spawn(run_worker(
+            self.server.port,
+            self.replica.is_some(),
+            executions.clone(),
+        ));
         true
     }
 }
 
-struct Adder {
-    line: Line,
+struct RedisClient {
+    connection: BufferedConnection,
     wait: bool,
     payload: String,
 }
 
-impl Client for Adder {
-    fn submit(&mut self, tasks: Tasks) -> BoxFuture<'_, Result<()>> {
+impl Client for RedisClient {
+    fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
         let due = tasks.due_ms.to_string();
-        begin(&mut self.line.out, 2 + 2 * tasks.count);
-        word(&mut self.line.out, "ZADD");
-        word(&mut self.line.out, KEY);
+        write_array_header(&mut self.connection.out, 2 + 2 * tasks.count);
+        write_bulk_string(&mut self.connection.out, "ZADD");
+        write_bulk_string(&mut self.connection.out, KEY);
         for id in tasks.ids() {
-            word(&mut self.line.out, &due);
-            word(&mut self.line.out, &format!("{id} {}", self.payload));
+            write_bulk_string(&mut self.connection.out, &due);
+            write_bulk_string(&mut self.connection.out, &format!("{id} {}", self.payload));
         }
         async move {
-            let added = lasting(&mut self.line, self.wait).await?;
+            let added = send_durably(&mut self.connection, self.wait).await?;
             let count = tasks.count;
             ensure!(
                 added == count.to_string(),
@@ -117,82 +129,87 @@ impl Client for Adder {
     }
 }
 
-/// Takes due tasks, runs them, and removes them: a worker that dies loses none.
-async fn work(port: u16, wait: bool, ran: Arc<Ran>) -> Result<()> {
-    let mut line = Line::connect(port).await?;
-    let taken = TAKEN.to_string();
+/// Reads, runs and then removes due tasks, so that a worker crash loses none.
+async fn run_worker(port: u16, wait: bool, executions: Arc<Executions>) -> Result<()> {
+    let mut connection = BufferedConnection::connect(port).await?;
+    let limit = CLAIM_BATCH_SIZE.to_string();
     loop {
         let now = now_ms().to_string();
-        let range = ["ZRANGEBYSCORE", KEY, "-inf", &now, "LIMIT", "0", &taken];
-        let due = call(&mut line, &range).await?;
+        let range = ["ZRANGEBYSCORE", KEY, "-inf", &now, "LIMIT", "0", &limit];
+        let due = call(&mut connection, &range).await?;
         if due.is_empty() {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(WORKER_POLL_INTERVAL).await;
             continue;
         }
-        begin(&mut line.out, 2 + due.len());
-        word(&mut line.out, "ZREM");
-        word(&mut line.out, KEY);
+        write_array_header(&mut connection.out, 2 + due.len());
+        write_bulk_string(&mut connection.out, "ZREM");
+        write_bulk_string(&mut connection.out, KEY);
         for task in &due {
             let id = task.split(' ').next().unwrap_or_default();
-            ran.note(id.as_bytes());
-            word(&mut line.out, task);
+            executions.record(id.as_bytes());
+            write_bulk_string(&mut connection.out, task);
         }
-        lasting(&mut line, wait).await?;
+        send_durably(&mut connection, wait).await?;
     }
 }
 
-/// Sends a command that writes; returns its answer when what it wrote lasts.
-async fn lasting(line: &mut Line, wait: bool) -> Result<String> {
+/// Sends the buffered write command and returns its reply once the write is durable, and replicated
+/// if `wait` is set.
+async fn send_durably(connection: &mut BufferedConnection, wait: bool) -> Result<String> {
     if wait {
-        command(&mut line.out, &["WAIT", "1", "0"]);
+        command(&mut connection.out, &["WAIT", "1", "0"]);
     }
-    line.send().await?;
-    let answer = answer(line).await?.concat();
+    connection.send().await?;
+    let reply = read_reply(connection).await?.concat();
     if wait {
-        let has = self::answer(line).await?;
-        ensure!(has == ["1"], "{has:?} replicas have it");
+        let replicas = self::read_reply(connection).await?;
+        ensure!(
+            replicas == ["1"],
+            "{replicas:?} replicas acknowledged the write"
+        );
     }
-    Ok(answer)
+    Ok(reply)
 }
 
-async fn call(line: &mut Line, words: &[&str]) -> Result<Vec<String>> {
-    command(&mut line.out, words);
-    line.send().await?;
-    answer(line).await
+async fn call(connection: &mut BufferedConnection, words: &[&str]) -> Result<Vec<String>> {
+    command(&mut connection.out, words);
+    connection.send().await?;
+    read_reply(connection).await
 }
 
 fn command(out: &mut Vec<u8>, words: &[&str]) {
-    begin(out, words.len());
-    words.iter().for_each(|text| word(out, text));
+    write_array_header(out, words.len());
+    words.iter().for_each(|text| write_bulk_string(out, text));
 }
 
-/// Begins a command of so many words.
-fn begin(out: &mut Vec<u8>, words: usize) {
-    let _ = write!(out, "*{words}\r\n"); // A vector takes everything.
+/// Writes the RESP array header of a command with `words` arguments.
+fn write_array_header(out: &mut Vec<u8>, words: usize) {
+    let _ = write!(out, "*{words}\r\n"); // Writing to a `Vec` cannot fail.
 }
 
-fn word(out: &mut Vec<u8>, text: &str) {
+fn write_bulk_string(out: &mut Vec<u8>, text: &str) {
     let _ = write!(out, "${}\r\n{text}\r\n", text.len());
 }
 
-/// The next answer: one text, or the texts of a list.
-async fn answer(line: &mut Line) -> Result<Vec<String>> {
+/// Reads the next reply: a single value, or the elements of an array.
+async fn read_reply(connection: &mut BufferedConnection) -> Result<Vec<String>> {
     loop {
         let (mut end, mut texts) = (0, Vec::new());
-        if read(&line.input, &mut end, &mut texts)? {
-            let text = |range| String::from_utf8_lossy(&line.input[range]).into_owned();
+        if parse_reply(&connection.input, &mut end, &mut texts)? {
+            let text = |range| String::from_utf8_lossy(&connection.input[range]).into_owned();
             let texts = texts.into_iter().map(text).collect();
-            line.input.advance(end);
+            connection.input.advance(end);
             return Ok(texts);
         }
-        line.more().await?;
+        connection.read_more().await?;
     }
 }
 
-/// Finds the texts of an answer that begins at `at`; `false` if it is not complete.
-fn read(input: &[u8], at: &mut usize, texts: &mut Vec<Range<usize>>) -> Result<bool> {
+/// Parses the RESP reply at `at`, collecting the byte ranges of its values. Returns `false` if the
+/// reply is incomplete.
+fn parse_reply(input: &[u8], at: &mut usize, texts: &mut Vec<Range<usize>>) -> Result<bool> {
     let begin = *at + 1;
-    let Some(length) = input[*at..].windows(2).position(|two| two == b"\r\n") else {
+    let Some(length) = input[*at..].windows(2).position(|pair| pair == b"\r\n") else {
         return Ok(false);
     };
     let end = *at + length;
@@ -207,12 +224,12 @@ fn read(input: &[u8], at: &mut usize, texts: &mut Vec<Range<usize>>) -> Result<b
         }
         b'*' => {
             for _ in 0..text.parse()? {
-                if *at >= input.len() || !read(input, at, texts)? {
+                if *at >= input.len() || !parse_reply(input, at, texts)? {
                     return Ok(false);
                 }
             }
         }
-        _ => bail!("Redis says: {text}"),
+        _ => bail!("Redis returned an error: {text}"),
     }
     Ok(*at <= input.len())
 }

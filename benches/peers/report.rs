@@ -1,4 +1,4 @@
-//! The figures of all rounds, and the part of the page that is made of them.
+//! Collects the measurements of all rounds, and renders the results table for the documentation.
 
 use anyhow::{Context as _, Result, ensure};
 use serde::Serialize;
@@ -9,65 +9,65 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::Options;
-use crate::due::RATE;
+use crate::due_tasks::RATE;
 use crate::latency::Quantiles;
-use crate::load::BATCH;
-use crate::product::{ALL, About, Entry};
+use crate::product::{ALL, Contender, ProductInfo};
+use crate::submit_load::BATCH;
 
-/// What is measured: the columns of the table.
+/// A kind of measurement: one column of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Work {
-    /// One task a request, from so many connections.
+pub enum Benchmark {
+    /// One task per request, over this many connections.
     Singles(usize),
     Batches,
     Late,
     Herd,
 }
 
-const COLUMNS: [Work; 5] = [
-    Work::Singles(64),
-    Work::Singles(256),
-    Work::Batches,
-    Work::Late,
-    Work::Herd,
+const COLUMNS: [Benchmark; 5] = [
+    Benchmark::Singles(64),
+    Benchmark::Singles(256),
+    Benchmark::Batches,
+    Benchmark::Late,
+    Benchmark::Herd,
 ];
 
-/// What a measurement found.
+/// The result of one measurement.
 #[derive(Clone, Debug, Serialize)]
-pub struct Figure {
+pub struct Measurement {
     pub tasks: u64,
     pub per_second: f64,
-    /// Of submits, or the lateness of tasks.
+    /// Submit latency or task lateness, depending on the measurement.
     pub latency: Option<Quantiles>,
-    /// How many processors the load generator kept busy, receiver and workers included.
+    /// Average number of cores that the load generator used, including the receiver and workers.
     pub client: f64,
 }
 
-/// A line of the file.
+/// One line of the NDJSON results file.
 #[derive(Debug, Serialize)]
-struct Round {
+struct ResultRow {
     round: u32,
     product: &'static str,
-    work: Work,
+    work: Benchmark,
     #[serde(flatten)]
-    figure: Figure,
+    figure: Measurement,
 }
 
 #[derive(Debug, Serialize)]
-struct Machine {
+struct HostInfo {
     at: String,
     system: String,
     processor: String,
     processors: usize,
-    /// Kind of the file system that has the data.
+    /// Type of the file system that holds the data.
     disk: String,
     seconds: u64,
     rounds: u32,
 }
 
-impl Machine {
-    fn read(options: &Options) -> Result<Machine> {
+impl HostInfo {
+    fn read(options: &Options) -> Result<HostInfo> {
         let value = |path: &str, name: &str| {
             let text = fs::read_to_string(path).unwrap_or_default();
             let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -77,43 +77,43 @@ impl Machine {
             value.trim_matches('"').to_owned()
         };
         let folder = std::env::temp_dir();
-        let said = Command::new("df")
+        let output = Command::new("df")
             .arg("--output=fstype")
             .arg(&folder)
             .output()?;
-        let said = String::from_utf8_lossy(&said.stdout).into_owned();
-        let disk = said.lines().nth(1).unwrap_or("unknown").to_owned();
+        let output = String::from_utf8_lossy(&output.stdout).into_owned();
+        let disk = output.lines().nth(1).unwrap_or("unknown").to_owned();
         ensure!(
             disk != "tmpfs",
-            "{} is in memory, where nothing lasts: set TMPDIR to a folder on a disk",
+            "{} is on tmpfs, which is not durable; set TMPDIR to a directory on a disk",
             folder.display()
         );
-        Ok(Machine {
+        Ok(HostInfo {
             at: jiff::Timestamp::now().strftime("%-d %B %Y").to_string(),
             system: value("/etc/os-release", "PRETTY_NAME"),
             processor: value("/proc/cpuinfo", "model name"),
             processors: std::thread::available_parallelism()?.get(),
             disk,
-            seconds: options.span().as_secs(),
+            seconds: options.duration().as_secs(),
             rounds: options.rounds(),
         })
     }
 }
 
 pub struct Report {
-    machine: Machine,
-    /// Keeps every figure, whatever becomes of the run.
+    machine: HostInfo,
+    /// Receives each measurement immediately, so that it survives an aborted run.
     file: File,
-    rounds: Vec<Round>,
-    abouts: Vec<(&'static str, About)>,
+    rounds: Vec<ResultRow>,
+    infos: Vec<(&'static str, ProductInfo)>,
     missing: Vec<&'static str>,
     failed: Vec<(&'static str, String)>,
 }
 
 impl Report {
-    /// An empty one, which writes each round to this file.
+    /// Creates an empty report that writes each measurement to `path`.
     pub fn new(options: &Options, path: &Path) -> Result<Report> {
-        let machine = Machine::read(options)?;
+        let machine = HostInfo::read(options)?;
         let folder = path.parent().unwrap_or(path);
         let file = fs::create_dir_all(folder).and_then(|()| File::create(path));
         let mut file = file.with_context(|| format!("cannot write {}", path.display()))?;
@@ -122,20 +122,26 @@ impl Report {
             machine,
             file,
             rounds: Vec::new(),
-            abouts: Vec::new(),
+            infos: Vec::new(),
             missing: Vec::new(),
             failed: Vec::new(),
         })
     }
 
-    pub fn enter(&mut self, round: u32, entry: &Entry, work: Work, figure: Figure) -> Result<()> {
+    pub fn record(
+        &mut self,
+        round: u32,
+        entry: &Contender,
+        work: Benchmark,
+        figure: Measurement,
+    ) -> Result<()> {
         let product = entry.name;
         let shown = work.cell(&work.values(&figure));
         eprintln!(
             "round {round}, {product}, {}: {shown}",
             work.title(figure.tasks)
         );
-        let round = Round {
+        let round = ResultRow {
             round,
             product,
             work,
@@ -146,23 +152,28 @@ impl Report {
         Ok(())
     }
 
-    pub fn about(&mut self, entry: &Entry, about: About) {
-        if self.abouts.iter().all(|(name, _)| *name != entry.name) {
-            self.abouts.push((entry.name, about));
+    pub fn record_info(&mut self, entry: &Contender, info: ProductInfo) {
+        if self.infos.iter().all(|(name, _)| *name != entry.name) {
+            self.infos.push((entry.name, info));
         }
     }
 
-    pub fn missing(&mut self, entry: &Entry) {
-        eprintln!("{} is left out: it is not installed", entry.name);
+    pub fn record_missing(&mut self, entry: &Contender) {
+        eprintln!("skipping {}: not installed", entry.name);
         self.missing.push(entry.name);
     }
 
-    pub fn failed(&mut self, entry: &Entry, round: u32, why: &anyhow::Error) -> Result<()> {
-        let (product, why) = (entry.name, format!("{why:#}"));
-        eprintln!("round {round}, {product} fails, and is left out from here on: {why}");
-        let line = json!({ "round": round, "product": product, "failed": why });
+    pub fn record_failure(
+        &mut self,
+        entry: &Contender,
+        round: u32,
+        reason: &anyhow::Error,
+    ) -> Result<()> {
+        let (product, reason) = (entry.name, format!("{reason:#}"));
+        eprintln!("round {round}, {product} failed and is skipped from now on: {reason}");
+        let line = json!({ "round": round, "product": product, "failed": reason });
         writeln!(self.file, "{line}")?;
-        self.failed.push((product, why));
+        self.failed.push((product, reason));
         Ok(())
     }
 
@@ -170,15 +181,15 @@ impl Report {
         !self.failed.is_empty()
     }
 
-    /// Whether there is no use in another turn.
-    pub fn is_out(&self, entry: &Entry) -> bool {
+    /// Returns whether the product has failed or is not installed.
+    pub fn is_skipped(&self, entry: &Contender) -> bool {
         let failed = self.failed.iter().any(|(name, _)| *name == entry.name);
         failed || self.missing.contains(&entry.name)
     }
 
-    /// Prints what the page has, in Markdown.
+    /// Prints the results as Markdown.
     pub fn print(&self, options: &Options) {
-        let titles = COLUMNS.map(|work| work.title(options.herd()));
+        let titles = COLUMNS.map(|work| work.title(options.burst_size()));
         println!("| | {} |", titles.join(" | "));
         println!("|---{}|", "|---".repeat(COLUMNS.len()));
         for entry in &ALL {
@@ -188,16 +199,16 @@ impl Report {
             }
         }
         println!();
-        for (n, (name, About { version, settings })) in self.abouts.iter().enumerate() {
-            // Of several servers it is not said again.
-            if self.abouts[..n]
+        for (n, (name, ProductInfo { version, settings })) in self.infos.iter().enumerate() {
+            // Do not repeat identical settings for a replicated configuration.
+            if self.infos[..n]
                 .iter()
                 .all(|(_, about)| about.settings != *settings)
             {
                 println!("* {name} {version}: {settings}");
             }
         }
-        let Machine {
+        let HostInfo {
             at,
             system,
             processor,
@@ -215,13 +226,13 @@ impl Report {
         if !self.missing.is_empty() {
             println!("\nNot on this machine: {}.", self.missing.join(", "));
         }
-        for (name, why) in &self.failed {
-            println!("\n{name} has failed: {why}");
+        for (name, reason) in &self.failed {
+            println!("\n{name} failed: {reason}");
         }
     }
 
-    fn cell(&self, entry: &Entry, work: Work) -> String {
-        let of = |name: &str| {
+    fn cell(&self, entry: &Contender, work: Benchmark) -> String {
+        let results_of = |name: &str| {
             let name = name.to_owned();
             let rounds = self
                 .rounds
@@ -229,20 +240,23 @@ impl Report {
                 .filter(move |r| r.product == name && r.work == work);
             rounds.map(|r| (r.round, work.values(&r.figure)))
         };
-        let own: Vec<_> = of(entry.name).collect();
+        let own: Vec<_> = results_of(entry.name).collect();
         if own.is_empty() {
             let failed = self.failed.iter().any(|(name, _)| *name == entry.name);
             return if failed { "failed" } else { "–" }.into();
         }
         let cell = work.cell(&medians(own.iter().map(|(_, values)| values.clone())));
-        // Against horolog with as many nodes, in the same round: both met the same machine.
-        let beside = ALL.iter().find(|other| other.several == entry.several);
-        let beside: Vec<_> = beside
+        // Compare with the equally replicated horolog in the same round, under the same machine
+        // conditions.
+        let baseline = ALL
+            .iter()
+            .find(|other| other.replicated == entry.replicated);
+        let baseline: Vec<_> = baseline
             .into_iter()
-            .flat_map(|other| of(other.name))
+            .flat_map(|other| results_of(other.name))
             .collect();
         let ratios = own.iter().filter_map(|(round, values)| {
-            let (_, others) = beside.iter().find(|(other, _)| other == round)?;
+            let (_, others) = baseline.iter().find(|(other, _)| other == round)?;
             Some(
                 values
                     .iter()
@@ -251,7 +265,7 @@ impl Report {
                     .collect(),
             )
         });
-        let ratios: Vec<String> = medians(ratios).into_iter().map(short).collect();
+        let ratios: Vec<String> = medians(ratios).into_iter().map(format_rounded).collect();
         if ratios.is_empty() || entry.name.starts_with("horolog") {
             return cell;
         }
@@ -259,18 +273,21 @@ impl Report {
     }
 }
 
-impl Work {
-    fn title(self, herd: u64) -> String {
+impl Benchmark {
+    fn title(self, burst_size: u64) -> String {
         match self {
-            Work::Singles(connections) => format!("single submits, {connections} connections"),
-            Work::Batches => format!("batches of {BATCH}"),
-            Work::Late => format!("lateness at {}/s, p50 / p99", commas(RATE)),
-            Work::Herd => format!("{} due at one instant, until the last runs", commas(herd)),
+            Benchmark::Singles(connections) => format!("single submits, {connections} connections"),
+            Benchmark::Batches => format!("batches of {BATCH}"),
+            Benchmark::Late => format!("lateness at {}/s, p50 / p99", with_separators(RATE)),
+            Benchmark::Herd => format!(
+                "{} due at one instant, until the last runs",
+                with_separators(burst_size)
+            ),
         }
     }
 
-    /// What the table shows of a figure, in tasks a second, milliseconds or seconds.
-    fn values(self, figure: &Figure) -> Vec<f64> {
+    /// Returns the numbers that the table shows, in tasks per second, milliseconds or seconds.
+    fn values(self, figure: &Measurement) -> Vec<f64> {
         let late = |pick: fn(&Quantiles) -> u64| {
             figure
                 .latency
@@ -278,42 +295,42 @@ impl Work {
                 .map_or(f64::NAN, |late| pick(late) as f64 / 1e3)
         };
         match self {
-            Work::Singles(_) | Work::Batches => vec![figure.per_second],
-            Work::Late => vec![late(|q| q.p50_us), late(|q| q.p99_us)],
-            Work::Herd => vec![late(|q| q.max_us) / 1e3],
+            Benchmark::Singles(_) | Benchmark::Batches => vec![figure.per_second],
+            Benchmark::Late => vec![late(|q| q.p50_us), late(|q| q.p99_us)],
+            Benchmark::Herd => vec![late(|q| q.max_us) / 1e3],
         }
     }
 
     fn cell(self, values: &[f64]) -> String {
-        let values: Vec<String> = values.iter().copied().map(short).collect();
+        let values: Vec<String> = values.iter().copied().map(format_rounded).collect();
         let unit = match self {
-            Work::Singles(_) | Work::Batches => "/s",
-            Work::Late => " ms",
-            Work::Herd => " s",
+            Benchmark::Singles(_) | Benchmark::Batches => "/s",
+            Benchmark::Late => " ms",
+            Benchmark::Herd => " s",
         };
         format!("{}{unit}", values.join(" / "))
     }
 }
 
-/// The median of each place.
+/// Returns the median of each column of `rows`.
 fn medians(rows: impl Iterator<Item = Vec<f64>>) -> Vec<f64> {
     let rows: Vec<Vec<f64>> = rows.collect();
-    let places = rows.first().map_or(0, Vec::len);
-    let median = |place| {
-        let mut values: Vec<f64> = rows.iter().map(|row| row[place]).collect();
+    let columns = rows.first().map_or(0, Vec::len);
+    let median = |column| {
+        let mut values: Vec<f64> = rows.iter().map(|row| row[column]).collect();
         values.sort_by(f64::total_cmp);
         let middle = values.len() / 2;
         (values[middle] + values[(values.len() - 1) / 2]) / 2.0
     };
-    (0..places).map(median).collect()
+    (0..columns).map(median).collect()
 }
 
-/// Two digits that count; three from a hundred on.
-fn short(value: f64) -> String {
+/// Formats a value with about two significant digits, or three from 100 upwards.
+fn format_rounded(value: f64) -> String {
     match value {
         v if v >= 100.0 => {
             let step = 10_f64.powi(v.log10() as i32 - 2);
-            commas(((v / step).round() * step) as u64)
+            with_separators(((v / step).round() * step) as u64)
         }
         v if v >= 10.0 => format!("{v:.0}"),
         v if v >= 1.0 => format!("{v:.1}"),
@@ -321,10 +338,10 @@ fn short(value: f64) -> String {
     }
 }
 
-/// 1,234,567
-fn commas(number: u64) -> String {
+/// Formats a number with thousands separators: 1,234,567.
+fn with_separators(number: u64) -> String {
     match number {
         0..1_000 => number.to_string(),
-        _ => format!("{},{:03}", commas(number / 1_000), number % 1_000),
+        _ => format!("{},{:03}", with_separators(number / 1_000), number % 1_000),
     }
 }

@@ -1,23 +1,24 @@
-//! Request bodies, read without a server: for the fuzzer.
+//! Fuzz target for request body parsing. Runs without a server.
 
-use crate::api::base::body::parse;
-use crate::api::base::dto::Submission;
-use crate::api::old::dto::{OldName, OldTask};
-use crate::api::request::compat::Compat;
-use crate::api::tasks::patch::Patch;
+use crate::api::base::request_body::parse;
+use crate::api::base::task_request::Submission;
+use crate::api::legacy::task_format::{LegacyTask, LegacyTaskKey};
+use crate::api::request::legacy_settings::Compat;
+use crate::api::tasks::patch::TaskPatch;
 use crate::model::Spec;
 
-/// Reads some bytes as each of the bodies in turn. Whatever is taken reads back as the same.
-pub(crate) fn read_anything(bytes: &[u8]) {
+/// Parses `bytes` as each type of request body, and asserts that every accepted task survives an
+/// encode/decode round trip.
+pub(crate) fn fuzz_request_bodies(bytes: &[u8]) {
     let spec = parse::<Submission>(bytes)
         .ok()
         .and_then(|task| task.split().ok());
     let compat = Compat::default();
-    let old = compat
-        .parse::<OldTask>(bytes)
+    let legacy = compat
+        .parse::<LegacyTask>(bytes)
         .ok()
         .and_then(|task| task.split().ok());
-    for (when, spec) in spec.into_iter().chain(old) {
+    for (when, spec) in spec.into_iter().chain(legacy) {
         let encoded = spec.encode();
         assert_eq!(Spec::decode(&encoded).as_ref(), Ok(&spec));
         assert_eq!(
@@ -27,14 +28,14 @@ pub(crate) fn read_anything(bytes: &[u8]) {
         if let (Ok(()), Some(http)) = (spec.check(), spec.target.http()) {
             assert!(http.called_url().parse::<axum::http::Uri>().is_ok());
         }
-        let again = Spec::decode(&encoded).map(|spec| spec.content(when));
-        assert_eq!(again, Ok(spec.clone().content(when)));
-        if let Ok(patch) = parse::<Patch>(bytes) {
+        let decoded = Spec::decode(&encoded).map(|spec| spec.content(when));
+        assert_eq!(decoded, Ok(spec.clone().content(when)));
+        if let Ok(patch) = parse::<TaskPatch>(bytes) {
             let _ = patch.apply(&mut spec.clone());
         }
     }
-    if let Ok(patch) = parse::<Patch>(bytes) {
+    if let Ok(patch) = parse::<TaskPatch>(bytes) {
         let _ = (patch.when(), patch.touches_spec());
     }
-    let _ = compat.parse::<OldName>(bytes);
+    let _ = compat.parse::<LegacyTaskKey>(bytes);
 }

@@ -1,38 +1,38 @@
-//! The HTTP API: `/v1`, the old paths, health, metrics.
+//! The HTTP API: `/v1`, the legacy routes, health checks and metrics.
 //!
-//! A request passes these stations; each has its file:
-//!
-//! ```text
-//! serve (accept, time-outs) ─► access log ─► auth ─► route ─► body, params (400, 413, 415, 422)
-//!    ─► dto ─► model event ─► Cluster::decide ─► problem | view
-//! ```
-//!
-//! Handlers are thin: what can be wrong with a request is found before the cluster is asked, by
-//! pure functions with tests of their own.
-//!
-//! The files lie in rooms. Each uses only those above it in this list, which `tests/floors.rs` keeps:
+//! A request passes through these steps:
 //!
 //! ```text
-//! base/        bodies, parameters, problems; tasks as JSON, in and out
-//! serve/       the HTTP server: connections, their places, TLS, idleness
-//! request/     what every request meets: access log, credentials, an event's way into the log
-//! tasks/       one, many, lists, history, and `explain`, which turns a task's rows into sentences
-//! queues/      what workers fetch, and how it ends
-//! feed/        what happens, told to those who follow
-//! schedules/   their definitions, versions and ledger, and the audit
-//! operate/     members, shards, targets, applications, health, metrics
-//! old/         the old paths, which speak their envelope over the same events
+//! serve (accept, timeouts) ─► access log ─► auth ─► route ─► body, params (400, 413, 415, 422)
+//!    ─► DTO ─► model event ─► Cluster::decide ─► problem | view
 //! ```
 //!
-//! `routes.rs` names every handler, and `openapi.rs` completes their description.
+//! Handlers are thin. Requests are validated by pure, separately tested functions before anything
+//! is sent to the cluster.
+//!
+//! Each submodule may only depend on those above it in this list, which the layering test enforces:
+//!
+//! ```text
+//! base/        body and parameter parsing, error responses, JSON types for tasks
+//! serve/       the HTTP server: connections, connection limits, TLS, idle timeouts
+//! request/     shared request handling: access log, authentication, proposing events
+//! tasks/       single, batch and bulk operations, listing, history and `explain`
+//! queues/      queues, and the routes that workers use to lease and settle tasks
+//! feed/        the change feed
+//! schedules/   schedule definitions, versions, run history and audit
+//! admin/       membership, shards, targets, applications, health, metrics
+//! legacy/      the legacy routes: the same events in the legacy envelope
+//! ```
+//!
+//! `routes.rs` registers every handler, and `openapi.rs` completes the OpenAPI document.
 
+mod admin;
 mod base;
 mod feed;
 #[cfg(any(test, fuzzing))]
 mod fuzz;
-mod old;
+mod legacy;
 mod openapi;
-mod operate;
 mod queues;
 mod request;
 mod routes;
@@ -42,23 +42,23 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
-pub use base::merge::{Members, Part, merge};
+pub use admin::{bridges, metrics};
+pub use base::merge_patch::{MergeScope, RawObject, merge};
 pub use base::problem::{Kind, Problem};
 pub use feed::{FeedEvent, Filter as FeedFilter};
-pub use old::dto::{SEND, record as old_record, submission as old_submission};
-pub use operate::{bridges, metrics};
-pub use request::access::{AccessLog, AccessRotation, Unasked};
+pub use legacy::task_format::{SEND_METHOD, to_legacy_record, to_v1_submission};
+pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};
 pub use request::auth::is_loopback;
-pub use request::compat::{Compat, CompatStatus};
 pub use request::credential::Credential;
-pub(crate) use request::rights::MEMOS as TOKEN_MEMO_PREFIX;
+pub use request::legacy_settings::{Compat, CompatStatus};
+pub(crate) use request::permissions::MEMOS as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
-pub use request::{Api, CheckTarget, NewId, SeeTargets};
-pub use routes::{inner, router};
+pub use request::{Api, CheckTarget, ListTargets, NewId};
+pub use routes::{internal_router, router};
 pub use serve::tls::{ServerTls, ServerTlsFiles};
 pub use tasks::explain::explain;
-pub use tasks::history::events_told;
+pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;
 
 #[cfg(any(test, fuzzing))]
-pub(crate) use fuzz::read_anything;
+pub(crate) use fuzz::fuzz_request_bodies;

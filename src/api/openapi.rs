@@ -1,7 +1,8 @@
-//! The description of the API that the running server serves.
+//! Builds and serves the OpenAPI document.
 //!
-//! Handlers describe what is theirs alone. What follows from their path and method is added here: names in
-//! the path, parameters that mean the same everywhere, and the problems that any of them may answer.
+//! Handlers only describe what is specific to them. This module adds everything that follows from
+//! the route and method: path parameters, descriptions of common parameters, and common error
+//! responses.
 
 use axum::body::Body;
 use axum::http::header;
@@ -18,28 +19,32 @@ use utoipa::openapi::{
 use utoipa::{PartialSchema, ToSchema};
 
 use super::base::problem::{Kind, PROBLEM_JSON, ProblemView};
-use super::request::query::Queries;
+use super::request::query_validation::AllowedQueryParams;
 
-/// What a parameter means that does not say it itself.
-const PARAMETERS: [(&str, &str); 8] = [
-    ("app", "an application"),
-    ("id", "an id; that of a schedule is `group.name`"),
+/// Default descriptions for parameters that have none.
+const DEFAULT_PARAMETER_DESCRIPTIONS: [(&str, &str); 8] = [
+    ("app", "The application name"),
+    ("id", "The ID; a schedule's ID is `group.name`"),
     (
         "if-match",
-        "the version that is meant, as the `ETag` of an answer says it",
+        "The expected version, from the `ETag` header of an earlier response",
     ),
-    ("label.KEY", "only what has this value for the label KEY"),
-    ("limit", "1–1,000; 100 by default"),
-    ("cursor", "`next` of the answer before"),
+    (
+        "label.KEY",
+        "Only match items whose label KEY has this value",
+    ),
+    ("limit", "Page size, 1–1,000; 100 by default"),
+    ("cursor", "The `next` value of the previous response"),
     (
         "read",
-        "`local`: what this node knows, at once; it may be stale",
+        "`local`: read this node's state without waiting; the result may be stale. Reads are \
+         linearizable by default",
     ),
-    ("schedule", "only this schedule"),
+    ("schedule", "Only match this schedule"),
 ];
 
-/// What the paths below these may not find, or find changed.
-const NAMED: [(&str, Kind, Kind); 3] = [
+/// For each resource route prefix, its "not found" and "version mismatch" problems.
+const RESOURCE_PROBLEMS: [(&str, Kind, Kind); 3] = [
     ("/v1/tasks/{app}/{id}", Kind::UnknownTask, Kind::Changed),
     (
         "/v1/schedules/{id}",
@@ -53,10 +58,10 @@ const NAMED: [(&str, Kind, Kind); 3] = [
     ),
 ];
 
-/// The document as it is served. Each build of the program has one.
+/// The serialised document. Static, because it depends only on the build.
 static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
 
-/// Gives this document.
+/// Returns this OpenAPI document.
 #[utoipa::path(get, path = "/openapi.json", tag = "health",
     responses((status = 200, description = "An OpenAPI document", content_type = "application/json")))]
 pub async fn document() -> Response {
@@ -68,46 +73,49 @@ pub async fn document() -> Response {
         .into_response()
 }
 
-/// Has the document served.
+/// Sets the document served at `/openapi.json`. Only the first call has an effect.
 pub fn publish(document: &OpenApi) {
     DOCUMENT.get_or_init(|| document.to_json().unwrap_or_default().into());
 }
 
-/// Adds what the routes do not say themselves.
+/// Adds the API description, the security scheme, and common parameters and error responses.
 pub fn complete(document: &mut OpenApi) {
     document.info = InfoBuilder::new()
         .title("horolog")
         .version(env!("CARGO_PKG_VERSION"))
         .description(Some(
-            "An event-sourced scheduler for delayed tasks. Any node takes any request. Every answer \
-             to a write carries `Horolog-Index`. After 429 and 503 nothing has happened, and you can send \
-             the request again; after 504 the outcome is unknown: ask for it, or send the same again.",
+            "An event-sourced scheduler for delayed tasks. Any node accepts any request. Every \
+             response to a write includes the `Horolog-Index` header. After a 429 or 503 the \
+             request had no effect and is safe to retry. After a 504 the outcome is unknown: \
+             query it, or resend the identical request.",
         ))
         .build();
     let scheme = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
         .description(Some(
-            "the client token; on the internal paths the internal token, or else the cluster secret",
+            "The client token. Internal routes take the internal token or, if none is set, the \
+             cluster secret",
         ))
         .build();
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("bearer", SecurityScheme::Http(scheme));
     let problem = (ProblemView::name().into(), ProblemView::schema());
     components.schemas.extend([problem]);
-    let none: [&str; 0] = [];
+    let no_scopes: [&str; 0] = [];
     document.security = Some(vec![
-        SecurityRequirement::new("bearer", none),
+        SecurityRequirement::new("bearer", no_scopes),
         SecurityRequirement::default(),
     ]);
     for (method, path, operation) in operations(document) {
         add_parameters(path, operation);
-        add_answers(method, path, operation);
+        add_error_responses(method, path, operation);
     }
 }
 
-/// The query parameters of every operation that has any, or is refused others.
-pub fn queries(document: &mut OpenApi) -> Queries {
-    let mut queries = Queries::new();
+/// Returns the allowed query parameters of each operation that validates its query string: all of
+/// `/v1`, and any other that declares parameters.
+pub fn allowed_query_params(document: &mut OpenApi) -> AllowedQueryParams {
+    let mut queries = AllowedQueryParams::new();
     for (method, path, operation) in operations(document) {
         let query = parameters(operation).filter(|p| p.parameter_in == ParameterIn::Query);
         let names: Vec<_> = query
@@ -132,8 +140,8 @@ fn operations(
             ("DELETE", &mut item.delete),
         ];
         let path = path.as_str();
-        let there = methods.into_iter();
-        there.filter_map(move |(method, operation)| Some((method, path, operation.as_mut()?)))
+        let methods = methods.into_iter();
+        methods.filter_map(move |(method, operation)| Some((method, path, operation.as_mut()?)))
     })
 }
 
@@ -147,42 +155,44 @@ fn parameters(operation: &mut Operation) -> impl Iterator<Item = &mut Parameter>
 
 fn add_parameters(path: &str, operation: &mut Operation) {
     let names = path.split(['{', '}']).skip(1).step_by(2);
-    for (at, name) in names.enumerate() {
-        let known =
+    for (position, name) in names.enumerate() {
+        let is_declared =
             parameters(operation).any(|p| p.parameter_in == ParameterIn::Path && p.name == name);
-        if !known {
+        if !is_declared {
             let parameter = ParameterBuilder::new()
                 .name(name)
                 .parameter_in(ParameterIn::Path)
                 .required(Required::True)
                 .schema(Some(ObjectBuilder::new().schema_type(Type::String)));
             let all = operation.parameters.get_or_insert_default();
-            all.insert(at, RefOr::T(parameter.build()));
+            all.insert(position, RefOr::T(parameter.build()));
         }
     }
     for parameter in parameters(operation).filter(|p| p.description.is_none()) {
-        let known = PARAMETERS.iter().find(|(name, _)| *name == parameter.name);
-        parameter.description = known.map(|(_, meaning)| (*meaning).to_owned());
+        let default = DEFAULT_PARAMETER_DESCRIPTIONS
+            .iter()
+            .find(|(name, _)| *name == parameter.name);
+        parameter.description = default.map(|(_, description)| (*description).to_owned());
     }
 }
 
-fn add_answers(method: &str, path: &str, operation: &mut Operation) {
+fn add_error_responses(method: &str, path: &str, operation: &mut Operation) {
     let (has_body, checks_version) = (
         operation.request_body.is_some(),
         parameters(operation).any(|p| p.name == "if-match"),
     );
-    let answers = &mut operation.responses.responses;
+    let responses = &mut operation.responses.responses;
     if operation
         .tags
         .iter()
         .flatten()
         .any(|tag| tag == "old paths")
     {
-        if let Some(RefOr::T(well)) = answers.get_mut("200") {
-            let mut failed = well.clone();
-            well.description = "`code` is 0".to_owned();
-            failed.description = "`code` and `message` say what is wrong".to_owned();
-            answers.insert("4XX".to_owned(), RefOr::T(failed));
+        if let Some(RefOr::T(success)) = responses.get_mut("200") {
+            let mut failure = success.clone();
+            success.description = "`code` is 0".to_owned();
+            failure.description = "`code` and `message` describe the error".to_owned();
+            responses.insert("4XX".to_owned(), RefOr::T(failure));
         }
         return;
     }
@@ -196,25 +206,28 @@ fn add_answers(method: &str, path: &str, operation: &mut Operation) {
             kinds.extend([Kind::Overloaded, Kind::Outcome]);
         }
     }
-    for (_, unknown, changed) in NAMED.iter().filter(|(above, ..)| path.starts_with(above)) {
+    for (_, unknown, changed) in RESOURCE_PROBLEMS
+        .iter()
+        .filter(|(prefix, ..)| path.starts_with(prefix))
+    {
         kinds.push(*unknown);
         kinds.extend(checks_version.then_some(*changed));
     }
     for kind in kinds {
         let (status, _, title) = kind.parts();
-        let known = answers.entry(status.to_string());
-        known.or_insert_with(|| RefOr::T(problem(title)));
+        let entry = responses.entry(status.to_string());
+        entry.or_insert_with(|| RefOr::T(problem_response(title)));
     }
-    for (status, answer) in answers {
-        if let RefOr::T(answer) = answer
+    for (status, response) in responses {
+        if let RefOr::T(response) = response
             && status.starts_with(['4', '5'])
         {
-            answer.content = problem("").content;
+            response.content = problem_response("").content;
         }
     }
 }
 
-fn problem(description: &str) -> openapi::Response {
+fn problem_response(description: &str) -> openapi::Response {
     let schema = Ref::from_schema_name(ProblemView::name());
     let content = ContentBuilder::new().schema(Some(schema)).build();
     ResponseBuilder::new()

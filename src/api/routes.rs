@@ -1,5 +1,5 @@
-//! Every route, and the layers around them. Each comes with its description, so that the served
-//! document cannot forget one.
+//! The route table and its middleware. Routes are registered together with their OpenAPI
+//! description, so the served document cannot miss one.
 
 use axum::extract::{Request, State};
 use axum::http::Uri;
@@ -11,48 +11,56 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::admin::{
+    app_pause, backup, bridges, cluster_status, consistency_check, health, maintenance, membership,
+    sessions, shard_sets, signing_keys, target_status, tokens,
+};
 use super::base::problem::{Kind, Problem};
 use super::feed;
-use super::old::{self, paths};
+use super::legacy::{self, task_routes};
 use super::openapi;
-use super::operate::{
-    apps, backup, bridges, check, cluster, health, keys, lifecycle, members, sessions, shards,
-    targets, tokens,
-};
-use super::queues::{fetch, queue, settle, workers};
+use super::queues::{fetch, queue_management, settle, workers};
 use super::request::auth::Principal;
-use super::request::grant::Barrier;
-use super::request::query::{self, Queries};
-use super::request::{Api, access, auth};
-use super::schedules::{self, calendars, coming, fires, next, run, schedule};
-use super::tasks::{actions, batch, bulk, explain, history, late, list, mistakes, task};
+use super::request::query_validation::{self, AllowedQueryParams};
+use super::request::revocation::Barrier;
+use super::request::{Api, access_log, auth};
+use super::schedules::{
+    self, calendars, forecast, manual_run, run_history, schedule_crud, upcoming,
+};
+use super::tasks::{
+    batch_submit, bulk_action, error_groups, explain, history, lateness, list, run_and_complete,
+    task_crud,
+};
 
-/// The whole API as one service.
+/// Builds the router for the whole API.
 pub fn router(api: impl Into<Arc<Api>>) -> Router {
     let api = api.into();
-    let (routes, mut document) = documented();
-    let queries = Arc::new(openapi::queries(&mut document));
+    let (routes, mut document) = routes_with_openapi();
+    let queries = Arc::new(openapi::allowed_query_params(&mut document));
     openapi::publish(&document);
     routes
-        .fallback(no_route)
-        .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state((Arc::clone(&api), queries), around))
+        .fallback(route_not_found)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(from_fn_with_state((Arc::clone(&api), queries), middleware))
         .with_state(api)
 }
 
-/// What every request from outside meets before its handler, and the answer after it. One layer: each
-/// costs every request several allocations, and four were a sixth of what a submit takes.
-async fn around(
-    State((api, queries)): State<(Arc<Api>, Arc<Queries>)>,
+/// Middleware for external requests: access log, authentication, query validation and the legacy
+/// error envelope.
+///
+/// These share one layer because each layer costs several allocations per request; four layers took
+/// a sixth of the time of a submit.
+async fn middleware(
+    State((api, queries)): State<(Arc<Api>, Arc<AllowedQueryParams>)>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let asked = access::begin(&api, &request);
-    let old = paths::is_old(request.uri().path());
+    let log_entry = access_log::begin(&api, &request);
+    let is_legacy = task_routes::is_legacy_route(request.uri().path());
     let mut response = match auth::authenticate(&api, &mut request) {
         Ok((principal, grant)) => {
             let barrier = Barrier::for_route(request.method(), request.uri().path());
-            let handler = pin!(query::read(&queries, &mut request, next));
+            let handler = pin!(query_validation::validate(&queries, &mut request, next));
             let mut response = match grant {
                 Some(grant) => grant.guard(barrier, handler).await.into_response(),
                 None => handler.await,
@@ -62,19 +70,20 @@ async fn around(
         }
         Err(problem) => problem.into_response(),
     };
-    if old {
-        response = paths::envelope(&api, response);
+    if is_legacy {
+        response = task_routes::wrap_error(&api, response);
     }
-    access::end(&api, asked, &response);
+    access_log::end(&api, log_entry, &response);
     response
 }
 
-/// The same for a part of this process, whose requests the log has as those of `by`.
-pub fn inner(api: Arc<Api>, by: &str) -> Router {
-    let (routes, mut document) = documented();
-    let queries = Arc::new(openapi::queries(&mut document));
-    let read = |State(queries): State<Arc<Queries>>, mut request, next| async move {
-        query::read(&queries, &mut request, next).await
+/// Builds a router for in-process callers. It skips authentication and records `by` as the
+/// principal of every request.
+pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
+    let (routes, mut document) = routes_with_openapi();
+    let queries = Arc::new(openapi::allowed_query_params(&mut document));
+    let read = |State(queries): State<Arc<AllowedQueryParams>>, mut request, next| async move {
+        query_validation::validate(&queries, &mut request, next).await
     };
     routes
         .layer(from_fn_with_state(queries, read))
@@ -82,102 +91,110 @@ pub fn inner(api: Arc<Api>, by: &str) -> Router {
         .with_state(api)
 }
 
-/// The one route that remembers something.
-fn coming() -> OpenApiRouter<Arc<Api>> {
-    let remembered = Extension(Arc::<coming::Coming>::default());
+/// Builds the forecast route, the only route with a cache of its own.
+fn forecast_route() -> OpenApiRouter<Arc<Api>> {
+    let cache = Extension(Arc::<forecast::ForecastCache>::default());
     OpenApiRouter::new()
-        .routes(routes!(coming::forecast))
-        .layer(remembered)
+        .routes(routes!(forecast::forecast))
+        .layer(cache)
 }
 
-/// The routes with their description.
-pub(super) fn documented() -> (Router<Arc<Api>>, utoipa::openapi::OpenApi) {
+/// Returns all routes and their OpenAPI document.
+pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenApi) {
     let (routes, mut document) = OpenApiRouter::new()
-        .routes(routes!(task::submit, list::list))
-        .routes(routes!(task::read, task::cancel, task::change))
-        .routes(routes!(batch::batch))
-        .routes(routes!(bulk::bulk))
-        .routes(routes!(actions::run))
-        .routes(routes!(actions::done))
+        .routes(routes!(task_crud::submit, list::list))
+        .routes(routes!(
+            task_crud::read,
+            task_crud::cancel,
+            task_crud::update
+        ))
+        .routes(routes!(batch_submit::batch))
+        .routes(routes!(bulk_action::bulk))
+        .routes(routes!(run_and_complete::run))
+        .routes(routes!(run_and_complete::done))
         .routes(routes!(history::events))
         .routes(routes!(history::attempts))
         .routes(routes!(history::explanation))
-        .routes(routes!(explain::at::at))
+        .routes(routes!(explain::time_window::explain_at))
         .routes(routes!(list::stats))
-        .routes(routes!(late::late))
-        .routes(routes!(late::lateness))
-        .routes(routes!(mistakes::mistakes))
-        .merge(coming())
+        .routes(routes!(lateness::late))
+        .routes(routes!(lateness::lateness))
+        .routes(routes!(error_groups::list))
+        .merge(forecast_route())
         .routes(routes!(feed::feed))
-        .routes(routes!(cluster::status))
-        .routes(routes!(members::add))
-        .routes(routes!(members::remove))
-        .routes(routes!(members::replace))
-        .routes(routes!(members::lead))
-        .routes(routes!(members::drain))
-        .routes(routes!(lifecycle::run))
+        .routes(routes!(cluster_status::status))
+        .routes(routes!(membership::add))
+        .routes(routes!(membership::remove))
+        .routes(routes!(membership::replace))
+        .routes(routes!(membership::transfer_leadership))
+        .routes(routes!(membership::drain))
+        .routes(routes!(maintenance::run))
         .routes(routes!(backup::backup))
-        .routes(routes!(check::check))
-        .routes(routes!(shards::sets))
-        .routes(routes!(shards::set, shards::make, shards::remove))
-        .routes(routes!(shards::fill))
-        .routes(routes!(shards::pop))
-        .routes(routes!(apps::list))
-        .routes(routes!(apps::pause))
-        .routes(routes!(apps::resume))
-        .routes(routes!(keys::list, keys::make))
-        .routes(routes!(keys::end))
-        .routes(routes!(targets::list))
+        .routes(routes!(consistency_check::check))
+        .routes(routes!(shard_sets::list))
+        .routes(routes!(
+            shard_sets::get,
+            shard_sets::put,
+            shard_sets::remove
+        ))
+        .routes(routes!(shard_sets::fill))
+        .routes(routes!(shard_sets::pop))
+        .routes(routes!(app_pause::list))
+        .routes(routes!(app_pause::pause))
+        .routes(routes!(app_pause::resume))
+        .routes(routes!(signing_keys::list, signing_keys::create))
+        .routes(routes!(signing_keys::revoke))
+        .routes(routes!(target_status::list))
         .routes(routes!(fetch::fetch))
         .routes(routes!(settle::settle))
         .routes(routes!(workers::extend))
         .routes(routes!(workers::list))
-        .routes(routes!(workers::leave))
-        .routes(routes!(queue::list))
-        .routes(routes!(queue::read, queue::put))
-        .routes(routes!(queue::pause))
-        .routes(routes!(queue::resume))
+        .routes(routes!(workers::deregister))
+        .routes(routes!(queue_management::list))
+        .routes(routes!(queue_management::read, queue_management::put))
+        .routes(routes!(queue_management::pause))
+        .routes(routes!(queue_management::resume))
         .routes(routes!(bridges::list))
-        .routes(routes!(bridges::forget))
+        .routes(routes!(bridges::delete))
         .routes(routes!(bridges::pause))
         .routes(routes!(bridges::resume))
-        .routes(routes!(bridges::from))
-        .routes(routes!(tokens::list, tokens::make))
-        .routes(routes!(tokens::remove))
+        .routes(routes!(bridges::seek))
+        .routes(routes!(tokens::list, tokens::create))
+        .routes(routes!(tokens::revoke))
         .routes(routes!(tokens::me))
-        .routes(routes!(sessions::begin))
-        .routes(routes!(schedule::create, schedule::list))
+        .routes(routes!(sessions::create))
+        .routes(routes!(schedule_crud::create, schedule_crud::list))
         .routes(routes!(
-            schedule::read,
-            schedule::change,
+            schedule_crud::read,
+            schedule_crud::update,
             schedules::patch::patch,
-            schedule::delete
+            schedule_crud::delete
         ))
         .routes(routes!(schedules::bulk::bulk))
-        .routes(routes!(schedule::pause))
-        .routes(routes!(schedule::resume))
-        .routes(routes!(run::run))
-        .routes(routes!(run::backfill))
-        .routes(routes!(schedule::revert))
-        .routes(routes!(schedule::history))
-        .routes(routes!(fires::fires))
-        .routes(routes!(fires::runs))
-        .routes(routes!(fires::audit_ledger))
-        .routes(routes!(next::next))
-        .routes(routes!(next::crowds))
+        .routes(routes!(schedule_crud::pause))
+        .routes(routes!(schedule_crud::resume))
+        .routes(routes!(manual_run::run))
+        .routes(routes!(manual_run::backfill))
+        .routes(routes!(schedule_crud::revert))
+        .routes(routes!(schedule_crud::history))
+        .routes(routes!(run_history::list_occurrences))
+        .routes(routes!(run_history::list_runs))
+        .routes(routes!(run_history::audit_run_history))
+        .routes(routes!(upcoming::next))
+        .routes(routes!(upcoming::peaks))
         .routes(routes!(calendars::list))
         .routes(routes!(calendars::read, calendars::put, calendars::delete))
         .routes(routes!(calendars::history))
         .routes(routes!(calendars::revert))
-        .routes(routes!(paths::submit))
-        .routes(routes!(paths::inner_submit))
-        .routes(routes!(paths::uuid))
-        .routes(routes!(paths::task_done))
-        .routes(routes!(paths::inner_done))
-        .routes(routes!(paths::execute))
-        .routes(routes!(old::shards::create))
-        .routes(routes!(old::shards::fill))
-        .routes(routes!(old::shards::pop))
+        .routes(routes!(task_routes::submit))
+        .routes(routes!(task_routes::inner_submit))
+        .routes(routes!(task_routes::uuid))
+        .routes(routes!(task_routes::task_done))
+        .routes(routes!(task_routes::inner_done))
+        .routes(routes!(task_routes::execute))
+        .routes(routes!(legacy::shard_routes::create))
+        .routes(routes!(legacy::shard_routes::fill))
+        .routes(routes!(legacy::shard_routes::pop))
         .routes(routes!(health::livez))
         .routes(routes!(health::readyz))
         .routes(routes!(health::metrics))
@@ -187,17 +204,14 @@ pub(super) fn documented() -> (Router<Arc<Api>>, utoipa::openapi::OpenApi) {
     (routes, document)
 }
 
-async fn no_route(uri: Uri) -> Problem {
-    Problem::new(
-        Kind::NoRoute,
-        format!("this API has no path {}", uri.path()),
-    )
+async fn route_not_found(uri: Uri) -> Problem {
+    Problem::new(Kind::NoRoute, format!("no route matches {}", uri.path()))
 }
 
 /// The `Allow` header is added by the router.
-async fn wrong_method() -> Problem {
+async fn method_not_allowed() -> Problem {
     Problem::new(
         Kind::Method,
-        "the `Allow` header names the methods that this path has",
+        "the `Allow` header lists the methods that this route supports",
     )
 }

@@ -1,4 +1,4 @@
-//! The router without a cluster: bad input must be refused before anybody would be asked.
+//! Router tests without a cluster. Invalid input must be rejected before the cluster is contacted.
 
 use axum::Router;
 use axum::body::Body;
@@ -11,14 +11,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tower::ServiceExt;
 
-use super::base::{body, dto};
-use super::old::paths;
+use super::base::{request_body, task_request};
+use super::legacy::task_routes;
 use super::{AccessLog, Api, ApiSettings, Compat, CompatStatus, Credential, router, routes};
 use crate::model::{Clock, Time};
 
-struct Still;
+struct FixedClock;
 
-impl Clock for Still {
+impl Clock for FixedClock {
     fn wall(&self) -> Time {
         Time(1_000)
     }
@@ -33,7 +33,7 @@ impl Clock for Still {
 fn api(settings: ApiSettings) -> Api {
     Api {
         cluster: Arc::new(OnceLock::new()),
-        clock: Arc::new(Still),
+        clock: Arc::new(FixedClock),
         settings,
         metrics: Arc::new(Registry::default()),
         check_target: Arc::new(|http| match http.url.contains("169.254.") {
@@ -43,63 +43,63 @@ fn api(settings: ApiSettings) -> Api {
         new_id: Arc::new(|| "0190".into()),
         targets: Arc::new(Vec::new),
         keyring: Arc::default(),
-        leaving: Default::default(),
-        access: None,
+        shutdown: Default::default(),
+        access_log: None,
     }
 }
 
-/// A router that keeps an access log.
-pub fn logged(log: AccessLog) -> Router {
+/// Builds a router that writes to the given access log.
+pub fn router_with_access_log(log: AccessLog) -> Router {
     let mut api = api(ApiSettings::default());
-    api.access = Some(log);
+    api.access_log = Some(log);
     router(api)
 }
 
-fn plain() -> Router {
+fn default_router() -> Router {
     router(api(ApiSettings::default()))
 }
 
-struct Answer {
+struct TestResponse {
     status: u16,
     headers: axum::http::HeaderMap,
     text: String,
 }
 
-impl Answer {
+impl TestResponse {
     fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or(Value::Null)
     }
 }
 
-async fn call(router: &Router, request: Request<Body>) -> Answer {
+async fn call(router: &Router, request: Request<Body>) -> TestResponse {
     let response = router.clone().oneshot(request).await.unwrap();
     let (parts, body) = response.into_parts();
     let bytes = body.collect().await.unwrap().to_bytes();
-    Answer {
+    TestResponse {
         status: parts.status.as_u16(),
         headers: parts.headers,
         text: String::from_utf8_lossy(&bytes).into_owned(),
     }
 }
 
-async fn send(method: &str, path: &str, body: impl Into<Body>) -> Answer {
+async fn send(method: &str, path: &str, body: impl Into<Body>) -> TestResponse {
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header("content-type", "application/json")
         .body(body.into())
         .unwrap();
-    call(&plain(), request).await
+    call(&default_router(), request).await
 }
 
-const GOOD: &str =
+const VALID_TASK: &str =
     r#"{"app":"shop","id":"order-17","delay":"5s","target":{"http":{"url":"http://a/"}}}"#;
 
 #[tokio::test]
-async fn a_good_request_reaches_the_cluster() {
-    // There is none here: 503 means that nothing else was wrong.
+async fn valid_requests_reach_the_cluster() {
+    // There is no cluster, so a 503 means that the request passed validation.
     for (method, path, body) in [
-        ("POST", "/v1/tasks", GOOD),
+        ("POST", "/v1/tasks", VALID_TASK),
         ("GET", "/v1/tasks?app=shop&limit=5", ""),
         ("GET", "/v1/tasks/shop/order-17", ""),
         ("GET", "/v1/tasks/shop/order-17?read=local", ""),
@@ -147,14 +147,14 @@ async fn a_good_request_reaches_the_cluster() {
         ("GET", "/shard/pop?id=eu&shard=3&limit=5", ""),
         ("GET", "/readyz", ""),
     ] {
-        let answer = send(method, path, body).await;
-        assert_eq!(answer.status, 503, "{method} {path}: {}", answer.text);
-        assert_eq!(answer.headers["retry-after"], "1", "{method} {path}");
+        let response = send(method, path, body).await;
+        assert_eq!(response.status, 503, "{method} {path}: {}", response.text);
+        assert_eq!(response.headers["retry-after"], "1", "{method} {path}");
     }
 }
 
 #[tokio::test]
-async fn bad_input_is_refused_with_a_problem() {
+async fn invalid_input_returns_problem_json() {
     let deep = format!(r#"{{"app":{}1{}}}"#, "[".repeat(9_000), "]".repeat(9_000));
     let long = format!(
         r#"{{"app":"a","id":"{}","target":{{"http":{{"url":"http://a"}}}}}}"#,
@@ -169,7 +169,7 @@ async fn bad_input_is_refused_with_a_problem() {
         ("POST", "/v1/tasks", &long, 422),
         ("POST", "/v1/tasks", &url("ftp://a"), 422),
         ("POST", "/v1/tasks", &url("http://169.254.169.254/"), 422),
-        ("POST", "/v1/tasks?dry=1", GOOD, 422),
+        ("POST", "/v1/tasks?dry=1", VALID_TASK, 422),
         ("GET", "/v1/tasks?cursor=x", "", 422),
         ("GET", "/v1/tasks?limit=0", "", 422),
         ("GET", "/v1/tasks?limit=1001", "", 422),
@@ -185,64 +185,68 @@ async fn bad_input_is_refused_with_a_problem() {
         ("GET", "/v1/tasks/a/b/c/d", "", 404),
         ("PUT", "/v1/tasks/a/b", "", 405),
     ] {
-        let answer = send(method, path, body.to_owned()).await;
+        let response = send(method, path, body.to_owned()).await;
         assert_eq!(
-            answer.status, status,
+            response.status, status,
             "{method} {path} {:.80}: {}",
-            body, answer.text
+            body, response.text
         );
-        assert_eq!(answer.headers["content-type"], "application/problem+json");
-        assert_eq!(answer.json()["status"], status);
+        assert_eq!(response.headers["content-type"], "application/problem+json");
+        assert_eq!(response.json()["status"], status);
     }
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_text_are_refused() {
-    let answer = send("POST", "/v1/tasks", b"{\"app\":\"\xff\"}".to_vec()).await;
-    assert_eq!(answer.status, 400, "{}", answer.text);
+async fn rejects_invalid_utf8() {
+    let response = send("POST", "/v1/tasks", b"{\"app\":\"\xff\"}".to_vec()).await;
+    assert_eq!(response.status, 400, "{}", response.text);
 }
 
 #[tokio::test]
-async fn a_wrong_method_names_the_right_ones() {
-    let answer = send("PUT", "/v1/tasks/a/b", "").await;
-    let allow = answer.headers["allow"].to_str().unwrap();
+async fn wrong_method_returns_allow_header() {
+    let response = send("PUT", "/v1/tasks/a/b", "").await;
+    let allow = response.headers["allow"].to_str().unwrap();
     for method in ["GET", "DELETE", "PATCH"] {
         assert!(allow.contains(method), "{allow}");
     }
 }
 
 #[tokio::test]
-async fn a_wrong_content_type_is_refused() {
+async fn rejects_unsupported_content_type() {
     for path in ["/v1/tasks", "/v1/tasks/batch", "/submit"] {
         let request = Request::post(path).header("content-type", "text/plain");
-        let answer = call(&plain(), request.body(Body::from(GOOD)).unwrap()).await;
-        assert_eq!(answer.status, 415, "{path}");
+        let response = call(
+            &default_router(),
+            request.body(Body::from(VALID_TASK)).unwrap(),
+        )
+        .await;
+        assert_eq!(response.status, 415, "{path}");
     }
 }
 
 #[tokio::test]
-async fn too_large_is_413() {
-    let answer = send("POST", "/v1/tasks", vec![b' '; (1 << 20) + 1]).await;
-    assert_eq!(answer.status, 413);
+async fn oversized_body_returns_413() {
+    let response = send("POST", "/v1/tasks", vec![b' '; (1 << 20) + 1]).await;
+    assert_eq!(response.status, 413);
 }
 
 #[tokio::test]
-async fn old_paths_keep_their_envelope() {
-    let answer = send("GET", "/uuid", "").await;
+async fn legacy_routes_use_envelope() {
+    let response = send("GET", "/uuid", "").await;
     assert_eq!(
-        (answer.status, answer.json()["code"].as_u64()),
+        (response.status, response.json()["code"].as_u64()),
         (200, Some(0))
     );
-    assert_eq!(answer.json()["data"]["uuid"], "0190");
+    assert_eq!(response.json()["data"]["uuid"], "0190");
     for (method, path, body, status) in [
         ("POST", "/submit", "{", 400),
         ("POST", "/submit", "{}", 422),
         ("GET", "/submit", "", 405),
         ("POST", "/done", r#"{"appId":"a"}"#, 422),
     ] {
-        let answer = send(method, path, body).await;
-        let json = answer.json();
-        assert_eq!(answer.status, status, "{path} {body}");
+        let response = send(method, path, body).await;
+        let json = response.json();
+        assert_eq!(response.status, status, "{path} {body}");
         assert_eq!(
             (&json["code"], &json["success"]),
             (&status.into(), &false.into())
@@ -252,7 +256,7 @@ async fn old_paths_keep_their_envelope() {
 }
 
 #[tokio::test]
-async fn the_old_status_and_names_are_settings() {
+async fn legacy_status_and_field_names_are_configurable() {
     let settings = ApiSettings {
         compat: Compat {
             status: CompatStatus::Always200,
@@ -262,20 +266,20 @@ async fn the_old_status_and_names_are_settings() {
         ..ApiSettings::default()
     };
     let request = Request::post("/submit").body(Body::from("{}")).unwrap();
-    let answer = call(&router(api(settings)), request).await;
+    let response = call(&router(api(settings)), request).await;
     assert_eq!(
-        (answer.status, answer.json()["errno"].as_u64()),
+        (response.status, response.json()["errno"].as_u64()),
         (200, Some(422))
     );
 }
 
 #[tokio::test]
-async fn a_batch_answers_line_by_line() {
-    let body = format!("{GOOD}\nnonsense\n\n{{}}\n{GOOD}");
+async fn batch_returns_one_result_per_line() {
+    let body = format!("{VALID_TASK}\nnonsense\n\n{{}}\n{VALID_TASK}");
     let request = Request::post("/v1/tasks/batch").header("content-type", "application/x-ndjson");
-    let answer = call(&plain(), request.body(Body::from(body)).unwrap()).await;
-    assert_eq!(answer.status, 200);
-    let lines: Vec<Value> = answer
+    let response = call(&default_router(), request.body(Body::from(body)).unwrap()).await;
+    assert_eq!(response.status, 200);
+    let lines: Vec<Value> = response
         .text
         .lines()
         .map(|l| serde_json::from_str(l).unwrap())
@@ -289,7 +293,7 @@ async fn a_batch_answers_line_by_line() {
 }
 
 #[tokio::test]
-async fn credentials_are_demanded() {
+async fn requires_token_when_configured() {
     let settings = ApiSettings {
         token: Some(Credential::new("t")),
         ..ApiSettings::default()
@@ -301,64 +305,64 @@ async fn credentials_are_demanded() {
     };
     assert_eq!(call(&router, get("/livez", "")).await.status, 200);
     assert_eq!(call(&router, get("/openapi.json", "t")).await.status, 200);
-    let refused = call(&router, get("/metrics", "x")).await;
-    assert_eq!(refused.status, 401);
-    assert_eq!(refused.headers["www-authenticate"], "Bearer");
+    let rejected = call(&router, get("/metrics", "x")).await;
+    assert_eq!(rejected.status, 401);
+    assert_eq!(rejected.headers["www-authenticate"], "Bearer");
     assert_eq!(call(&router, get("/nowhere", "x")).await.status, 401);
     assert_eq!(call(&router, get("/uuid", "x")).await.json()["code"], 401);
 }
 
 #[tokio::test]
-async fn pages_of_other_sites_cannot_write() {
+async fn rejects_cross_site_writes() {
     let request = Request::post("/v1/tasks/a/b/run").header("sec-fetch-site", "cross-site");
-    let answer = call(&plain(), request.body(Body::empty()).unwrap()).await;
-    assert_eq!(answer.status, 403);
-    // An image on such a page would hand a shard out.
+    let response = call(&default_router(), request.body(Body::empty()).unwrap()).await;
+    assert_eq!(response.status, 403);
+    // Otherwise an image on a cross-site page could pop a shard.
     let request = Request::get("/shard/pop?id=a").header("sec-fetch-site", "cross-site");
-    let answer = call(&plain(), request.body(Body::empty()).unwrap()).await;
-    assert_eq!(answer.status, 403);
+    let response = call(&default_router(), request.body(Body::empty()).unwrap()).await;
+    assert_eq!(response.status, 403);
 }
 
 #[tokio::test]
-async fn a_name_that_was_pointed_here_is_not_this_node() {
-    let ask = async |settings: ApiSettings, path: &str, token: &str| {
+async fn rejects_dns_rebinding_host() {
+    let status_for = async |settings: ApiSettings, path: &str, token: &str| {
         let request = Request::get(path).header("host", "evil.example:7400");
         let request = request.header("authorization", format!("Bearer {token}"));
         let request = request.body(Body::empty()).unwrap();
         call(&router(api(settings)), request).await.status
     };
-    let plain = ApiSettings::default;
+    let defaults = ApiSettings::default;
     let listed = ApiSettings {
         hosts: vec!["evil.example".into()],
-        ..plain()
+        ..defaults()
     };
-    let guarded = ApiSettings {
+    let with_token = ApiSettings {
         token: Some(Credential::new("t")),
-        ..plain()
+        ..defaults()
     };
-    assert_eq!(ask(plain(), "/openapi.json", "").await, 403);
-    assert_eq!(ask(plain(), "/livez", "").await, 200);
-    assert_eq!(ask(listed, "/openapi.json", "").await, 200);
-    assert_eq!(ask(guarded, "/openapi.json", "t").await, 200);
+    assert_eq!(status_for(defaults(), "/openapi.json", "").await, 403);
+    assert_eq!(status_for(defaults(), "/livez", "").await, 200);
+    assert_eq!(status_for(listed, "/openapi.json", "").await, 200);
+    assert_eq!(status_for(with_token, "/openapi.json", "t").await, 200);
 }
 
-/// What generators of clients name their functions by.
+/// Client generators derive function names from operation IDs.
 #[test]
 fn operation_ids_are_unique() {
-    let (_, document) = routes::documented();
+    let (_, document) = routes::routes_with_openapi();
     let document: Value = serde_json::from_str(&document.to_json().unwrap()).unwrap();
     let items = document["paths"].as_object().unwrap().values();
     let operations = items.flat_map(|item| item.as_object().unwrap().values());
     let mut seen = std::collections::BTreeSet::new();
     for operation in operations {
         let id = operation["operationId"].as_str().unwrap();
-        assert!(seen.insert(id.to_owned()), "{id} is there twice");
+        assert!(seen.insert(id.to_owned()), "duplicate operation ID {id}");
     }
 }
 
-/// The document's operations, as (method, path).
+/// Returns the (method, path) of every operation in the OpenAPI document.
 fn operations() -> Vec<(String, String)> {
-    let (_, document) = routes::documented();
+    let (_, document) = routes::routes_with_openapi();
     let document: Value = serde_json::from_str(&document.to_json().unwrap()).unwrap();
     let paths = document["paths"].as_object().unwrap();
     let mut operations = Vec::new();
@@ -371,66 +375,66 @@ fn operations() -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn every_described_operation_exists() {
+async fn every_documented_operation_is_routed() {
     let operations = operations();
     assert_eq!(operations.len(), 98);
     for (method, path) in operations {
         let path = path.replace("{app}", "a").replace("{id}", "b");
         let path = path.replace("{name}", "c");
         let path = path.replace("{duty}", "load");
-        let answer = send(&method, &path, "").await;
+        let response = send(&method, &path, "").await;
         assert!(
-            ![404, 405].contains(&answer.status),
+            ![404, 405].contains(&response.status),
             "{method} {path}: {}",
-            answer.status
+            response.status
         );
     }
 }
 
 #[test]
-fn every_route_is_described() {
-    // A route that is added past the description would have to name itself here.
+fn every_route_is_documented() {
+    // A route can only bypass the OpenAPI document through one of these calls.
     let source = include_str!("routes.rs");
     assert!(!source.contains(".route(") && !source.contains(".nest("));
     let described = operations();
-    for path in paths::PATHS {
+    for path in task_routes::LEGACY_ROUTES {
         assert!(described.iter().any(|(_, known)| known == path), "{path}");
     }
 }
 
 #[tokio::test]
-async fn references_of_the_document_resolve() {
-    let answer = send("GET", "/openapi.json", "").await;
-    let document = answer.json();
-    let mut open = vec![&document];
-    while let Some(value) = open.pop() {
+async fn openapi_references_resolve() {
+    let response = send("GET", "/openapi.json", "").await;
+    let document = response.json();
+    let mut pending = vec![&document];
+    while let Some(value) = pending.pop() {
         if let Some(reference) = value.get("$ref").and_then(Value::as_str) {
             let pointer = reference.trim_start_matches('#');
             assert!(document.pointer(pointer).is_some(), "{reference}");
         }
         match value {
-            Value::Array(items) => open.extend(items),
-            Value::Object(members) => open.extend(members.values()),
+            Value::Array(items) => pending.extend(items),
+            Value::Object(fields) => pending.extend(fields.values()),
             _ => {}
         }
     }
 }
 
 #[test]
-fn examples_of_the_contract_are_read() {
+fn parses_documented_examples() {
     for text in [
-        GOOD,
+        VALID_TASK,
         r#"{"app":"a","due_at":"2026-01-01T00:00:00Z","target":{"http":{"url":"http://a","body":null}}}"#,
         r#"{"app":"a","due_at":1767225600000,"target":{"http":{"url":"http://a","body":[1,{"b":2}]}},
             "retry":{"backoff":{"list":["1s","1m","1h"]}},"labels":{}}"#,
     ] {
-        let submission: dto::Submission = body::parse(text.as_bytes()).unwrap();
+        let submission: task_request::Submission = request_body::parse(text.as_bytes()).unwrap();
         let (_, spec) = submission.split().unwrap();
         assert_eq!(spec.check(), Ok(()));
     }
 }
 
-/// Bits of JSON, of paths and of nonsense, in any order.
+/// Generates random concatenations of JSON fragments and garbage.
 fn fragment() -> impl Strategy<Value = String> {
     let known = prop::sample::select(vec![
         "{",
@@ -454,8 +458,8 @@ fn fragment() -> impl Strategy<Value = String> {
         "\"labels\":{}",
         "}\n",
     ]);
-    let bits = prop_oneof![3 => known.prop_map(str::to_owned), 1 => ".{0,12}"];
-    prop::collection::vec(bits, 0..12).prop_map(|bits| bits.concat())
+    let fragments = prop_oneof![3 => known.prop_map(str::to_owned), 1 => ".{0,12}"];
+    prop::collection::vec(fragments, 0..12).prop_map(|fragments| fragments.concat())
 }
 
 fn path() -> impl Strategy<Value = String> {
@@ -484,24 +488,24 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn no_request_breaks_the_router(
+    fn random_requests_never_cause_server_errors(
         method in prop::sample::select(vec!["GET", "POST", "PATCH", "DELETE", "PUT", "OPTIONS"]),
         path in path(),
         body in fragment(),
     ) {
         static ROUTER: OnceLock<Router> = OnceLock::new();
-        let router = ROUTER.get_or_init(plain);
+        let router = ROUTER.get_or_init(default_router);
         let Ok(request) = Request::builder().method(method).uri(&path).body(Body::from(body)) else {
             return Ok(());
         };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let answer = runtime.block_on(call(router, request));
-        // 503 is the cluster that is not there; nothing else may be the server's fault.
-        let fine = answer.status < 500 || answer.status == StatusCode::SERVICE_UNAVAILABLE;
-        prop_assert!(fine, "{} {}: {} {}", method, path, answer.status, answer.text);
-        if (400..500).contains(&answer.status) {
-            let json = answer.json();
-            prop_assert!(json["status"] == answer.status || json["code"] == answer.status, "{}", answer.text);
+        let response = runtime.block_on(call(router, request));
+        // 503 comes from the missing cluster; any other 5xx is a bug.
+        let is_expected = response.status < 500 || response.status == StatusCode::SERVICE_UNAVAILABLE;
+        prop_assert!(is_expected, "{} {}: {} {}", method, path, response.status, response.text);
+        if (400..500).contains(&response.status) {
+            let json = response.json();
+            prop_assert!(json["status"] == response.status || json["code"] == response.status, "{}", response.text);
         }
     }
 }

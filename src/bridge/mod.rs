@@ -1,47 +1,49 @@
-//! Bridges to other systems: sources, whose records become tasks, and sinks, which are told what
-//! happens.
+//! Bridges (connectors) to Kafka, Redis and SQL databases. A source turns records into tasks, and a
+//! sink publishes the change feed.
 //!
 //! ```text
-//! record ─► template ─► POST /v1/tasks/batch, within this process ─► place noted in the log ─► committed there
-//! change feed ─► filter ─► sent and confirmed there ─► place noted in the log
+//! source: record ─► template ─► in-process POST /v1/tasks/batch ─► offset saved in the log ─► upstream commit
+//! sink:   change feed ─► filter ─► send and await confirmation ─► offset saved in the log
 //! ```
 //!
-//! Every node has the same bridges in its settings. Each of them runs on one node, the owner of the
-//! shard into which its name falls, and moves with that shard. Where it stands is a memo of the cluster
-//! (`standing.rs`): who takes a bridge over writes his name there, and from then on whoever ran it
-//! before can note nothing any more, and ends. So nothing is lost, and what was under way is repeated:
-//! as the same submit, or as an event with the same id.
+//! Every node has the same bridges in its settings. A bridge runs on the owner of the shard that
+//! its name hashes to, and moves with that shard. Its offsets are kept in a memo (`claim.rs`). A
+//! new owner first writes that memo by compare-and-swap, which fences the previous owner: that
+//! node's next write fails and it stops.
 //!
-//! Tasks can also be handed to another system at their instant, in the place of a call: `targets.rs`.
+//! Delivery is at least once. Work in flight is repeated as the same idempotent submit, or as an
+//! event with the same id.
 //!
-//! `settings.rs` has what can be said of them, `template.rs` how a record becomes a submit, `source.rs`
-//! and `sink.rs` the work that all of them share. Each system is a feature of the build.
+//! A topic or list can also be a task's target instead of an HTTP endpoint; see `task_targets.rs`.
+//!
+//! `settings.rs` has the configuration and `template.rs` maps records to submits. `source.rs` and
+//! `sink.rs` have the loops that all systems share. Each system is a Cargo feature.
 
-// A build with some of the systems uses a part of what they share, and one without any uses nothing of it.
+// A build without all three features leaves some of the shared code unused.
 #![cfg_attr(
     not(all(feature = "kafka", feature = "redis", feature = "sql")),
     allow(dead_code, unused_imports, unused_variables, unreachable_code)
 )]
 
-mod check;
+mod claim;
 #[cfg(feature = "kafka")]
 mod kafka;
+mod preflight;
 #[cfg(feature = "redis")]
 mod redis;
-mod run;
 pub mod settings;
 mod sink;
 mod source;
 #[cfg(feature = "sql")]
 pub mod sql;
-mod standing;
-mod targets;
+mod supervisor;
+mod task_targets;
 mod template;
 
-pub use run::{Bridges, Context};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
-pub use targets::add_targets;
-pub use template::{Asked, Record, Records, to_id_within};
+pub use supervisor::{BridgeContext, Bridges};
+pub use task_targets::add_targets;
+pub use template::{RecordAction, Records, SourceRecord, to_id_within};
 
-/// Who asks for what records ask for, as the log has it.
-pub const BY: &str = "bridge";
+/// The actor that the log records for a bridge's requests.
+pub const BRIDGE_ACTOR: &str = "bridge";

@@ -1,4 +1,4 @@
-//! What a file of settings says of bridges.
+//! Configuration of sources, sinks and targets in the settings file.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use super::template::{Format, Records};
 use crate::api::FeedFilter;
 use crate::model::Span;
 
-/// What the settings of a client library may hold.
+/// Settings that are passed through to a client library.
 pub type Client = BTreeMap<String, Value>;
 
-/// A value that may be a password, and shows in no log.
+/// A setting that may be a secret. It is redacted when logged or serialised.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub enum Value {
@@ -43,15 +43,15 @@ impl Serialize for Value {
     }
 }
 
-/// The end of the name of a setting whose value lies in a file.
-const IN_A_FILE: &str = "_file";
+/// Suffix of a setting whose value is read from a file.
+const FILE_SUFFIX: &str = "_file";
 
-/// The settings of a client library, those that lie in files included: `"sasl.password_file"`.
+/// Resolves client library settings, reading those such as `"sasl.password_file"` from their files.
 ///
 /// # Errors
 /// A file cannot be read.
 pub fn client(settings: &Client) -> Result<Vec<(String, String)>, String> {
-    let one = |(name, value): (&String, &Value)| match name.strip_suffix(IN_A_FILE) {
+    let one = |(name, value): (&String, &Value)| match name.strip_suffix(FILE_SUFFIX) {
         None => Ok((name.clone(), value.to_string())),
         Some(name) => {
             let path = PathBuf::from(value.to_string());
@@ -63,7 +63,7 @@ pub fn client(settings: &Client) -> Result<Vec<(String, String)>, String> {
     settings.iter().map(one).collect()
 }
 
-/// Where records come from, and what becomes of them.
+/// A source bridge: where it reads records, and how it turns them into tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "toml::Table", into = "toml::Table")]
 pub struct SourceSettings {
@@ -71,7 +71,7 @@ pub struct SourceSettings {
     pub records: Records,
 }
 
-/// A system whose records become tasks.
+/// The external system that a source reads from.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 pub enum Origin {
@@ -82,7 +82,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// As `type` names it.
+    /// Returns the value of the `type` setting.
     pub fn name(&self) -> &'static str {
         match self {
             Origin::Kafka(_) => "kafka",
@@ -93,7 +93,7 @@ impl Origin {
     }
 }
 
-/// Where events go, and which.
+/// A sink bridge: which events it publishes, and where.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "toml::Table", into = "toml::Table")]
 pub struct SinkSettings {
@@ -101,7 +101,7 @@ pub struct SinkSettings {
     pub events: Events,
 }
 
-/// A system that is told what happens.
+/// The external system that a sink writes to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 pub enum Destination {
@@ -112,7 +112,7 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// As `type` names it.
+    /// Returns the value of the `type` setting.
     pub fn name(&self) -> &'static str {
         match self {
             Destination::Kafka(_) => "kafka",
@@ -122,31 +122,31 @@ impl Destination {
         }
     }
 
-    /// Whether it holds a copy of every task.
-    fn copies(&self) -> bool {
+    /// Returns whether the destination mirrors all tasks instead of receiving a stream of events.
+    fn mirrors_tasks(&self) -> bool {
         matches!(self, Destination::RedisStages(_) | Destination::SqlTable(_))
     }
 }
 
-/// What this binary has bridges to.
-const BUILT: &[(&str, bool)] = &[
+/// Each bridge feature, and whether this build includes it.
+const FEATURES: &[(&str, bool)] = &[
     ("kafka", cfg!(feature = "kafka")),
     ("redis", cfg!(feature = "redis")),
     ("sql", cfg!(feature = "sql")),
 ];
 
-/// Whether this binary has a bridge of this type.
-fn is_built(name: &str) -> Result<(), String> {
+/// Checks that this build supports a bridge type.
+fn require_feature(name: &str) -> Result<(), String> {
     let feature = name.split('-').next().unwrap_or(name);
-    match BUILT.iter().find(|(built, _)| *built == feature) {
+    match FEATURES.iter().find(|(built, _)| *built == feature) {
         Some((_, true)) => Ok(()),
         _ => Err(format!(
-            "type = {name:?}: this binary was built without it; build it with --features {feature}"
+            "type = {name:?} is not supported by this build; rebuild with --features {feature}"
         )),
     }
 }
 
-/// A system to which tasks are handed at their instant.
+/// An external system that receives a task's parameters when the task is due.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "toml::Table", tag = "type", rename_all = "kebab-case")]
 pub enum TargetSettings {
@@ -154,10 +154,10 @@ pub enum TargetSettings {
     RedisList(RedisTarget),
 }
 
-/// The same as it is written.
+/// Deserialisation helper for `TargetSettings`, before the feature check.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-enum Written {
+enum RawTargetSettings {
     Kafka(KafkaTopic),
     RedisList(RedisTarget),
 }
@@ -166,15 +166,15 @@ impl TryFrom<toml::Table> for TargetSettings {
     type Error = String;
 
     fn try_from(table: toml::Table) -> Result<TargetSettings, String> {
-        let (name, target) = match rest(table)? {
-            Written::Kafka(topic) => ("kafka", TargetSettings::Kafka(topic)),
-            Written::RedisList(list) => ("redis", TargetSettings::RedisList(list)),
+        let (name, target) = match parse_table(table)? {
+            RawTargetSettings::Kafka(topic) => ("kafka", TargetSettings::Kafka(topic)),
+            RawTargetSettings::RedisList(list) => ("redis", TargetSettings::RedisList(list)),
         };
-        is_built(name).map(|()| target)
+        require_feature(name).map(|()| target)
     }
 }
 
-/// A list to which messages are pushed.
+/// A Redis list that due tasks are pushed to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisTarget {
@@ -182,7 +182,7 @@ pub struct RedisTarget {
     pub list: String,
 }
 
-/// Where something begins that has never run.
+/// The initial position of a bridge that has no saved offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Begin {
@@ -191,17 +191,18 @@ pub enum Begin {
     Newest,
 }
 
+/// Kafka topics whose records become tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KafkaTopics {
     pub brokers: Vec<String>,
     pub topics: Vec<String>,
-    /// The consumer group under which offsets are committed, for others to see.
+    /// The consumer group under which offsets are committed, for monitoring tools.
     #[serde(default = "group")]
     pub group: String,
     #[serde(default)]
     pub begin: Begin,
-    /// Where records go that are no tasks; by default the first topic with `.rejected` behind it.
+    /// The topic for rejected records. Defaults to the first topic plus `.rejected`.
     pub dead_letters: Option<String>,
     #[serde(default)]
     pub client: Client,
@@ -211,34 +212,36 @@ fn group() -> String {
     "horolog".to_owned()
 }
 
+/// A Kafka topic that a sink or target writes to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KafkaTopic {
     pub brokers: Vec<String>,
     pub topic: String,
-    /// CloudEvents, or tasks in the old form.
+    /// Whether to write CloudEvents or tasks in the legacy format.
     #[serde(default)]
     pub format: Format,
     #[serde(default)]
     pub client: Client,
 }
 
-/// A server of Redis, or several of a cluster: `redis://` or `rediss://`, with a password if need be.
+/// One Redis server, or several nodes of a cluster, as `redis://` or `rediss://` URLs that may
+/// contain a password.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisServers {
     pub servers: Vec<Value>,
-    /// Holds the password, if the addresses do not.
+    /// A file with the password, if the URLs have none.
     pub password_file: Option<PathBuf>,
 }
 
-/// A list that others push messages to.
+/// A Redis list whose messages become tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisList {
     pub redis: RedisServers,
     pub list: String,
-    /// Where messages go that are no tasks; by default the list with `:rejected` behind it.
+    /// The list for rejected messages. Defaults to the list's name plus `:rejected`.
     pub dead_letters: Option<String>,
 }
 
@@ -252,21 +255,21 @@ pub struct RedisStream {
     pub group: String,
     #[serde(default)]
     pub begin: Begin,
-    /// As of a list; here it is a stream as well.
+    /// The stream for rejected entries. Defaults to the stream's name plus `:rejected`.
     pub dead_letters: Option<String>,
 }
 
-/// A key for each task, with the number of its old stage.
+/// Mirrors each task's legacy stage number to a Redis key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisStages {
     pub redis: RedisServers,
     /// Keys are `PREFIX:APP:ID`.
     pub prefix: String,
-    /// Waiting tasks have the stage of those that are being called: the old consumer leaves them alone.
+    /// Reports scheduled tasks as triggered, so that the legacy consumer skips them.
     #[serde(default)]
     pub claim: bool,
-    /// How long a key stays after the end of its task, or after it is due.
+    /// How long a key is kept after the task's due time or its last change, whichever is later.
     #[serde(default = "week")]
     pub ttl: Span,
 }
@@ -275,13 +278,13 @@ fn week() -> Span {
     Span::days(7)
 }
 
-/// A stream that is told what happens.
+/// A Redis stream that receives change-feed events.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisEvents {
     pub redis: RedisServers,
     pub stream: String,
-    /// About so many entries are kept.
+    /// Approximate maximum length of the stream.
     #[serde(default = "kept")]
     pub max_entries: u64,
 }
@@ -295,27 +298,27 @@ fn kept() -> u64 {
 #[serde(deny_unknown_fields)]
 pub struct Database {
     pub url: Option<Value>,
-    /// Holds the URL, with its password.
+    /// A file with the URL, including its password.
     pub url_file: Option<PathBuf>,
 }
 
-/// A table into which applications write what is to become tasks, with their own data.
+/// An outbox table. Applications insert tasks in the same transaction as their own data.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SqlOutbox {
     pub database: Database,
     pub table: String,
-    /// The column that tells rows apart, and orders them.
+    /// The column that identifies and orders the rows.
     #[serde(default = "id")]
     pub id: String,
     /// The column with the record, as JSON.
     #[serde(default = "payload")]
     pub payload: String,
-    /// The column that is `$key`.
+    /// The column that templates refer to as `$key`.
     pub key: Option<String>,
-    /// Where rows go that are no tasks; by default the table with `_rejected` behind it.
+    /// The table for rejected rows. Defaults to the table's name plus `_rejected`.
     pub dead_letters: Option<String>,
-    /// How often an empty table is looked at.
+    /// The polling interval while the table is empty.
     #[serde(default = "second")]
     pub every: Span,
 }
@@ -332,14 +335,14 @@ fn second() -> Span {
     Span::seconds(1)
 }
 
-/// A table with a row for each task.
+/// A table that mirrors every task as a row.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SqlTable {
     pub database: Database,
     #[serde(default = "tasks")]
     pub table: String,
-    /// Other names for its columns: `app_id = "app"`.
+    /// Column name overrides, such as `app_id = "app"`.
     #[serde(default)]
     pub columns: BTreeMap<String, String>,
 }
@@ -348,42 +351,44 @@ fn tasks() -> String {
     "horolog_tasks".to_owned()
 }
 
-/// Which events a sink is told of.
+/// Selects the events that a sink publishes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Events {
     pub app: Option<String>,
     pub kinds: Option<Vec<String>>,
     pub labels: BTreeMap<String, String>,
-    /// With the whole task.
+    /// Whether events include the full task.
     pub payload: bool,
     pub begin: Option<Begin>,
 }
 
 impl Events {
+    /// Builds the change-feed filter.
+    ///
     /// # Errors
-    /// There is no such kind of event.
+    /// An event kind is unknown.
     pub fn filter(&self) -> Result<FeedFilter, String> {
         let labels = self.labels.clone().into_iter().collect();
         FeedFilter::new(self.app.clone(), self.kinds.as_ref(), labels)
     }
 }
 
-/// Takes the members of a part out of a table.
-fn part<T: serde::de::DeserializeOwned>(
+/// Removes the named fields from `table` and deserialises them.
+fn take_fields<T: serde::de::DeserializeOwned>(
     table: &mut toml::Table,
     names: &[&str],
 ) -> Result<T, String> {
-    let members = names
+    let fields = names
         .iter()
         .filter_map(|name| Some(((*name).to_owned(), table.remove(*name)?)));
-    let members: toml::Table = members.collect();
-    members
+    let fields: toml::Table = fields.collect();
+    fields
         .try_into()
         .map_err(|error: toml::de::Error| error.message().to_owned())
 }
 
-fn rest<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, String> {
+fn parse_table<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, String> {
     table
         .try_into()
         .map_err(|error: toml::de::Error| error.message().to_owned())
@@ -393,10 +398,10 @@ impl TryFrom<toml::Table> for SourceSettings {
     type Error = String;
 
     fn try_from(mut table: toml::Table) -> Result<SourceSettings, String> {
-        let records: Records = part(&mut table, &["format", "map", "allow", "apps"])?;
+        let records: Records = take_fields(&mut table, &["format", "map", "allow", "apps"])?;
         records.check()?;
-        let origin: Origin = rest(table)?;
-        is_built(origin.name())?;
+        let origin: Origin = parse_table(table)?;
+        require_feature(origin.name())?;
         Ok(SourceSettings { records, origin })
     }
 }
@@ -410,11 +415,14 @@ impl TryFrom<toml::Table> for SinkSettings {
             None => Events::default(),
         };
         events.filter()?;
-        let target: Destination = rest(table)?;
-        is_built(target.name())?;
-        match (target.copies(), &events) {
+        let target: Destination = parse_table(table)?;
+        require_feature(target.name())?;
+        match (target.mirrors_tasks(), &events) {
             (true, events) if events.kinds.is_some() || events.begin.is_some() => {
-                return Err("from: a copy of all tasks takes no `kinds` and no `begin`".to_owned());
+                return Err(
+                    "from: `kinds` and `begin` cannot be used with a sink that mirrors all tasks"
+                        .to_owned(),
+                );
             }
             (true, _) => {}
             (false, _) => drop(events.begin.get_or_insert_default()),
@@ -423,14 +431,14 @@ impl TryFrom<toml::Table> for SinkSettings {
     }
 }
 
-/// As text for people: what is secret is left out.
-fn table(parts: [Result<toml::Table, toml::ser::Error>; 2]) -> toml::Table {
+/// Merges serialised settings into one table for display. Secrets are already redacted.
+fn merge_tables(parts: [Result<toml::Table, toml::ser::Error>; 2]) -> toml::Table {
     parts.into_iter().flatten().flatten().collect()
 }
 
 impl From<SourceSettings> for toml::Table {
     fn from(settings: SourceSettings) -> toml::Table {
-        table([
+        merge_tables([
             toml::Table::try_from(settings.origin),
             toml::Table::try_from(settings.records),
         ])
@@ -441,6 +449,6 @@ impl From<SinkSettings> for toml::Table {
     fn from(settings: SinkSettings) -> toml::Table {
         let from = toml::Table::try_from(settings.events);
         let from = from.map(|from| toml::Table::from_iter([("from".to_owned(), from.into())]));
-        table([toml::Table::try_from(settings.target), from])
+        merge_tables([toml::Table::try_from(settings.target), from])
     }
 }

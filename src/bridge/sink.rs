@@ -1,85 +1,91 @@
-//! From the change feed to another system: what every sink has in common.
+//! The sink loop: publishes the change feed to an external system, at least once.
 
 use std::time::Duration;
 
+use super::claim::{BridgeClaim, StopReason};
 use super::settings::{Begin, Events};
-use super::standing::{End, Hold};
 use crate::api::FeedEvent;
-use crate::feed::{Feed, Position};
+use crate::feed::{Feed, FeedPosition};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{News, Task};
-use crate::state::Filter;
+use crate::state::TaskFilter;
 
-/// The name of a sink's only place.
-const FEED: &str = "feed";
-/// How often a sink that sends notes how far it has come: so much may be sent twice.
-const NOTE_EVERY: Duration = Duration::from_millis(500);
-/// One that has nothing to send notes it when the log has gone on by so many entries: else its place
-/// would fall out of the feed.
-const NOTE_ENTRIES: u64 = 10_000;
+/// The key under which a sink's only offset is saved.
+const OFFSET_KEY: &str = "feed";
+/// How often an active sink saves its offset. Events sent since then may be sent again after a
+/// failover.
+const SAVE_INTERVAL: Duration = Duration::from_millis(500);
+/// An idle sink also saves its offset after this many log entries, so that the offset stays within
+/// the feed's retention.
+const IDLE_SAVE_ENTRIES: u64 = 10_000;
 
-/// Something to tell.
-pub struct Event {
-    /// The same whenever it is told.
+/// A change-feed event, ready to publish.
+pub struct SinkEvent {
+    /// The event's id, which stays the same when the event is resent.
     pub id: String,
-    /// As the change feed has it.
+    /// The event as the change feed serialises it.
     pub json: String,
-    /// The log index at which it happened.
+    /// The log index of the event.
     pub index: u64,
     pub news: News,
 }
 
-/// A system that is told what happens.
+/// An external system that receives change-feed events.
 pub trait Sink: Send {
-    /// It holds a copy of every task, and is given all of them at first.
-    const COPIES: bool = false;
+    /// Whether the sink mirrors all tasks and therefore needs an initial full copy.
+    const MIRRORS_TASKS: bool = false;
 
-    /// Returns when the other system has all of them, in order.
-    fn send(&mut self, events: &[Event]) -> impl Future<Output = Result<(), String>> + Send;
+    /// Sends events in order, and returns once the external system has confirmed all of them.
+    fn send(&mut self, events: &[SinkEvent]) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Copies tasks as they are at a log index or later.
-    fn copy(&mut self, _: &[Task], _: u64) -> impl Future<Output = Result<(), String>> + Send {
+    /// Writes one page of the initial copy. The tasks are at least as recent as the given log
+    /// index.
+    fn copy_page(&mut self, _: &[Task], _: u64) -> impl Future<Output = Result<(), String>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// All tasks of a log index were copied: what it has of before is gone.
-    fn copied(&mut self, _: u64) -> impl Future<Output = Result<(), String>> + Send {
+    /// Completes the initial copy. The sink may delete data older than the given log index.
+    fn finish_copy(&mut self, _: u64) -> impl Future<Output = Result<(), String>> + Send {
         std::future::ready(Ok(()))
     }
 }
 
-/// Tells what happens until somebody else does, or something fails.
-pub async fn run<S: Sink>(hold: &mut Hold, sink: &mut S, which: &Events) -> Result<(), End> {
-    let cluster = hold.context.cluster.clone();
+/// Publishes events until another node takes over or an error occurs.
+pub async fn run<S: Sink>(
+    claim: &mut BridgeClaim,
+    sink: &mut S,
+    selection: &Events,
+) -> Result<(), StopReason> {
+    let cluster = claim.context.cluster.clone();
     let Some(feed) = cluster.feed() else {
-        return Err(End::Failed(
+        return Err(StopReason::Failed(
             "sinks need the change feed: set feed.keep on every node".into(),
         ));
     };
-    let (filter, id) = (which.filter()?, format!("{:032x}", cluster.id()));
-    let mut after = match begin(hold, feed, which.begin)? {
-        Some(after) if !S::COPIES || cluster.follow(after).await.is_ok() => after,
-        _ => copy_all(hold, sink, which).await?,
+    let (filter, id) = (selection.filter()?, format!("{:032x}", cluster.id()));
+    let mut after = match start_position(claim, feed, selection.begin)? {
+        Some(after) if !S::MIRRORS_TASKS || cluster.follow(after).await.is_ok() => after,
+        _ => copy_all(claim, sink, selection).await?,
     };
-    note(hold, feed, after).await?;
-    let (mut noted, mut noted_at, mut sent) = (after, hold.context.clock.steady(), 0);
+    save_offset(claim, feed, after).await?;
+    let (mut saved, mut saved_at, mut sent) = (after, claim.context.clock.steady(), 0);
     loop {
-        let told = cluster.follow(after).await.map_err(|gone| {
-            End::Failed(format!(
-                "events behind {after} were deleted before they were sent; the oldest are behind {}. \
-                 Say from where to go on: horolog bridge from",
-                gone.oldest
+        let batch = cluster.follow(after).await.map_err(|expired| {
+            StopReason::Failed(format!(
+                "events after {after} were deleted before they were sent; the oldest available \
+                 follow {}. Choose where to resume with `horolog bridge seek`",
+                expired.oldest
             ))
         })?;
-        let shards = (which.payload).then(|| cluster.state().read(|state| state.shard_total()));
-        let events = told
+        let shards = (selection.payload).then(|| cluster.state().read(|state| state.shard_total()));
+        let events = batch
             .events
             .into_iter()
-            .filter(|(_, news)| filter.takes(news));
-        let events: Vec<Event> = events
+            .filter(|(_, news)| filter.matches(news));
+        let events: Vec<SinkEvent> = events
             .map(|(position, news)| {
                 let event = FeedEvent::new(&id, position, &news, shards);
-                Event {
+                SinkEvent {
                     json: serde_json::to_string(&event).unwrap_or_default(),
                     id: event.id().to_owned(),
                     index: position.index(),
@@ -91,66 +97,78 @@ pub async fn run<S: Sink>(hold: &mut Hold, sink: &mut S, which: &Events) -> Resu
             sink.send(&events).await?;
             sent += events.len() as u64;
         }
-        let waits = told.upto == after;
-        after = told.upto;
-        let is_time = hold.context.clock.steady().saturating_sub(noted_at) >= NOTE_EVERY;
-        if sent > 0 && is_time || after.index() > noted.index() + NOTE_ENTRIES {
-            hold.standing.passed += std::mem::take(&mut sent);
-            note(hold, feed, after).await?;
-            (noted, noted_at) = (after, hold.context.clock.steady());
-        } else if waits {
-            // What was sent is noted soon, whatever comes.
-            let more = feed.more(after);
+        let caught_up = batch.upto == after;
+        after = batch.upto;
+        let save_is_due = claim.context.clock.steady().saturating_sub(saved_at) >= SAVE_INTERVAL;
+        if sent > 0 && save_is_due || after.index() > saved.index() + IDLE_SAVE_ENTRIES {
+            claim.status.passed += std::mem::take(&mut sent);
+            save_offset(claim, feed, after).await?;
+            (saved, saved_at) = (after, claim.context.clock.steady());
+        } else if caught_up {
+            // Save the offset of sent events soon, even if the feed is idle.
+            let more = feed.wait_beyond(after);
             match sent {
                 0 => more.await,
-                _ => drop(tokio::time::timeout(NOTE_EVERY, more).await),
+                _ => drop(tokio::time::timeout(SAVE_INTERVAL, more).await),
             }
         }
     }
 }
 
-async fn note(hold: &mut Hold, feed: &Feed, after: Position) -> Result<(), End> {
-    let standing = &mut hold.standing;
-    standing.places = [(FEED.to_owned(), after.to_string())].into();
-    standing.lag = Some(feed.now().index().saturating_sub(after.index()));
-    (standing.from, standing.error) = (None, None);
-    hold.write().await
+async fn save_offset(
+    claim: &mut BridgeClaim,
+    feed: &Feed,
+    after: FeedPosition,
+) -> Result<(), StopReason> {
+    let status = &mut claim.status;
+    status.places = [(OFFSET_KEY.to_owned(), after.to_string())].into();
+    status.lag = Some(feed.end_position().index().saturating_sub(after.index()));
+    (status.from, status.error) = (None, None);
+    claim.save_status().await
 }
 
-/// Where to go on: as somebody has said, as it was noted, or as the settings have it. A copy that was
-/// never made has no place.
-fn begin(hold: &Hold, feed: &Feed, begin: Option<Begin>) -> Result<Option<Position>, String> {
-    let standing = &hold.standing;
-    let place = match (&standing.from, standing.places.get(FEED), begin) {
+/// Returns the position to resume from: an operator's request, else the saved offset, else the
+/// configured start. Returns `None` for a mirror that has no initial copy yet.
+fn start_position(
+    claim: &BridgeClaim,
+    feed: &Feed,
+    start_position: Option<Begin>,
+) -> Result<Option<FeedPosition>, String> {
+    let status = &claim.status;
+    let position = match (&status.from, status.places.get(OFFSET_KEY), start_position) {
         (Some(from), ..) if from == "oldest" => feed.oldest(),
-        (Some(from), ..) if from == "newest" => feed.now(),
-        (Some(place), ..) | (None, Some(place), _) => place.parse()?,
+        (Some(from), ..) if from == "newest" => feed.end_position(),
+        (Some(position), ..) | (None, Some(position), _) => position.parse()?,
         (None, None, Some(Begin::Oldest)) => feed.oldest(),
-        (None, None, Some(Begin::Newest)) => feed.now(),
+        (None, None, Some(Begin::Newest)) => feed.end_position(),
         (None, None, None) => return Ok(None),
     };
-    Ok(Some(place))
+    Ok(Some(position))
 }
 
-/// Gives a copy all tasks that there are; returns from where on it has to hear what happens.
-async fn copy_all(hold: &Hold, sink: &mut impl Sink, which: &Events) -> Result<Position, String> {
-    let cluster = &hold.context.cluster;
+/// Copies all existing tasks to a mirror, and returns the feed position to continue from.
+async fn copy_all(
+    claim: &BridgeClaim,
+    sink: &mut impl Sink,
+    selection: &Events,
+) -> Result<FeedPosition, String> {
+    let cluster = &claim.context.cluster;
     cluster.barrier().await.map_err(|busy| busy.to_string())?;
     let index = cluster.state().read(|state| state.applied());
-    let filter = Filter {
-        app: which.app.clone(),
-        labels: which.labels.clone().into_iter().collect(),
-        ..Filter::default()
+    let filter = TaskFilter {
+        app: selection.app.clone(),
+        labels: selection.labels.clone().into_iter().collect(),
+        ..TaskFilter::default()
     };
     let mut after = None;
     loop {
         let page = cluster.list(&filter, after.as_ref(), PAGE_MAX);
         let page = page.map_err(|busy| busy.to_string())?;
-        sink.copy(&page.tasks, index).await?;
+        sink.copy_page(&page.tasks, index).await?;
         after = page.next;
         if after.is_none() {
-            sink.copied(index).await?;
-            return Ok(Position::behind(index));
+            sink.finish_copy(index).await?;
+            return Ok(FeedPosition::after_entry(index));
         }
     }
 }

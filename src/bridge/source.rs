@@ -1,4 +1,7 @@
-//! From records to tasks: what every source has in common.
+//! The source loop: turns records from an external system into tasks, at least once.
+//!
+//! A batch is submitted first, then its offsets are saved in the log, and only then is it committed
+//! upstream. Submits are idempotent, so repeating a batch after a crash creates no duplicate tasks.
 
 use axum::body::{Body, Bytes};
 use axum::http::{Request, header};
@@ -7,131 +10,148 @@ use serde_json::Value;
 use std::time::Duration;
 use tower::ServiceExt as _;
 
-use super::run::Context;
-use super::standing::{End, Hold, pause};
-use super::template::{Asked, Record, Records};
+use super::claim::{BridgeClaim, StopReason, poll_delay};
+use super::supervisor::BridgeContext;
+use super::template::{RecordAction, Records, SourceRecord};
 
-/// By this header a record of this cluster is known again, with the cluster's id.
-pub const OWN_HEADER: &str = "horolog-cluster";
-/// Before submits are sent again that the cluster could not take.
-const AGAIN: Duration = Duration::from_millis(250);
+/// Header with the id of the cluster that wrote a record. A source skips its own cluster's records.
+pub const CLUSTER_ID_HEADER: &str = "horolog-cluster";
+/// Delay before retrying requests that failed transiently.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// A system whose records become tasks.
+/// An external system whose records become tasks.
 pub trait Source: Send {
-    /// The next records, as soon as there are any.
-    fn next(&mut self) -> impl Future<Output = Result<Vec<Record>, String>> + Send;
-    /// Puts a record aside that is no task, whole, with the reason.
+    /// Waits for the next non-empty batch of records.
+    fn next(&mut self) -> impl Future<Output = Result<Vec<SourceRecord>, String>> + Send;
+    /// Dead-letters an invalid record, unchanged and with the reason.
     fn reject(
         &mut self,
-        record: &Record,
-        why: &str,
+        record: &SourceRecord,
+        reason: &str,
     ) -> impl Future<Output = Result<(), String>> + Send;
-    /// Tells the other system that the cluster has these records, and has noted that.
-    fn commit(&mut self, records: &[Record]) -> impl Future<Output = Result<(), String>> + Send;
-    /// How many records wait there, if that is known.
+    /// Acknowledges records upstream, after their tasks and offsets are in the log.
+    fn commit(
+        &mut self,
+        records: &[SourceRecord],
+    ) -> impl Future<Output = Result<(), String>> + Send;
+    /// Returns the number of unread records, if known.
     fn lag(&self) -> Option<u64>;
 }
 
-/// Takes records until somebody else does, or something fails.
-pub async fn run(hold: &mut Hold, source: &mut impl Source, how: &Records) -> Result<(), End> {
-    let own = format!("{:032x}", hold.context.cluster.id());
+/// Consumes records until another node takes over or an error occurs.
+pub async fn run(
+    claim: &mut BridgeClaim,
+    source: &mut impl Source,
+    mapping: &Records,
+) -> Result<(), StopReason> {
+    let cluster_id = format!("{:032x}", claim.context.cluster.id());
     loop {
         let batch = source.next().await?;
-        let is_own = |record: &Record| {
+        let is_own = |record: &SourceRecord| {
             let mut headers = record.headers.iter();
-            headers.any(|(name, value)| name == OWN_HEADER && *value == own.as_bytes())
+            headers
+                .any(|(name, value)| name == CLUSTER_ID_HEADER && *value == cluster_id.as_bytes())
         };
-        let read = |record| how.read(record, &hold.context.old);
-        let read: Vec<(&Record, Result<Asked, String>)> = batch
+        let read = |record| mapping.read(record, &claim.context.compat);
+        let read: Vec<(&SourceRecord, Result<RecordAction, String>)> = batch
             .iter()
             .filter(|record| !is_own(record))
             .map(|record| (record, read(record)))
-            .filter(|(_, read)| *read != Ok(Asked::Nothing))
+            .filter(|(_, read)| *read != Ok(RecordAction::Skip))
             .collect();
-        let mut answers = submit(&hold.context, &read).await?.into_iter();
+        let mut results = submit(&claim.context, &read).await?.into_iter();
         for (record, read) in read {
-            let refused = match read {
-                Ok(Asked::Submit(_)) => answers.next().flatten(),
-                Ok(Asked::Run(schedule)) => run_now(&hold.context, &schedule).await?,
-                Ok(Asked::Nothing) => None,
-                Err(why) => Some(why),
+            let rejection = match read {
+                Ok(RecordAction::Submit(_)) => results.next().flatten(),
+                Ok(RecordAction::Run(schedule)) => run_now(&claim.context, &schedule).await?,
+                Ok(RecordAction::Skip) => None,
+                Err(reason) => Some(reason),
             };
-            match refused {
-                None => hold.standing.passed += 1,
-                Some(why) => {
-                    tracing::warn!(bridge = hold.name, record = record.name, "set aside: {why}");
-                    source.reject(record, &why).await?;
-                    hold.standing.rejected += 1;
+            match rejection {
+                None => claim.status.passed += 1,
+                Some(reason) => {
+                    tracing::warn!(
+                        bridge = claim.name,
+                        record = record.name,
+                        "record dead-lettered: {reason}"
+                    );
+                    source.reject(record, &reason).await?;
+                    claim.status.rejected += 1;
                 }
             }
         }
-        let places = batch.iter().map(|record| record.place.clone());
-        let places = places.filter(|(name, _)| !name.is_empty());
-        hold.standing.places.extend(places);
-        hold.standing.lag = source.lag();
-        hold.standing.error = None;
-        hold.write().await?;
+        let offsets = batch.iter().map(|record| record.offset.clone());
+        let offsets = offsets.filter(|(name, _)| !name.is_empty());
+        claim.status.places.extend(offsets);
+        claim.status.lag = source.lag();
+        claim.status.error = None;
+        claim.save_status().await?;
         source.commit(&batch).await?;
     }
 }
 
-/// Submits what could be read, until each has an answer that stays: `None`, or why it is refused.
+/// Submits the parsed records, retrying until each has a definite result: `None` for success, or
+/// the reason for its rejection.
 async fn submit(
-    context: &Context,
-    read: &[(&Record, Result<Asked, String>)],
+    context: &BridgeContext,
+    read: &[(&SourceRecord, Result<RecordAction, String>)],
 ) -> Result<Vec<Option<String>>, String> {
     let submits = read.iter().filter_map(|(_, read)| match read {
-        Ok(Asked::Submit(submit)) => Some(submit),
+        Ok(RecordAction::Submit(submit)) => Some(submit),
         _ => None,
     });
     let submits: Vec<&Value> = submits.collect();
-    let mut answers: Vec<Option<Option<String>>> = vec![None; submits.len()];
+    let mut results: Vec<Option<Option<String>>> = vec![None; submits.len()];
     loop {
-        let open: Vec<usize> = (0..submits.len())
-            .filter(|n| answers[*n].is_none())
+        let pending: Vec<usize> = (0..submits.len())
+            .filter(|n| results[*n].is_none())
             .collect();
-        if open.is_empty() {
-            return Ok(answers.into_iter().flatten().collect());
+        if pending.is_empty() {
+            return Ok(results.into_iter().flatten().collect());
         }
-        let lines: String = open.iter().map(|n| format!("{}\n", submits[*n])).collect();
-        let body = ask(context, "/v1/tasks/batch", lines).await?;
+        let lines: String = pending
+            .iter()
+            .map(|n| format!("{}\n", submits[*n]))
+            .collect();
+        let body = post(context, "/v1/tasks/batch", lines).await?;
         let lines = body.split(|byte| *byte == b'\n');
-        for (n, line) in open.into_iter().zip(lines) {
-            let answer: Value = serde_json::from_slice(line).unwrap_or_default();
-            answers[n] = match answer["status"].as_u64() {
+        for (n, line) in pending.into_iter().zip(lines) {
+            let response: Value = serde_json::from_slice(line).unwrap_or_default();
+            results[n] = match response["status"].as_u64() {
                 Some(200 | 201) => Some(None),
-                // Nothing has happened, or nobody knows: the same submit again does no harm.
+                // The submit failed or its outcome is unknown. Retrying is safe, because submits
+                // are idempotent.
                 None | Some(429 | 500..) => None,
-                Some(_) => Some(Some(refusal(&answer))),
+                Some(_) => Some(Some(problem_text(&response))),
             };
         }
-        if answers.iter().any(Option::is_none) {
-            pause(AGAIN).await;
+        if results.iter().any(Option::is_none) {
+            poll_delay(RETRY_DELAY).await;
         }
     }
 }
 
-/// Has a schedule run now; returns why not, if it is refused.
-async fn run_now(context: &Context, schedule: &str) -> Result<Option<String>, String> {
+/// Starts a manual run of a schedule. Returns the reason if it is rejected.
+async fn run_now(context: &BridgeContext, schedule: &str) -> Result<Option<String>, String> {
     loop {
         let path = format!("/v1/schedules/{schedule}/run");
-        let answer = ask(context, &path, String::new()).await?;
-        let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
-        match answer["status"].as_u64() {
+        let response = post(context, &path, String::new()).await?;
+        let response: Value = serde_json::from_slice(&response).unwrap_or_default();
+        match response["status"].as_u64() {
             None => return Ok(None),
-            Some(429 | 500..) => pause(AGAIN).await,
-            Some(_) => return Ok(Some(refusal(&answer))),
+            Some(429 | 500..) => poll_delay(RETRY_DELAY).await,
+            Some(_) => return Ok(Some(problem_text(&response))),
         }
     }
 }
 
-fn refusal(problem: &Value) -> String {
-    let part = |name: &str| problem[name].as_str().unwrap_or_default();
-    format!("{}: {}", part("title"), part("detail"))
+fn problem_text(problem: &Value) -> String {
+    let field = |name: &str| problem[name].as_str().unwrap_or_default();
+    format!("{}: {}", field("title"), field("detail"))
 }
 
-/// Asks the API within this process.
-async fn ask(context: &Context, path: &str, body: String) -> Result<Bytes, String> {
+/// Sends a POST request to the in-process API and returns the response body.
+async fn post(context: &BridgeContext, path: &str, body: String) -> Result<Bytes, String> {
     let request = Request::post(path)
         .header(header::CONTENT_TYPE, "application/x-ndjson")
         .body(Body::from(body))

@@ -1,124 +1,132 @@
-//! From a record of another system to a submit.
+//! Converts a record from an external system into a submit, optionally through a template.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::api::{Compat, old_submission};
+use crate::api::{Compat, to_v1_submission};
 use crate::model::limits::ID_BYTES_MAX;
 use crate::model::{Span, Time, schedule_id};
 
-/// A record as it came in.
+/// A raw record from a source.
 #[derive(Clone, Debug, Default)]
-pub struct Record {
-    /// Its partition, and the place behind it there; empty where there are no such things.
-    pub place: (String, String),
-    /// What it is called where it has no name of its own.
+pub struct SourceRecord {
+    /// The record's partition and the offset to resume from. Empty if the source has no offsets.
+    pub offset: (String, String),
+    /// A stable name for the record, used as the task id if the record has none.
     pub name: String,
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(String, Vec<u8>)>,
-    /// When it was written.
+    /// The time at which the record was written.
     pub at: Option<Time>,
 }
 
-/// How records are read.
+/// How a source interprets its records.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Records {
     pub format: Format,
-    /// A submit in which texts that begin with `$` stand for parts of the record.
+    /// A submit template. Strings that start with `$` are replaced with parts of the record.
     pub map: Option<Map<String, Value>>,
-    /// Beginnings of URLs that tasks may call; empty: all that the settings allow.
+    /// URL prefixes that tasks may target. If empty, only the node's settings restrict targets.
     pub allow: Vec<String>,
-    /// Only records of these applications are taken; empty: of all.
+    /// Only records for these applications are accepted. If empty, all are.
     pub apps: Vec<String>,
 }
 
+/// The format of a bridge's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// As `POST /v1/tasks` takes it.
+    /// The body of `POST /v1/tasks`.
     #[default]
     Horolog,
-    /// As the old `POST /submit` takes it.
+    /// The body of the legacy `POST /submit`.
     Old,
-    /// As nodes of the old cron platform send it to each other: a schedule is to run now.
+    /// A message of the legacy cron platform, which requests an immediate run of a schedule.
     Cron,
 }
 
-/// What a record asks for.
+/// The action that a record requests.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Asked {
-    /// This submit, as `POST /v1/tasks` takes it.
+pub enum RecordAction {
+    /// Submit a task, given as the body of `POST /v1/tasks`.
     Submit(Value),
-    /// A run of this schedule, now.
+    /// Run this schedule now.
     Run(String),
-    /// Nothing: it is of an application that is none of this bridge's.
-    Nothing,
+    /// Skip the record, because this bridge does not handle its application.
+    Skip,
 }
 
 impl Records {
+    /// Validates the settings.
+    ///
     /// # Errors
-    /// Says what cannot be right.
+    /// `map` is combined with `format`, or lacks a required field.
     pub fn check(&self) -> Result<(), String> {
         match &self.map {
             Some(_) if self.format != Format::Horolog => {
-                Err("map and format: set only one of them".to_owned())
+                Err("`map` and `format` cannot both be set".to_owned())
             }
             Some(map) if !map.contains_key("app") || !map.contains_key("target") => {
-                Err("map: needs `app` and `target`, as a submit does".to_owned())
+                Err("`map` must contain `app` and `target`".to_owned())
             }
             _ => Ok(()),
         }
     }
 
-    /// What a record asks for. `old`: the names of the old form.
+    /// Parses a record into an action. `compat` supplies the legacy format's field names.
     ///
     /// # Errors
-    /// It can be read as nothing; says why.
-    pub fn read(&self, record: &Record, old: &Compat) -> Result<Asked, String> {
+    /// The record is invalid.
+    pub fn read(&self, record: &SourceRecord, compat: &Compat) -> Result<RecordAction, String> {
         if self.format == Format::Cron {
             let value = record.value.as_deref().unwrap_or_default();
-            return schedule(value).map(Asked::Run);
+            return parse_schedule_id(value).map(RecordAction::Run);
         }
-        let submission = self.submission(record, old)?;
+        let submission = self.submission(record, compat)?;
         let app = submission["app"].as_str().unwrap_or_default();
         match self.apps.is_empty() || self.apps.iter().any(|own| own == app) {
-            true => Ok(Asked::Submit(submission)),
-            false => Ok(Asked::Nothing),
+            true => Ok(RecordAction::Submit(submission)),
+            false => Ok(RecordAction::Skip),
         }
     }
 
-    /// The submit that a record stands for.
+    /// Builds the submit for a record.
     ///
     /// # Errors
-    /// It is none; says why.
-    pub fn submission(&self, record: &Record, old: &Compat) -> Result<Value, String> {
+    /// The record is not a valid submit, or its target is not allowed.
+    pub fn submission(&self, record: &SourceRecord, compat: &Compat) -> Result<Value, String> {
         let value = record.value.as_deref();
-        let value = value.ok_or("it has no value: in a compacted topic that deletes its key")?;
+        let value = value.ok_or("the record has no value (a tombstone in a compacted topic)")?;
         let value = read_json(value)?;
         let submission = match (&self.map, self.format) {
-            (Some(map), _) => fill(&Value::Object(map.clone()), record, &value)?,
+            (Some(map), _) => fill_template(&Value::Object(map.clone()), record, &value)?,
             (None, Format::Horolog | Format::Cron) => Some(value),
-            (None, Format::Old) => Some(old_submission(old, &value)?),
+            (None, Format::Old) => Some(to_v1_submission(compat, &value)?),
         };
         let Some(Value::Object(mut submission)) = submission else {
-            return Err("it is no JSON object".to_owned());
+            return Err("the record is not a JSON object".to_owned());
         };
         let id = match submission.get("id") {
             Some(Value::String(id)) => to_id(id.as_bytes()),
             Some(Value::Number(id)) => id.to_string(),
             Some(Value::Null) | None => to_id(record.name.as_bytes()),
-            Some(other) => return Err(format!("`id`: {other} is no text")),
+            Some(other) => return Err(format!("`id` must be a string or a number, not {other}")),
         };
         submission.insert("id".to_owned(), id.into());
-        self.fix_due(&mut submission, record)?;
+        self.resolve_delay(&mut submission, record)?;
         self.check_target(&submission)?;
         Ok(submission.into())
     }
 
-    /// A delay counts from when the record was written, whenever it is read.
-    fn fix_due(&self, submission: &mut Map<String, Value>, record: &Record) -> Result<(), String> {
+    /// Converts a delay into a due time relative to the record's timestamp, so that the result does
+    /// not depend on when the record is read.
+    fn resolve_delay(
+        &self,
+        submission: &mut Map<String, Value>,
+        record: &SourceRecord,
+    ) -> Result<(), String> {
         let (Some(at), Some(delay)) = (record.at, submission.get("delay")) else {
             return Ok(());
         };
@@ -135,45 +143,44 @@ impl Records {
         }
         let url = &submission.get("target").unwrap_or(&Value::Null)["http"]["url"];
         let url = url.as_str().unwrap_or_default();
-        match self.allow.iter().any(|begin| begins_with(url, begin)) {
+        match self.allow.iter().any(|prefix| is_under_prefix(url, prefix)) {
             true => Ok(()),
-            false => Err(format!("`allow` does not name {url:?}")),
+            false => Err(format!("the URL {url:?} is not permitted by `allow`")),
         }
     }
 }
 
-/// Whether a URL lies below another one: `http://a` is not the beginning of `http://a.b`.
-fn begins_with(url: &str, begin: &str) -> bool {
-    let rest = url.strip_prefix(begin);
+/// Returns whether `url` lies under `prefix`. `http://a` is not a prefix of `http://a.b`.
+fn is_under_prefix(url: &str, prefix: &str) -> bool {
+    let rest = url.strip_prefix(prefix);
     rest.is_some_and(|rest| {
-        let below = begin.ends_with('/') || rest.is_empty() || rest.starts_with(['/', '?', '#']);
-        // Servers may take all of these for the way up.
+        let below = prefix.ends_with('/') || rest.is_empty() || rest.starts_with(['/', '?', '#']);
+        // Reject anything that a server may treat as path traversal.
         let rest = rest.to_ascii_lowercase().replace("%2e", ".");
         below && !rest.contains("..") && !rest.contains('\\')
     })
 }
 
-/// Reads JSON that may stand behind what some serializers write before it: the number of a schema, or
-/// the head of a Java string.
+/// Parses JSON, skipping a leading schema id or Java string header.
 pub fn read_json(bytes: &[u8]) -> Result<Value, String> {
     let json = match bytes {
         [0, _, _, _, _, json @ ..] => json,
-        _ => without_java(bytes),
+        _ => strip_java_header(bytes),
     };
     let plain = serde_json::from_slice(json);
     // Java's serializers write `12L` and `1.5D`.
     plain
-        .or_else(|error| serde_json::from_slice(&without_suffixes(json)).map_err(|_| error))
-        .map_err(|error| format!("it is no JSON: {error}"))
+        .or_else(|error| serde_json::from_slice(&strip_number_suffixes(json)).map_err(|_| error))
+        .map_err(|error| format!("the record is not valid JSON: {error}"))
 }
 
-/// JSON without the letters that say which type a number has.
-fn without_suffixes(json: &[u8]) -> Vec<u8> {
-    let (mut plain, mut in_text, mut before) = (Vec::with_capacity(json.len()), false, 0);
+/// Removes Java's type suffixes from the numbers in JSON.
+fn strip_number_suffixes(json: &[u8]) -> Vec<u8> {
+    let (mut plain, mut in_string, mut before) = (Vec::with_capacity(json.len()), false, 0);
     for byte in json {
-        in_text ^= *byte == b'"' && before != b'\\';
+        in_string ^= *byte == b'"' && before != b'\\';
         let is_suffix = before.is_ascii_digit() && b"LDFSB".contains(byte);
-        if in_text || !is_suffix {
+        if in_string || !is_suffix {
             plain.push(*byte);
         }
         before = if before == b'\\' && *byte == b'\\' {
@@ -185,30 +192,30 @@ fn without_suffixes(json: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// The schedule that a message of the old cron platform names: `{"taskId": "group.name", …}`, or its id
-/// alone, with or without quotes. The node that it names was the old one's; here the schedule says where it
-/// runs.
-fn schedule(message: &[u8]) -> Result<String, String> {
+/// Returns the schedule id in a legacy cron message: `{"taskId": "group.name", …}`, or the id
+/// alone, with or without quotes. Any node named in the message is ignored, because the schedule
+/// defines its placement.
+fn parse_schedule_id(message: &[u8]) -> Result<String, String> {
     let id = match read_json(message) {
         Ok(Value::String(id)) => Some(id),
         Ok(message) => message["taskId"].as_str().map(str::to_owned),
         Err(_) => {
-            let text = without_java(message).to_vec();
+            let text = strip_java_header(message).to_vec();
             String::from_utf8(text)
                 .ok()
                 .map(|text| text.trim().to_owned())
         }
     };
-    let known = |id: &String| schedule_id(id).is_ok() && id.contains('.');
-    id.filter(known).ok_or_else(|| {
+    let is_valid = |id: &String| schedule_id(id).is_ok() && id.contains('.');
+    id.filter(is_valid).ok_or_else(|| {
         let text = String::from_utf8_lossy(message);
-        let begin: String = text.chars().take(60).collect();
-        format!("{begin:?} names no schedule: neither a message with `taskId` nor `group.name`")
+        let excerpt: String = text.chars().take(60).collect();
+        format!("{excerpt:?} names no schedule: expected a message with `taskId`, or `group.name`")
     })
 }
 
-/// What stands behind the head of a serialised Java string, if there is one.
-fn without_java(bytes: &[u8]) -> &[u8] {
+/// Strips the header of a serialised Java string, if present.
+fn strip_java_header(bytes: &[u8]) -> &[u8] {
     const HEAD: &[u8] = &[0xac, 0xed, 0, 5, 0x74];
     match bytes.starts_with(HEAD) {
         true => bytes.get(HEAD.len() + 2..).unwrap_or_default(),
@@ -216,31 +223,36 @@ fn without_java(bytes: &[u8]) -> &[u8] {
     }
 }
 
-/// Puts the parts of a record into a template; `None`: an optional part is not there.
-fn fill(template: &Value, record: &Record, value: &Value) -> Result<Option<Value>, String> {
+/// Fills a template from a record. Returns `None` if the template is an optional placeholder
+/// without a value.
+fn fill_template(
+    template: &Value,
+    record: &SourceRecord,
+    value: &Value,
+) -> Result<Option<Value>, String> {
     Ok(match template {
         Value::String(text) if text.starts_with('$') => {
             let (path, optional) = match text.strip_suffix('?') {
                 Some(path) => (path, true),
                 None => (text.as_str(), false),
             };
-            match part(path, record, value) {
+            match resolve_placeholder(path, record, value) {
                 None if optional => None,
-                None => return Err(format!("it has no {path}")),
+                None => return Err(format!("the record has no {path}")),
                 found => found,
             }
         }
-        Value::Object(members) => {
+        Value::Object(fields) => {
             let mut filled = Map::new();
-            for (name, member) in members {
-                if let Some(member) = fill(member, record, value)? {
-                    filled.insert(name.clone(), member);
+            for (name, field) in fields {
+                if let Some(field) = fill_template(field, record, value)? {
+                    filled.insert(name.clone(), field);
                 }
             }
             Some(filled.into())
         }
         Value::Array(items) => {
-            let items = items.iter().map(|item| fill(item, record, value));
+            let items = items.iter().map(|item| fill_template(item, record, value));
             let items: Result<Vec<_>, _> = items.collect();
             Some(items?.into_iter().flatten().collect())
         }
@@ -248,11 +260,11 @@ fn fill(template: &Value, record: &Record, value: &Value) -> Result<Option<Value
     })
 }
 
-/// `$`, `$.a.b`, `$.list.0`, `$key`, `$header.name`.
-fn part(path: &str, record: &Record, value: &Value) -> Option<Value> {
+/// Resolves a placeholder: `$`, `$.a.b`, `$.list.0`, `$key` or `$header.name`.
+fn resolve_placeholder(path: &str, record: &SourceRecord, value: &Value) -> Option<Value> {
     let text = |bytes: &[u8]| Value::from(String::from_utf8_lossy(bytes));
     if path == "$key" {
-        // As an id it is written so that no two keys become one.
+        // Escape a binary key like an id, so that distinct keys stay distinct.
         return record
             .key
             .as_deref()
@@ -275,14 +287,15 @@ fn part(path: &str, record: &Record, value: &Value) -> Option<Value> {
     found.filter(|found| !found.is_null()).cloned()
 }
 
-/// An id for whatever somebody else is called by. What an id cannot hold is written as `~` and two
-/// hexadecimal digits, and so is `~`: no two names become one. Behind a long beginning stands a hash.
+/// Converts an external name into a task id. Disallowed bytes and `~` are escaped as `~` plus two
+/// hex digits, so distinct names give distinct ids. An id that is too long is truncated and ends in
+/// a hash.
 pub fn to_id(name: &[u8]) -> String {
     to_id_within(name, ID_BYTES_MAX)
 }
 
-/// The same for a name of its own length.
-pub fn to_id_within(name: &[u8], most: usize) -> String {
+/// Converts an external name into an id of at most `max_len` bytes, escaped as in `to_id`.
+pub fn to_id_within(name: &[u8], max_len: usize) -> String {
     let mut id = String::new();
     for byte in name {
         match byte {
@@ -292,9 +305,9 @@ pub fn to_id_within(name: &[u8], most: usize) -> String {
             byte => id.push_str(&format!("~{byte:02x}")),
         }
     }
-    if id.len() > most {
+    if id.len() > max_len {
         let hash = blake3::hash(name).to_hex();
-        id.truncate(most - 33);
+        id.truncate(max_len - 33);
         id = format!("{id}~{}", &hash[..32]);
     }
     id
@@ -305,18 +318,18 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn record(key: &str, value: &str) -> Record {
-        Record {
+    fn record(key: &str, value: &str) -> SourceRecord {
+        SourceRecord {
             name: "orders-0-17".into(),
             key: Some(key.into()),
             value: Some(value.into()),
             headers: vec![("source".into(), b"till 3".to_vec())],
             at: Some(Time(1_000)),
-            ..Record::default()
+            ..SourceRecord::default()
         }
     }
 
-    fn submission(records: &Records, record: &Record) -> Result<Value, String> {
+    fn submission(records: &Records, record: &SourceRecord) -> Result<Value, String> {
         records.submission(record, &Compat::default())
     }
 
@@ -327,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_put_into_a_template() {
+    fn fills_template_from_record() {
         let records = records(
             r#"
             map.app = "shop"
@@ -351,25 +364,28 @@ mod tests {
                 "labels": { "first": "pen" },
             })
         );
-        for (value, why) in [
-            ("{}", "it has no $.due"),
-            ("[1", "it is no JSON"),
-            ("7", "it has no $.due"),
+        for (value, expected) in [
+            ("{}", "the record has no $.due"),
+            ("[1", "the record is not valid JSON"),
+            ("7", "the record has no $.due"),
         ] {
-            let refused = submission(&records, &record("17", value)).unwrap_err();
-            assert!(refused.starts_with(why), "{refused}");
+            let error = submission(&records, &record("17", value)).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 
     #[test]
-    fn a_submit_goes_as_it_is_but_for_its_delay_and_a_missing_id() {
+    fn plain_submit_gets_due_time_and_default_id() {
         let records = Records::default();
         let value = r#"{"app":"shop","delay":"5s","target":{"http":{"url":"http://a/"}}}"#;
         let submitted = submission(&records, &record("", value)).unwrap();
-        assert_eq!(submitted["due_at"], 6_000, "from when it was written");
+        assert_eq!(
+            submitted["due_at"], 6_000,
+            "the delay counts from the record's timestamp"
+        );
         assert_eq!(submitted["id"], "orders-0-17");
         assert!(submitted.get("delay").is_none());
-        let deleted = Record {
+        let deleted = SourceRecord {
             value: None,
             ..record("17", "")
         };
@@ -381,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn what_serializers_write_before_the_json_is_passed_over() {
+    fn skips_serializer_headers() {
         let schema = [&[0, 0, 0, 0, 9], &b"{\"a\":1}"[..]].concat();
         let java = [&[0xac, 0xed, 0, 5, 0x74, 0, 7], &b"{\"a\":1}"[..]].concat();
         for bytes in [&schema[..], &java, b" {\"a\":1}\n"] {
@@ -391,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_the_old_cron_platform_name_a_schedule() {
+    fn parses_legacy_cron_messages() {
         let java = [&[0xac, 0xed, 0, 5, 0x74, 0, 11], &b"shop.report"[..]].concat();
         for message in [
             &br#"{"@type":"com.shop.TaskMessage","taskId":"shop.report","order":12L,"rate":1.5D}"#
@@ -400,11 +416,13 @@ mod tests {
             b"shop.report",
             &java,
         ] {
-            assert_eq!(schedule(message).as_deref(), Ok("shop.report"));
+            assert_eq!(parse_schedule_id(message).as_deref(), Ok("shop.report"));
         }
         for bad in [&b"{}"[..], b"hello world", b"17", &[0xff, 0xfe]] {
             assert!(
-                schedule(bad).unwrap_err().contains("names no schedule"),
+                parse_schedule_id(bad)
+                    .unwrap_err()
+                    .contains("names no schedule"),
                 "{bad:?}"
             );
         }
@@ -415,20 +433,20 @@ mod tests {
     }
 
     #[test]
-    fn records_of_other_applications_are_passed_over() {
+    fn skips_records_of_other_applications() {
         let records = records(r#"apps = ["shop"]"#);
-        let asked = |app: &str| {
+        let parse = |app: &str| {
             let value = json!({ "app": app, "target": { "http": { "url": "http://a/" } } });
             records.read(&record("1", &value.to_string()), &Compat::default())
         };
-        assert!(matches!(asked("shop"), Ok(Asked::Submit(_))));
-        assert_eq!(asked("bank"), Ok(Asked::Nothing));
+        assert!(matches!(parse("shop"), Ok(RecordAction::Submit(_))));
+        assert_eq!(parse("bank"), Ok(RecordAction::Skip));
     }
 
     #[test]
-    fn only_what_is_allowed_may_be_called() {
+    fn enforces_url_allow_list() {
         let records = records(r#"allow = ["https://shop.example", "http://a/hooks/"]"#);
-        let asked = |url: &str| {
+        let parse = |url: &str| {
             let value = json!({ "app": "a", "target": { "http": { "url": url } } });
             submission(&records, &record("1", &value.to_string()))
         };
@@ -437,7 +455,7 @@ mod tests {
             "https://shop.example?a",
             "http://a/hooks/1",
         ] {
-            assert!(asked(url).is_ok(), "{url}");
+            assert!(parse(url).is_ok(), "{url}");
         }
         for url in [
             "https://shop.example.evil/",
@@ -448,12 +466,12 @@ mod tests {
             "http://a/",
             "",
         ] {
-            assert!(asked(url).is_err(), "{url}");
+            assert!(parse(url).is_err(), "{url}");
         }
     }
 
     #[test]
-    fn no_two_names_become_one_id() {
+    fn distinct_names_give_distinct_ids() {
         let names = ["a/b", "a~2fb", "a b", "ab", "a\u{0}b"];
         let ids: std::collections::BTreeSet<_> =
             names.iter().map(|n| to_id(n.as_bytes())).collect();

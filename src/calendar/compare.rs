@@ -1,37 +1,39 @@
-//! What changes: between two plans, and between two versions of the time-zone data.
+//! Compares the occurrences of two plans, or of one plan under two versions of the time-zone
+//! database.
 
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::iter::Peekable;
 
 use super::plan::Plan;
-use super::zone::tz_version;
+use super::time_zone::tz_version;
 use super::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 use crate::model::Time;
 
-/// What one plan has and the other has not, between two instants.
+/// The difference between the occurrences of two plans in a time range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub from: Time,
-    /// Everything before this was compared; earlier than asked for when there was too much.
+    /// The exclusive end of the compared range. Earlier than requested if the enumeration limit was
+    /// reached.
     pub until: Time,
-    /// Occurrences that both have.
+    /// The number of occurrences that both plans have.
     pub same: u64,
-    /// The first of those that only the old plan has.
+    /// The first occurrences that only the old plan has.
     pub only_old: Vec<Time>,
-    /// How many those are.
+    /// The total number of occurrences that only the old plan has.
     pub only_old_count: u64,
-    /// The first of those that only the new plan has.
+    /// The first occurrences that only the new plan has.
     pub only_new: Vec<Time>,
-    /// How many those are.
+    /// The total number of occurrences that only the new plan has.
     pub only_new_count: u64,
 }
 
-/// Compares the occurrences of two plans from `from` until before `until`, `max_runs` and jitter
-/// aside: a dry run of a change, against the future or the past.
+/// Compares the occurrences of two plans in `from..until`, ignoring `max_runs` and jitter. Use it
+/// as a dry run of a schedule change, over a future or past range.
 ///
-/// Lists [`OCCURRENCES_LISTED_MAX`] of each kind, and ends after [`OCCURRENCES_ENUMERATED_MAX`]
-/// occurrences.
+/// Lists at most [`OCCURRENCES_LISTED_MAX`] occurrences per side, and stops after enumerating
+/// [`OCCURRENCES_ENUMERATED_MAX`].
 ///
 /// ```
 /// use horolog::calendar::{Plan, PlanSpec, compare};
@@ -45,8 +47,11 @@ pub struct Difference {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn compare(old: &Plan, new: &Plan, from: Time, until: Time) -> Difference {
-    let (mut olds, mut news) = (within(old, from, until), within(new, from, until));
-    let mut found = Difference {
+    let (mut old_times, mut new_times) = (
+        occurrences_in(old, from, until),
+        occurrences_in(new, from, until),
+    );
+    let mut difference = Difference {
         from,
         until,
         same: 0,
@@ -55,14 +60,14 @@ pub fn compare(old: &Plan, new: &Plan, from: Time, until: Time) -> Difference {
         only_new: Vec::new(),
         only_new_count: 0,
     };
-    let note = |at: Time, list: &mut Vec<Time>, count: &mut u64| {
+    let record = |at: Time, list: &mut Vec<Time>, count: &mut u64| {
         *count += 1;
         if list.len() < OCCURRENCES_LISTED_MAX {
             list.push(at);
         }
     };
     for step in 0.. {
-        let (old, new) = (olds.peek().copied(), news.peek().copied());
+        let (old, new) = (old_times.peek().copied(), new_times.peek().copied());
         let order = match (old, new) {
             (None, None) => break,
             (Some(old), Some(new)) => old.cmp(&new),
@@ -70,47 +75,47 @@ pub fn compare(old: &Plan, new: &Plan, from: Time, until: Time) -> Difference {
             (None, Some(_)) => Ordering::Greater,
         };
         if step == OCCURRENCES_ENUMERATED_MAX {
-            found.until = old.into_iter().chain(new).min().unwrap_or(until);
+            difference.until = old.into_iter().chain(new).min().unwrap_or(until);
             break;
         }
         match order {
             Ordering::Equal => {
-                found.same += 1;
-                olds.next();
-                news.next();
+                difference.same += 1;
+                old_times.next();
+                new_times.next();
             }
             Ordering::Less => {
-                let at = olds.next().unwrap_or(from);
-                note(at, &mut found.only_old, &mut found.only_old_count);
+                let at = old_times.next().unwrap_or(from);
+                record(at, &mut difference.only_old, &mut difference.only_old_count);
             }
             Ordering::Greater => {
-                let at = news.next().unwrap_or(from);
-                note(at, &mut found.only_new, &mut found.only_new_count);
+                let at = new_times.next().unwrap_or(from);
+                record(at, &mut difference.only_new, &mut difference.only_new_count);
             }
         }
     }
-    found
+    difference
 }
 
-fn within(plan: &Plan, from: Time, until: Time) -> Peekable<impl Iterator<Item = Time>> {
+fn occurrences_in(plan: &Plan, from: Time, until: Time) -> Peekable<impl Iterator<Item = Time>> {
     let all = plan.since(from).without_limit();
     all.take_while(move |at| *at < until).peekable()
 }
 
-/// What a plan was going to do, under the time-zone data of then.
+/// A recording of a plan's upcoming occurrences under one version of the time-zone database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Foreseen {
     pub tz_version: String,
-    /// The first occurrences later than this…
+    /// The time after which occurrences were recorded.
     pub after: Time,
-    /// … are these.
+    /// The first occurrences after `after`.
     pub next: Vec<Time>,
 }
 
 impl Plan {
-    /// The next `n` occurrences (at most [`OCCURRENCES_LISTED_MAX`]) after an instant, to be held
-    /// against what another release says.
+    /// Records the next `n` occurrences (at most [`OCCURRENCES_LISTED_MAX`]) after `after`, for
+    /// comparison with another release.
     pub fn foresee(&self, after: Time, n: usize) -> Foreseen {
         let next = self.after(after).without_limit();
         Foreseen {
@@ -121,37 +126,37 @@ impl Plan {
     }
 }
 
-/// A schedule whose occurrences are no longer where they were.
+/// A schedule whose occurrences differ from a recording.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Move {
     pub name: String,
-    /// Under the version of the time-zone data that was recorded.
+    /// The version of the time-zone database in the recording.
     pub tz_version: String,
-    /// The first occurrence that differs: where it was…
+    /// The recorded time of the first occurrence that differs.
     pub was: Option<Time>,
-    /// … and where it is.
+    /// The current time of that occurrence.
     pub is: Option<Time>,
-    /// How many of those recorded are no occurrences any more.
+    /// The number of recorded times that are no longer occurrences.
     pub gone: usize,
 }
 
-/// Which plans do not do what was recorded of them: after an upgrade of the time-zone data, those
-/// whose zone has new rules.
+/// Returns the plans whose occurrences differ from their recordings. After an update of the
+/// time-zone database, these are the plans whose zone has new rules.
 pub fn moved<'a>(
     recorded: impl IntoIterator<Item = (&'a str, &'a Foreseen, &'a Plan)>,
 ) -> Vec<Move> {
     let recorded = recorded.into_iter();
-    let moves = recorded.filter_map(|(name, was, plan)| {
-        let is = plan.foresee(was.after, was.next.len());
-        let most = was.next.len().max(is.next.len());
-        let first = (0..most).find(|n| was.next.get(*n) != is.next.get(*n))?;
-        let kept = |at: &&Time| is.next.binary_search(at).is_ok();
+    let moves = recorded.filter_map(|(name, before, plan)| {
+        let current = plan.foresee(before.after, before.next.len());
+        let len = before.next.len().max(current.next.len());
+        let first = (0..len).find(|n| before.next.get(*n) != current.next.get(*n))?;
+        let still_occurs = |at: &&Time| current.next.binary_search(at).is_ok();
         Some(Move {
             name: name.to_owned(),
-            tz_version: was.tz_version.clone(),
-            was: was.next.get(first).copied(),
-            is: is.next.get(first).copied(),
-            gone: was.next.len() - was.next.iter().filter(kept).count(),
+            tz_version: before.tz_version.clone(),
+            was: before.next.get(first).copied(),
+            is: current.next.get(first).copied(),
+            gone: before.next.len() - before.next.iter().filter(still_occurs).count(),
         })
     });
     moves.collect()

@@ -1,52 +1,56 @@
-//! A cron expression: which times on a wall clock it means, in no zone yet.
+//! Parses cron expressions and finds the local times that match them, independently of any time
+//! zone.
 //!
-//! Our own evaluator, some hundred lines of it: see `docs/schedules.md` for why no crate does it.
+//! `docs/schedules.md` explains why this does not use an existing crate.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use super::days::{Days, Month, Rule};
+use super::cron_days::{DayFields, DayMatch, MonthLayout};
+use super::cron_field::{
+    DAY, FieldToken, HOUR, MINUTE, MONTH, SECOND, WEEKDAY_QUARTZ, WEEKDAY_UNIX, YEAR,
+};
+use super::dialect::{DayRule, Reading, SixFields};
 use super::error::PlanError;
-use super::exclude::Exclusions;
-use super::field::{DAY, HOUR, Item, MINUTE, MONTH, SECOND, WEEKDAY_QUARTZ, WEEKDAY_UNIX, YEAR};
-use super::reading::{DayRule, Reading, SixFields};
+use super::excluded_days::Exclusions;
 use super::{EXPRESSION_BYTES_MAX, YEAR_FIRST, YEAR_LAST};
 
-/// Seconds of a wall clock since it showed 1970-01-01T00:00:00.
-pub(super) type Wall = i64;
+/// A local time, as seconds since 1970-01-01T00:00:00 on the local clock.
+pub(super) type LocalSeconds = i64;
 
 const DAY_SECONDS: i64 = 86_400;
 
-/// Whose notation an expression has: by its number of fields, unless the plan says otherwise.
+/// The cron dialect of an expression. Determined by its number of fields unless the plan specifies
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dialect {
-    /// 0 and 7 are Sunday; what day-of-month and day-of-week mean together says [`DayRule`].
+    /// 0 and 7 are Sunday. [`DayRule`] defines how day-of-month and day-of-week combine.
     Unix,
-    /// 1 is Sunday; one of day-of-month and day-of-week is `?` or `*`.
+    /// 1 is Sunday. Either day-of-month or day-of-week must be `?` or `*`.
     Quartz,
 }
 
-/// A parsed expression.
+/// A parsed cron expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cron {
     pub dialect: Dialect,
-    /// What its days were read as, where others read them otherwise.
+    /// Explains how the day fields were interpreted, if other cron implementations would differ.
     pub note: Option<String>,
-    /// Bit n is second n, and so on.
+    /// Bit n is set if second n matches. `minutes` and `hours` work the same way.
     seconds: u64,
     minutes: u64,
     hours: u64,
-    pub days: Days,
-    /// Bit 1 is January.
+    pub days: DayFields,
+    /// The matching months, as a bit set. Bit 1 is January.
     months: u64,
-    years: Option<Years>,
+    years: Option<YearBits>,
 }
 
-/// Bit 0 is [`YEAR_FIRST`].
-type Years = [u64; 3];
+/// A bit set of years. Bit 0 is [`YEAR_FIRST`].
+type YearBits = [u64; 3];
 
-/// What the short names mean.
+/// The `@` aliases and their equivalent expressions.
 const ALIASES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
     ("@daily", "0 0 * * *"),
@@ -58,117 +62,119 @@ const ALIASES: [(&str, &str); 7] = [
 ];
 
 impl Cron {
-    /// Reads an expression; `owner` decides what `H` means.
+    /// Parses a cron expression. `schedule_name` seeds the values of `H`, and `json_path` locates
+    /// errors.
     ///
     /// # Errors
-    /// It is none, or no year has a day that it means.
+    /// The expression is invalid or matches no existing date.
     pub fn parse(
-        member: &str,
+        json_path: &str,
         text: &str,
-        owner: &str,
+        schedule_name: &str,
         reading: Reading,
     ) -> Result<Cron, PlanError> {
         if text.len() > EXPRESSION_BYTES_MAX {
             let found = format!("{} bytes", text.len());
             let allowed = format!("at most {EXPRESSION_BYTES_MAX} bytes");
-            return Err(PlanError::of(member, found, allowed));
+            return Err(PlanError::invalid(json_path, found, allowed));
         }
         if text.trim_start().starts_with('@') {
             let alias = text.trim().to_ascii_lowercase();
-            let known = ALIASES.iter().find(|(name, _)| *name == alias);
-            let (_, meant) = known.ok_or_else(|| {
+            let entry = ALIASES.iter().find(|(name, _)| *name == alias);
+            let (_, expansion) = entry.ok_or_else(|| {
                 let names: Vec<_> = ALIASES.iter().map(|(name, _)| *name).collect();
                 let allowed = format!("{}, @every 90s, or 5 to 7 fields", names.join(", "));
-                PlanError::of(member, text.trim(), allowed)
+                PlanError::invalid(json_path, text.trim(), allowed)
             })?;
-            return Cron::parse(member, meant, owner, reading);
+            return Cron::parse(json_path, expansion, schedule_name, reading);
         }
         let upper = text.to_ascii_uppercase();
-        let words = words(&upper);
-        // No field begins with a path; a line of a crontab has its command there.
+        let words = split_fields(&upper);
+        // Detect a pasted crontab line: no field starts with a path, but a command often does.
         let command = words.iter().skip(5).find(|(_, word)| {
             let name = word.strip_prefix('/').and_then(|rest| rest.chars().next());
             name.is_some_and(char::is_alphabetic)
         });
         if let Some((column, _)) = command {
             let from = text.char_indices().nth(column - 1).map_or(0, |(at, _)| at);
-            let allowed = "an expression alone: what it runs stands in `target`";
+            let allowed = "only a cron expression; put the command in `target`";
             return Err(PlanError {
                 column: Some(*column),
-                ..PlanError::of(member, &text[from..], allowed)
+                ..PlanError::invalid(json_path, &text[from..], allowed)
             });
         }
         let with_seconds = words.len() > 5;
         let (dialect, rule) = match (words.len(), reading.dialect) {
             (5, _) => (Dialect::Unix, reading.day_rule.into()),
-            (6 | 7, SixFields::Quartz) => (Dialect::Quartz, Both::Refused),
-            (6 | 7, SixFields::Spring) => (Dialect::Unix, Both::Must),
-            (6 | 7, SixFields::Unix) => (Dialect::Unix, Both::Cron),
+            (6 | 7, SixFields::Quartz) => (Dialect::Quartz, DayCombination::Reject),
+            (6 | 7, SixFields::Spring) => (Dialect::Unix, DayCombination::And),
+            (6 | 7, SixFields::Unix) => (Dialect::Unix, DayCombination::Cron),
             (count, _) => {
                 let found = format!("{text:?}, {count} fields").replace('"', "'");
-                let allowed = "5 fields (Unix: minute hour day-of-month month day-of-week), \
-                    6 (Quartz: a second before them) or 7 (a year behind them)";
-                return Err(PlanError::of(member, found, allowed));
+                let allowed = "5 fields (Unix: minute hour day-of-month month day-of-week), 6 (Quartz: \
+                     seconds first) or 7 (year last)";
+                return Err(PlanError::invalid(json_path, found, allowed));
             }
         };
         let mut items = words.into_iter().map(|(column, text)| {
-            move |field| Item {
-                member,
+            move |field| FieldToken {
+                json_path,
                 field,
                 text,
                 column,
-                owner,
+                schedule_name,
             }
         });
         let mut next = |field| items.next().map(|item| item(field));
         let seconds = match with_seconds {
-            true => set(next(&SECOND))?,
+            true => parse_bit_set(next(&SECOND))?,
             false => 1,
         };
         let mut cron = Cron {
             dialect,
             note: None,
             seconds,
-            minutes: set(next(&MINUTE))?,
-            hours: set(next(&HOUR))?,
-            days: Days::none(),
+            minutes: parse_bit_set(next(&MINUTE))?,
+            hours: parse_bit_set(next(&HOUR))?,
+            days: DayFields::empty(),
             months: 0,
             years: None,
         };
         let day = next(&DAY);
-        cron.months = set(next(&MONTH))? << 1;
+        cron.months = parse_bit_set(next(&MONTH))? << 1;
         let weekday = next(match dialect {
             Dialect::Unix => &WEEKDAY_UNIX,
             Dialect::Quartz => &WEEKDAY_QUARTZ,
         });
         if let (Some(day), Some(weekday)) = (day, weekday) {
-            cron.days = days(rule, day, weekday)?;
-            cron.note = note(rule, &cron.days, day, weekday, with_seconds);
+            cron.days = parse_day_fields(rule, day, weekday)?;
+            cron.note = dialect_note(rule, &cron.days, day, weekday, with_seconds);
         }
         if let Some(item) = next(&YEAR) {
             let mut years = [0; 3];
-            for item in item.list() {
-                item.values(&mut |at| years[usize::from(at) / 64] |= 1 << (at % 64))?;
+            for item in item.split_list() {
+                item.for_each_value(&mut |at| years[usize::from(at) / 64] |= 1 << (at % 64))?;
             }
             cron.years = Some(years);
         }
-        match cron.fires() {
+        match cron.matches_any_date() {
             true => Ok(cron),
-            false => Err(PlanError::of(
-                member,
+            false => Err(PlanError::invalid(
+                json_path,
                 text,
-                "a day that exists: no year has a day in these months that this means",
+                "a day that exists: this expression matches no date in any year",
             )),
         }
     }
 
-    /// Whether some year has a day that is meant. Days repeat every 28 years until 2099.
-    fn fires(&self) -> bool {
+    /// Returns whether the expression matches any date. Until 2099 the calendar repeats every 28
+    /// years.
+    fn matches_any_date(&self) -> bool {
         let years = (YEAR_FIRST..=YEAR_LAST).filter(|year| self.has_year(*year));
         let cycle = if self.years.is_some() { usize::MAX } else { 28 };
         years.take(cycle).any(|year| {
             let mut months = (1..=12).filter(|month| self.months & 1 << month != 0);
-            months.any(|month| self.days.of(Month::new(year, month)) != 0)
+            months.any(|month| self.days.matching_days(MonthLayout::new(year, month)) != 0)
         })
     }
 
@@ -177,23 +183,23 @@ impl Cron {
             (Some(years), Ok(at)) => years
                 .get(at / 64)
                 .is_some_and(|bits| bits >> (at % 64) & 1 == 1),
-            // The last day of 1969 belongs to 1970 somewhere.
+            // Allow years before 1970: west of UTC, the Unix epoch falls on 31 December 1969.
             (None, _) => year <= YEAR_LAST,
             (Some(_), Err(_)) => false,
         }
     }
 
-    /// Whether it names no hour: it goes on through every hour of its days.
-    pub fn goes_through_all_hours(&self) -> bool {
+    /// Returns whether the hour field matches all 24 hours.
+    pub fn matches_all_hours(&self) -> bool {
         self.hours == (1 << 24) - 1
     }
 
-    /// The first time that is meant, at or after a time on the wall, on a day that is not
-    /// excluded; none before the calendar ends.
-    pub fn at_or_after(&self, from: Wall, free: &Exclusions) -> Option<Wall> {
-        let start = civil(from)?;
+    /// Returns the first matching local time at or after `from` that is not on an excluded day, or
+    /// `None` if there is none by the end of `YEAR_LAST`.
+    pub fn at_or_after(&self, from: LocalSeconds, exclusions: &Exclusions) -> Option<LocalSeconds> {
+        let start = to_datetime(from)?;
         let second = from.rem_euclid(DAY_SECONDS) as u32;
-        // Of the first day only the rest counts.
+        // On the first day, only times from `second` on can match.
         let (mut first_month, mut first_day) = (start.month(), start.day() as u32);
         let mut rest = Some(second).filter(|second| *second > 0);
         for year in start.year()..=YEAR_LAST {
@@ -206,20 +212,23 @@ impl Cron {
                     if skipped == 0 {
                         rest = None;
                     }
-                    let days = self.days.of(Month::new(year, month)) & free.free_days(year, month);
+                    let days = self.days.matching_days(MonthLayout::new(year, month))
+                        & exclusions.allowed_days(year, month);
                     let mut days = days & !skipped;
                     if let Some(second) = rest.take()
                         && days & 1 << first_day != 0
                     {
-                        if let Some(second) = self.second_from(second) {
-                            return Some(wall(year, month, first_day as i8) + i64::from(second));
+                        if let Some(second) = self.next_second_of_day(second) {
+                            return Some(
+                                local_midnight(year, month, first_day as i8) + i64::from(second),
+                            );
                         }
                         days &= !(1 << first_day);
                     }
                     if days != 0 {
-                        let second = self.second_from(0)?;
+                        let second = self.next_second_of_day(0)?;
                         let day = days.trailing_zeros() as i8;
-                        return Some(wall(year, month, day) + i64::from(second));
+                        return Some(local_midnight(year, month, day) + i64::from(second));
                     }
                 }
             }
@@ -228,34 +237,34 @@ impl Cron {
         None
     }
 
-    /// The first second of a day that is meant, at or after one.
-    fn second_from(&self, second: u32) -> Option<u32> {
+    /// Returns the first matching second of the day at or after `second`.
+    fn next_second_of_day(&self, second: u32) -> Option<u32> {
         let (h, m, s) = (second / 3_600, second / 60 % 60, second % 60);
         let at = |h: u32, m: u32, s: u32| h * 3_600 + m * 60 + s;
         let first_second = self.seconds.trailing_zeros();
         if self.hours >> h & 1 == 1 {
             if self.minutes >> m & 1 == 1
-                && let Some(s) = from(self.seconds, s)
+                && let Some(s) = next_set_bit(self.seconds, s)
             {
                 return Some(at(h, m, s));
             }
-            if let Some(m) = from(self.minutes, m + 1) {
+            if let Some(m) = next_set_bit(self.minutes, m + 1) {
                 return Some(at(h, m, first_second));
             }
         }
-        let h = from(self.hours, h + 1)?;
+        let h = next_set_bit(self.hours, h + 1)?;
         Some(at(h, self.minutes.trailing_zeros(), first_second))
     }
 }
 
-/// The lowest bit at or above one.
-fn from(set: u64, at: u32) -> Option<u32> {
+/// Returns the lowest set bit at or above position `at`.
+fn next_set_bit(set: u64, at: u32) -> Option<u32> {
     let rest = set >> at << at;
     (rest != 0).then(|| rest.trailing_zeros())
 }
 
-/// The words of an expression, each with its column.
-fn words(text: &str) -> Vec<(usize, &str)> {
+/// Splits an expression into fields, each with its 1-based column.
+fn split_fields(text: &str) -> Vec<(usize, &str)> {
     let mut words = Vec::new();
     let mut rest = text;
     let mut column = 1;
@@ -272,84 +281,96 @@ fn words(text: &str) -> Vec<(usize, &str)> {
     }
 }
 
-/// A field whose values are bits from 0 on.
-fn set(item: Option<Item<'_>>) -> Result<u64, PlanError> {
+/// Parses a field into a bit set, in which bit 0 is the field's lowest value.
+fn parse_bit_set(item: Option<FieldToken<'_>>) -> Result<u64, PlanError> {
     let mut bits = 0;
-    for item in item.into_iter().flat_map(Item::list) {
-        item.values(&mut |value| bits |= 1 << value)?;
+    for item in item.into_iter().flat_map(FieldToken::split_list) {
+        item.for_each_value(&mut |value| bits |= 1 << value)?;
     }
     Ok(bits)
 }
 
-/// What it means that both fields of days restrict.
+/// How to interpret an expression that restricts both day-of-month and day-of-week.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Both {
-    Refused,
-    Must,
-    /// Either suffices.
-    Either,
+enum DayCombination {
+    Reject,
+    And,
+    /// A day matches if either field matches.
+    Or,
     /// See [`DayRule::Cron`].
     Cron,
 }
 
-impl From<DayRule> for Both {
-    fn from(rule: DayRule) -> Both {
+impl From<DayRule> for DayCombination {
+    fn from(rule: DayRule) -> DayCombination {
         match rule {
-            DayRule::Either => Both::Either,
-            DayRule::Cron => Both::Cron,
+            DayRule::Either => DayCombination::Or,
+            DayRule::Cron => DayCombination::Cron,
         }
     }
 }
 
-fn days(both: Both, day: Item<'_>, weekday: Item<'_>) -> Result<Days, PlanError> {
-    let mut days = Days::none();
+fn parse_day_fields(
+    combination: DayCombination,
+    day: FieldToken<'_>,
+    weekday: FieldToken<'_>,
+) -> Result<DayFields, PlanError> {
+    let mut days = DayFields::empty();
     match day.text {
         "?" => days.dates = !1,
-        _ => day.list().try_for_each(|item| days.take_date(&item))?,
+        _ => day
+            .split_list()
+            .try_for_each(|item| days.add_day_of_month(&item))?,
     }
     match weekday.text {
-        "?" if day.text == "?" && both != Both::Must => {
-            return Err(weekday.refuse("* or days here: day-of-month is ? already"));
+        "?" if day.text == "?" && combination != DayCombination::And => {
+            return Err(weekday.error("* or specific days, because day-of-month is already ?"));
         }
         "?" => days.weekdays = 0x7f,
         _ => weekday
-            .list()
-            .try_for_each(|item| days.take_weekday(&item))?,
+            .split_list()
+            .try_for_each(|item| days.add_day_of_week(&item))?,
     }
-    days.rule = match (restricts(&day), restricts(&weekday), both) {
-        (false, false, _) => Rule::Every,
-        (true, false, _) => Rule::ByDate,
-        (false, true, _) => Rule::ByWeekday,
-        (true, true, Both::Must) => Rule::Both,
-        (true, true, Both::Cron) if begins_open(&day) || begins_open(&weekday) => Rule::Both,
-        (true, true, Both::Either | Both::Cron) => Rule::Either,
-        (true, true, Both::Refused) => {
-            return Err(weekday.refuse("? when day-of-month is restricted, or ? there"));
+    days.rule = match (is_restricted(&day), is_restricted(&weekday), combination) {
+        (false, false, _) => DayMatch::Every,
+        (true, false, _) => DayMatch::ByDate,
+        (false, true, _) => DayMatch::ByWeekday,
+        (true, true, DayCombination::And) => DayMatch::Both,
+        (true, true, DayCombination::Cron)
+            if starts_with_wildcard(&day) || starts_with_wildcard(&weekday) =>
+        {
+            DayMatch::Both
+        }
+        (true, true, DayCombination::Or | DayCombination::Cron) => DayMatch::Either,
+        (true, true, DayCombination::Reject) => {
+            return Err(weekday
+                .error("? when day-of-month is restricted; only one day field can be restricted"));
         }
     };
     Ok(days)
 }
 
-/// Whether a field of days counts as one that restricts: by how it is written, as POSIX has it, so
-/// that `1-31` does although it leaves nothing out.
-fn restricts(item: &Item<'_>) -> bool {
+/// Returns whether a day field counts as restricted. As in POSIX this depends on how the field is
+/// written, so `1-31` is restricted although it matches every day.
+fn is_restricted(item: &FieldToken<'_>) -> bool {
     !matches!(item.text, "*" | "?" | "*/1")
 }
 
-/// To cron a field that begins with a star restricts nothing by itself.
-fn begins_open(item: &Item<'_>) -> bool {
+/// Returns whether a field starts with `*` or `/`. In classic cron, both day fields must then
+/// match.
+fn starts_with_wildcard(item: &FieldToken<'_>) -> bool {
     item.text.starts_with(['*', '/'])
 }
 
-/// In words what the fields of days were read as, where others read them otherwise.
-fn note(
-    both: Both,
-    days: &Days,
-    day: Item<'_>,
-    weekday: Item<'_>,
+/// Explains how the day fields were interpreted, if other cron implementations would differ.
+fn dialect_note(
+    combination: DayCombination,
+    days: &DayFields,
+    day: FieldToken<'_>,
+    weekday: FieldToken<'_>,
     with_seconds: bool,
 ) -> Option<String> {
-    let numbers = |text: &str| {
+    let has_numbers = |text: &str| {
         let values = text.split('#').next().unwrap_or_default();
         values
             .split('/')
@@ -357,54 +378,57 @@ fn note(
             .unwrap_or_default()
             .contains(|c: char| c.is_ascii_digit())
     };
-    let (text, read) = (weekday.text, days.names());
-    if with_seconds && text.split(',').any(numbers) {
-        let other = match both {
-            Both::Refused => &WEEKDAY_UNIX,
+    let (text, day_names) = (weekday.text, days.weekday_names());
+    if with_seconds && text.split(',').any(has_numbers) {
+        let other = match combination {
+            DayCombination::Reject => &WEEKDAY_UNIX,
             _ => &WEEKDAY_QUARTZ,
         };
-        let mut others = Days::none();
-        let item = Item {
+        let mut others = DayFields::empty();
+        let item = FieldToken {
             field: other,
             ..weekday
         };
-        let understood = item.list().try_for_each(|item| others.take_weekday(&item));
-        let others = match understood {
-            Ok(()) => format!("as {}", others.names()),
-            Err(_) => "not at all".to_owned(),
+        let parsed = item
+            .split_list()
+            .try_for_each(|item| others.add_day_of_week(&item));
+        let others = match parsed {
+            Ok(()) => format!("as {}", others.weekday_names()),
+            Err(_) => "as invalid".to_owned(),
         };
-        return Some(match both {
-            Both::Refused => format!(
-                "{text} as day-of-week means {read}, as in Quartz, where 1 is Sunday; Spring and \
-                 node-cron read it {others}: write names, or say \"dialect\": \"spring\""
+        return Some(match combination {
+            DayCombination::Reject => format!(
+                "{text} as day-of-week means {day_names}, as in Quartz, where 1 is Sunday; \
+                 Spring and node-cron read it {others}; use day names, or set \"dialect\": \
+                 \"spring\""
             ),
             _ => format!(
-                "{text} as day-of-week means {read}, as 0 and 7 are Sunday; Quartz reads it {others}"
+                "{text} as day-of-week means {day_names}, because 0 and 7 are Sunday; Quartz \
+                 reads it {others}"
             ),
         });
     }
     let (date, weekday) = (day.text, weekday.text);
     match days.rule {
-        Rule::Either => Some(format!(
-            "it fires on each day that day-of-month ({date}) means, and on each that day-of-week \
-             ({weekday}) means"
+        DayMatch::Either => Some(format!(
+            "fires on days that match either day-of-month ({date}) or day-of-week ({weekday})"
         )),
-        Rule::Both => Some(format!(
-            "it fires on days that day-of-month ({date}) and day-of-week ({weekday}) both mean"
+        DayMatch::Both => Some(format!(
+            "fires only on days that match both day-of-month ({date}) and day-of-week ({weekday})"
         )),
         _ => None,
     }
 }
 
-/// What a wall clock shows, for what the calendar covers.
-pub(super) fn civil(wall: Wall) -> Option<DateTime> {
-    let utc = jiff::Timestamp::from_second(wall).ok()?;
+/// Converts local seconds to a date and time. Returns `None` if the value is out of range.
+pub(super) fn to_datetime(local: LocalSeconds) -> Option<DateTime> {
+    let utc = jiff::Timestamp::from_second(local).ok()?;
     Some(Offset::UTC.to_datetime(utc))
 }
 
-/// Midnight of a day that exists.
-fn wall(year: i16, month: i8, day: i8) -> Wall {
+/// Returns local midnight of a date, which must be valid.
+fn local_midnight(year: i16, month: i8, day: i8) -> LocalSeconds {
     let midnight = jiff::civil::datetime(year, month, day, 0, 0, 0, 0);
     let utc = Offset::UTC.to_timestamp(midnight);
-    utc.expect("a day of the calendar").as_second()
+    utc.expect("the date is valid").as_second()
 }

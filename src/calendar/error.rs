@@ -1,35 +1,39 @@
-//! Why something was refused: where it stands, what was found, and what is allowed there.
+//! The error type for invalid plans, with the location, the value found and what was expected.
 
 use std::fmt;
 
-/// A refusal of an expression, a zone, a policy or a whole plan.
+/// A validation error in an expression, a zone, a policy or a whole plan.
 ///
 /// ```
 /// use horolog::calendar::{Plan, PlanSpec};
 ///
-/// let refused = Plan::parse("shop.report", &PlanSpec::cron("0 25 * * *")).unwrap_err();
+/// let error = Plan::parse("shop.report", &PlanSpec::cron("0 25 * * *")).unwrap_err();
 /// assert_eq!(
-///     refused.to_string(),
-///     "crons[0], hour field, column 3: found \"25\"; allowed is 0-23"
+///     error.to_string(),
+///     "crons[0], hour field, column 3: found \"25\"; expected 0-23"
 /// );
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanError {
-    /// The member of the plan, such as `crons[0]` or `zone`.
+    /// The JSON path of the invalid value, such as `crons[0]` or `zone`.
     pub member: String,
-    /// The field of a cron expression.
+    /// The name of the cron field, if the error is within one.
     pub field: Option<&'static str>,
-    /// Where in the text of the member, counted in characters from 1.
+    /// The 1-based position of the error within the value, in characters.
     pub column: Option<usize>,
-    /// What stands there.
+    /// The invalid text.
     pub found: String,
-    /// What may stand there.
+    /// A description of the valid values.
     pub allowed: String,
 }
 
 impl PlanError {
-    /// A refusal of a whole member.
-    pub(super) fn of(member: &str, found: impl fmt::Display, allowed: impl Into<String>) -> Self {
+    /// Creates an error for a whole JSON value, without a cron field or column.
+    pub(super) fn invalid(
+        member: &str,
+        found: impl fmt::Display,
+        allowed: impl Into<String>,
+    ) -> Self {
         PlanError {
             member: member.to_owned(),
             field: None,
@@ -49,7 +53,7 @@ impl fmt::Display for PlanError {
         if let Some(column) = self.column {
             write!(f, ", column {column}")?;
         }
-        write!(f, ": found {:?}; allowed is {}", self.found, self.allowed)
+        write!(f, ": found {:?}; expected {}", self.found, self.allowed)
     }
 }
 

@@ -1,11 +1,12 @@
-//! When schedules fire: expressions, time zones, and questions about them.
+//! Computes when schedules fire: cron expressions, time zones, calendars and forecasts.
 //!
-//! Pure functions of (expression, zone, policy, time-zone data): nothing here reads a clock, and
-//! nothing here is used inside the fold. A planner computes the next instants *before* it proposes
-//! them, and the event carries them; so a release with newer time-zone data cannot change what was
-//! decided, and says which schedules it moves ([`moved`]).
+//! Everything here is a pure function of the expression, zone, policy and time-zone database.
+//! Nothing reads a clock, and the state machine does not use this module. The planner computes the
+//! next occurrences *before* it proposes them, and the event carries them. A release with a newer
+//! time-zone database therefore cannot change past decisions, and can report which schedules it
+//! moves ([`moved`]).
 //!
-//! A [`PlanSpec`] is what a user writes, a [`Plan`] what it means:
+//! A [`PlanSpec`] is the user's input, and a [`Plan`] is its parsed form:
 //!
 //! ```
 //! use horolog::calendar::{Plan, PlanSpec};
@@ -25,51 +26,52 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! From the inside out: `field` reads one field, `days` says which days of a month are meant,
-//! `cron` walks over times on a wall clock, `zone` knows where the wall clock jumps, and `plan`
-//! makes instants of all this. `named` are calendars that several plans observe. `written` takes what people write besides, and `reading` says whose rules
-//! an expression follows. What the dialects are, and what happens when the wall clock jumps,
-//! is in `docs/schedules.md`.
+//! The submodules, from the bottom up: `cron_field` parses one field, `cron_days` selects the days
+//! of a month, `cron` finds matching local times, `time_zone` handles UTC offsets and daylight
+//! saving time (DST), and `plan` combines them into timestamps. `named_calendar` implements
+//! calendars that several plans share, `normalise` cleans up user input, and `dialect` selects the
+//! rules by which an expression is interpreted. `docs/schedules.md` describes the dialects and the
+//! DST behaviour.
 
 mod compare;
 mod cron;
-mod days;
+mod cron_days;
+mod cron_field;
+mod dialect;
+mod dst_preview;
 mod error;
-mod every;
-mod exclude;
-mod field;
+mod excluded_days;
 mod forecast;
-mod kept;
-mod named;
+mod interval;
+mod name_hash;
+mod named_calendar;
+mod normalise;
 mod plan;
-mod preview;
-mod reading;
-mod spread;
+mod storage;
 #[cfg(test)]
 mod tests;
-mod written;
-mod zone;
+mod time_zone;
 
 pub use compare::{Difference, Foreseen, Move, compare, moved};
 pub use cron::Dialect;
+pub use dialect::{DayRule, Reading, SixFields, from_text, to_text};
+pub use dst_preview::{Effect, Jump, preview};
 pub use error::PlanError;
-pub use exclude::ExclusionSpec;
+pub use excluded_days::ExclusionSpec;
 pub use forecast::{Forecast, forecast};
-pub use kept::{
+pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
+pub use plan::{Count, Occurrences, Plan, PlanSpec};
+pub use storage::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
-pub use named::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
-pub use plan::{Count, Occurrences, Plan, PlanSpec};
-pub use preview::{Effect, Jump, preview};
-pub use reading::{DayRule, Reading, SixFields, from_text, to_text};
-pub use zone::{Dst, Gap, Overlap, tz_version, zone_names};
+pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
 
 use crate::model::limits::{
     EVERY_MIN, EXCLUDED_DATES_MAX, EXPRESSION_BYTES_MAX, EXPRESSIONS_MAX,
     OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX, SCHEDULE_JITTER_MAX,
 };
 
-/// The years that expressions know, as in Quartz.
+/// The first year that cron expressions support, as in Quartz.
 pub const YEAR_FIRST: i16 = 1970;
-/// See [`YEAR_FIRST`]: after this one only `at` fires.
+/// The last year that cron expressions support. Only `at` can fire after it.
 pub const YEAR_LAST: i16 = 2099;

@@ -1,52 +1,59 @@
-//! A plan: expressions in a zone under a policy, as instants.
+//! Plans, which turn cron expressions, intervals, a time zone and a DST policy into occurrence
+//! times.
 
 use serde::{Deserialize, Serialize};
 
-use super::cron::{Cron, Dialect, Wall};
+use super::cron::{Cron, Dialect, LocalSeconds};
+use super::dialect::Reading;
 use super::error::PlanError;
-use super::every::Every;
-use super::exclude::{ExclusionSpec, Exclusions};
-use super::named::{CalendarsSpec, Closures};
-use super::reading::Reading;
-use super::written::{kept, plain};
-use super::zone::{Dst, Gap, Overlap, Stretch, Zone};
-use super::{EXPRESSIONS_MAX, OCCURRENCES_ENUMERATED_MAX, SCHEDULE_JITTER_MAX, YEAR_LAST, spread};
+use super::excluded_days::{ExclusionSpec, Exclusions};
+use super::interval::FixedInterval;
+use super::named_calendar::{AttachedCalendars, CalendarsSpec};
+use super::normalise::{normalise_expression, normalise_for_storage};
+use super::time_zone::{Dst, Gap, OffsetPeriod, Overlap, Zone};
+use super::{
+    EXPRESSIONS_MAX, OCCURRENCES_ENUMERATED_MAX, SCHEDULE_JITTER_MAX, YEAR_LAST, name_hash,
+};
 use crate::bugs::{self, Bug};
 use crate::model::{Span, Time};
 
-const WEEKDAYS_SHOWN: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
-/// No zone is further from UTC than this, in seconds.
-const OFFSET_MAX: i64 = 26 * 3_600;
+const WEEKDAY_NAMES: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
+/// An upper bound on any zone's offset from UTC, in seconds.
+const MAX_OFFSET_SECONDS: i64 = 26 * 3_600;
 
-/// When something fires, as a user writes it: any of `crons`, `every` and `at`, together.
+/// The timing rules of a schedule, as submitted. The plan fires at the union of `crons`, `every`
+/// and `at`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PlanSpec {
-    /// Expressions: Unix (5 fields), Quartz (6 or 7), `@daily` and its like, `@every 90s`.
+    /// Cron expressions: Unix (5 fields), Quartz (6 or 7), aliases such as `@daily`, or `@every
+    /// 90s`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crons: Vec<String>,
-    /// A period of elapsed time, `90s` or `90s phase 10s`, counted from `start` or else from 1970.
+    /// A fixed interval, such as `90s` or `90s phase 10s`, counted from `start` or else from the
+    /// Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
-    /// One instant.
+    /// A single occurrence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
-    /// The zone of `crons` and `exclude`: an IANA name; `UTC` unless given.
+    /// The time zone of `crons` and `exclude`, such as an IANA name. Defaults to `UTC`.
     pub zone: String,
-    /// What to do when the zone's clocks jump.
+    /// The policy for daylight saving time transitions.
     pub dst: Dst,
-    /// Days on which nothing fires.
+    /// Days on which the plan does not fire.
     pub exclude: ExclusionSpec,
-    /// Nothing fires before this.
+    /// The inclusive start of the period in which the plan fires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<Time>,
-    /// Nothing fires at or after this.
+    /// The exclusive end of the period in which the plan fires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<Time>,
-    /// So often at most. How often it has run is not known here: see [`Occurrences::having_run`].
+    /// Maximum number of runs. A plan does not track past runs; see [`Occurrences::having_run`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_runs: Option<u64>,
-    /// Each occurrence fires up to so much later, by a delay that name and occurrence decide.
+    /// Maximum delay added to each occurrence. The delay is a deterministic hash of the schedule
+    /// name and the planned time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Span>,
 }
@@ -69,7 +76,7 @@ impl Default for PlanSpec {
 }
 
 impl PlanSpec {
-    /// One expression in UTC.
+    /// Creates a spec with one cron expression in UTC.
     pub fn cron(expression: &str) -> PlanSpec {
         PlanSpec {
             crons: vec![expression.to_owned()],
@@ -77,7 +84,7 @@ impl PlanSpec {
         }
     }
 
-    /// The same in a zone.
+    /// Sets the time zone.
     pub fn in_zone(self, zone: &str) -> PlanSpec {
         PlanSpec {
             zone: zone.to_owned(),
@@ -85,14 +92,15 @@ impl PlanSpec {
         }
     }
 
-    /// The same in the notation that is kept, in which every version reads it. `zone` is the one that was
-    /// given, if one was; else `UTC` gives way to what an expression says (`CRON_TZ=…`).
+    /// Normalises the spec into the stored form, which every version can parse. `zone` is the zone
+    /// that the user set explicitly, if any. Without one, a `CRON_TZ=…` prefix overrides the
+    /// default `UTC`.
     ///
     /// # Errors
-    /// More than one zone is named, or one that does not exist.
+    /// The spec names conflicting zones or an unknown zone.
     pub fn kept(&self, zone: Option<&str>) -> Result<PlanSpec, PlanError> {
         let zone = zone.or(Some(&*self.zone).filter(|zone| *zone != "UTC"));
-        let (crons, zone) = kept(&self.crons, zone)?;
+        let (crons, zone) = normalise_for_storage(&self.crons, zone)?;
         Ok(PlanSpec {
             crons,
             zone: zone.unwrap_or_else(|| "UTC".to_owned()),
@@ -101,44 +109,44 @@ impl PlanSpec {
     }
 }
 
-/// One of the things that make a plan fire.
+/// One source of occurrences in a plan.
 #[derive(Clone, Debug)]
-pub(super) enum Rule {
+pub(super) enum PlanRule {
     Cron(Cron),
-    Every(Every),
-    /// In milliseconds.
+    Every(FixedInterval),
+    /// A single occurrence, in epoch milliseconds.
     At(i64),
 }
 
-/// A parsed [`PlanSpec`]; it fires at least once.
+/// A parsed and validated [`PlanSpec`]. Has at least one occurrence.
 #[derive(Clone, Debug)]
 pub struct Plan {
     name: String,
-    /// The member that each rule stands in, such as `crons[0]`.
-    pub(super) rules: Vec<(String, Rule)>,
+    /// Each rule with its JSON path, such as `crons[0]`.
+    pub(super) rules: Vec<(String, PlanRule)>,
     pub(super) zone: Zone,
     pub(super) dst: Dst,
-    pub(super) free: Exclusions,
+    pub(super) exclusions: Exclusions,
     pub(super) calendars: Option<CalendarsSpec>,
-    /// Previews leave out what these exclude.
-    pub(super) observed: Option<Closures>,
-    /// Milliseconds: from, until.
-    within: (i64, i64),
+    /// The attached calendars. Occurrences that they drop are omitted.
+    pub(super) attached: Option<AttachedCalendars>,
+    /// The inclusive start and exclusive end of the plan, in epoch milliseconds.
+    active_range: (i64, i64),
     max_runs: Option<u64>,
     jitter: Span,
 }
 
 impl Plan {
-    /// Reads a plan. The name, such as `group.name`, decides `H` and jitter; it may be empty where
-    /// neither is used.
+    /// Parses and validates a plan. `name`, such as `group.name`, seeds `H` and the jitter, and may
+    /// be empty if neither is used.
     ///
     /// # Errors
-    /// Something in it is no expression, zone or date, or out of bounds; or it never fires.
+    /// An expression, zone or date is invalid, a limit is exceeded, or a rule never fires.
     pub fn parse(name: &str, spec: &PlanSpec) -> Result<Plan, PlanError> {
         Plan::read(name, spec, Reading::default())
     }
 
-    /// The same where it is said how expressions are read.
+    /// Like [`Plan::parse`], with explicit dialect options.
     ///
     /// # Errors
     /// See [`Plan::parse`].
@@ -147,339 +155,373 @@ impl Plan {
         if count > EXPRESSIONS_MAX {
             let found = format!("{count} expressions");
             let allowed = format!("at most {EXPRESSIONS_MAX}");
-            return Err(PlanError::of("crons", found, allowed));
+            return Err(PlanError::invalid("crons", found, allowed));
         }
         let start = spec.start.map_or(0, |time| time.0 as i64);
         let end = spec.end.map_or(i64::MAX, |time| time.0 as i64);
         if start >= end {
-            let allowed = "an instant after start";
-            return Err(PlanError::of("end", Time(end as u64), allowed));
+            let allowed = "a time after start";
+            return Err(PlanError::invalid("end", Time(end as u64), allowed));
         }
         let zone = spec.kept(None)?.zone;
         let mut rules = Vec::new();
         for (n, text) in spec.crons.iter().enumerate() {
-            let member = format!("crons[{n}]");
-            let text = plain(text);
-            let rule = match every_text(&text) {
-                Some(period) => Rule::Every(Every::parse(&member, period, name, start)?),
-                None => Rule::Cron(Cron::parse(&member, &text, name, reading)?),
+            let json_path = format!("crons[{n}]");
+            let text = normalise_expression(text);
+            let rule = match strip_every_prefix(&text) {
+                Some(period) => {
+                    PlanRule::Every(FixedInterval::parse(&json_path, period, name, start)?)
+                }
+                None => PlanRule::Cron(Cron::parse(&json_path, &text, name, reading)?),
             };
-            rules.push((member, rule));
+            rules.push((json_path, rule));
         }
         if let Some(text) = &spec.every {
-            let every = Every::parse("every", text, name, start)?;
-            rules.push(("every".to_owned(), Rule::Every(every)));
+            let every = FixedInterval::parse("every", text, name, start)?;
+            rules.push(("every".to_owned(), PlanRule::Every(every)));
         }
         if let Some(at) = spec.at {
-            rules.push(("at".to_owned(), Rule::At(at.0 as i64)));
+            rules.push(("at".to_owned(), PlanRule::At(at.0 as i64)));
         }
         if rules.is_empty() {
             let allowed = "at least one of crons, every and at";
-            return Err(PlanError::of("plan", "none of them", allowed));
+            return Err(PlanError::invalid("plan", "none of them", allowed));
         }
         let jitter = spec.jitter.unwrap_or_default();
         if jitter > SCHEDULE_JITTER_MAX {
             let allowed = format!("at most {SCHEDULE_JITTER_MAX}");
-            return Err(PlanError::of("jitter", jitter, allowed));
+            return Err(PlanError::invalid("jitter", jitter, allowed));
         }
         if spec.max_runs == Some(0) {
-            return Err(PlanError::of("max_runs", 0, "1 or more"));
+            return Err(PlanError::invalid("max_runs", 0, "1 or more"));
         }
         let plan = Plan {
             name: name.to_owned(),
             rules,
-            zone: Zone::named(&zone)?,
+            zone: Zone::from_name(&zone)?,
             dst: spec.dst,
-            free: Exclusions::parse("exclude.", &spec.exclude)?,
+            exclusions: Exclusions::parse("exclude.", &spec.exclude)?,
             calendars: None,
-            observed: None,
-            within: (start, end),
+            attached: None,
+            active_range: (start, end),
             max_runs: spec.max_runs,
             jitter,
         };
-        plan.each_rule_fires()?;
+        plan.check_each_rule_fires()?;
         Ok(plan)
     }
 
-    /// Refuses a plan of which some part never fires: its author meant something else.
-    fn each_rule_fires(&self) -> Result<(), PlanError> {
-        for (member, rule) in &self.rules {
-            if self.next_of(rule, self.within.0, &mut None).is_none() {
-                let allowed = "something that fires at least once between start and end, on days that are not excluded";
-                return Err(PlanError::of(member, "what never fires", allowed));
+    /// Rejects a plan in which any rule never fires, because that is almost certainly a mistake.
+    fn check_each_rule_fires(&self) -> Result<(), PlanError> {
+        for (json_path, rule) in &self.rules {
+            if self
+                .next_occurrence(rule, self.active_range.0, &mut None)
+                .is_none()
+            {
+                let allowed = "a rule that fires at least once between start and end, on a day that is not \
+                     excluded";
+                return Err(PlanError::invalid(
+                    json_path,
+                    "a rule that never fires",
+                    allowed,
+                ));
             }
         }
         Ok(())
     }
 
-    /// The zone's name.
+    /// Returns the name of the time zone.
     pub fn zone(&self) -> &str {
         &self.zone.name
     }
 
-    /// What its expressions were read as, in words, where others read them otherwise.
+    /// Returns a note for each expression that other cron implementations would interpret
+    /// differently.
     pub fn notes(&self) -> Vec<String> {
-        let notes = self.rules.iter().filter_map(|(member, rule)| match rule {
-            Rule::Cron(cron) => Some(format!("{member}: {}", cron.note.as_ref()?)),
-            Rule::Every(_) | Rule::At(_) => None,
-        });
+        let notes = self
+            .rules
+            .iter()
+            .filter_map(|(json_path, rule)| match rule {
+                PlanRule::Cron(cron) => Some(format!("{json_path}: {}", cron.note.as_ref()?)),
+                PlanRule::Every(_) | PlanRule::At(_) => None,
+            });
         notes.collect()
     }
 
-    /// Whether an expression means other days to another plan that has the same ones.
+    /// Returns whether the expressions match different days in `other`, a plan with the same
+    /// expressions and other dialect options.
     pub fn means_other_days(&self, other: &Plan) -> bool {
         let days = |plan: &Plan| -> Vec<_> {
             let crons = plan.rules.iter().filter_map(|(_, rule)| match rule {
-                Rule::Cron(cron) => Some(cron.days.clone()),
-                Rule::Every(_) | Rule::At(_) => None,
+                PlanRule::Cron(cron) => Some(cron.days.clone()),
+                PlanRule::Every(_) | PlanRule::At(_) => None,
             });
             crons.collect()
         };
         days(self) != days(other)
     }
 
-    /// The dialect of each expression of `crons` that has fields.
+    /// Returns the dialect of each cron expression. `@every` entries have none and are skipped.
     pub fn dialects(&self) -> impl Iterator<Item = Dialect> {
         self.rules.iter().filter_map(|(_, rule)| match rule {
-            Rule::Cron(cron) => Some(cron.dialect),
-            Rule::Every(_) | Rule::At(_) => None,
+            PlanRule::Cron(cron) => Some(cron.dialect),
+            PlanRule::Every(_) | PlanRule::At(_) => None,
         })
     }
 
-    /// The first occurrence later than an instant, however many there have been.
+    /// Returns the first occurrence after `time`, ignoring `max_runs`.
     pub fn next_after(&self, time: Time) -> Option<Time> {
         let from = time.0.saturating_add(1) as i64;
         let next = self
             .rules
             .iter()
-            .filter_map(|(_, rule)| self.next_of(rule, from, &mut None));
+            .filter_map(|(_, rule)| self.next_occurrence(rule, from, &mut None));
         next.min().map(|at| Time(at as u64))
     }
 
-    /// The occurrences later than an instant, in order, each instant once.
+    /// Iterates over the occurrences after `time`, in order and without duplicates.
     pub fn after(&self, time: Time) -> Occurrences<'_> {
         Occurrences::new(self, time.0.saturating_add(1) as i64)
     }
 
-    /// The occurrences from an instant on, in order, each instant once.
+    /// Iterates over the occurrences at or after `time`, in order and without duplicates.
     pub fn since(&self, time: Time) -> Occurrences<'_> {
         Occurrences::new(self, time.0 as i64)
     }
 
-    /// How many occurrences there are from `from` until before `to`, `max_runs` aside.
+    /// Counts the occurrences in `from..to`, ignoring `max_runs`.
     pub fn count_between(&self, from: Time, to: Time) -> Count {
         let all = self.since(from).without_limit();
-        let most = OCCURRENCES_ENUMERATED_MAX + 1;
-        let n = all.take_while(|at| *at < to).take(most as usize).count() as u64;
+        let limit = OCCURRENCES_ENUMERATED_MAX + 1;
+        let n = all.take_while(|at| *at < to).take(limit as usize).count() as u64;
         Count {
             n: n.min(OCCURRENCES_ENUMERATED_MAX),
             exact: n <= OCCURRENCES_ENUMERATED_MAX,
         }
     }
 
-    /// When an occurrence fires: its own instant, and the jitter that is its own.
+    /// Returns the time at which an occurrence fires, after jitter and any postponement by a
+    /// calendar.
     ///
-    /// A jitter longer than the distance between two occurrences may let the later one fire first.
+    /// If the jitter exceeds the interval between two occurrences, the later one may fire first.
     pub fn fires_at(&self, planned: Time) -> Time {
         let at = self.moved(planned);
-        at.unwrap_or_else(|| planned.plus(self.delay(planned)))
+        at.unwrap_or_else(|| planned.plus(self.jitter_delay(planned)))
     }
 
-    /// The jitter of an occurrence.
-    pub(super) fn delay(&self, planned: Time) -> Span {
+    /// Returns the jitter delay of an occurrence.
+    pub(super) fn jitter_delay(&self, planned: Time) -> Span {
         if self.jitter == Span::ZERO {
             return Span::ZERO;
         }
         let purpose = format!("jitter {}", planned.0);
-        Span(spread::draw(&self.name, &purpose, self.jitter.0 + 1))
+        Span(name_hash::hash_below(
+            &self.name,
+            &purpose,
+            self.jitter.0 + 1,
+        ))
     }
 
-    /// What the wall clock shows at an instant, with offset and zone (RFC 9557):
+    /// Formats `at` as local time with offset and zone (RFC 9557):
     /// `2027-03-28T03:00:00+02:00[Europe/Berlin]`.
     pub fn shown(&self, at: Time) -> String {
         let at = jiff::Timestamp::from_millisecond(at.0 as i64);
-        self.zone.write(at.unwrap_or(jiff::Timestamp::MAX))
+        self.zone.format(at.unwrap_or(jiff::Timestamp::MAX))
     }
 
-    /// The same with the day of the week before it.
+    /// Like `shown`, prefixed with the weekday.
     pub fn shown_with_weekday(&self, at: Time) -> String {
         format!("{} {}", self.weekday(at), self.shown(at))
     }
 
-    /// The day of the week that it is in the zone: `Mon`.
+    /// Returns the local weekday at `at`, such as `Mon`.
     pub fn weekday(&self, at: Time) -> &'static str {
-        let weekday = self.zone.shown((at.0 / 1_000) as i64).weekday();
-        WEEKDAYS_SHOWN[weekday.to_sunday_zero_offset() as usize % 7]
+        let weekday = self.zone.local_time((at.0 / 1_000) as i64).weekday();
+        WEEKDAY_NAMES[weekday.to_sunday_zero_offset() as usize % 7]
     }
 
-    /// The longest delay that [`Plan::fires_at`] adds.
+    /// Returns the maximum jitter that [`Plan::fires_at`] adds.
     pub fn jitter(&self) -> Span {
         self.jitter
     }
 
-    /// The same plan under other rules of its zone.
+    /// Replaces the zone, to simulate a change of its rules.
     #[cfg(test)]
-    pub(super) fn under(self, zone: Zone) -> Plan {
+    pub(super) fn with_zone(self, zone: Zone) -> Plan {
         Plan { zone, ..self }
     }
 
-    /// Whether something may run at an instant.
+    /// Returns whether `at` is before the plan's end.
     pub(super) fn is_before_end(&self, at: i64) -> bool {
-        at < self.within.1
+        at < self.active_range.1
     }
 
-    /// The first occurrence of one rule at or after an instant, in milliseconds, whatever calendars say.
+    /// Returns the first occurrence of `rule` at or after `from`, ignoring named calendars. Times
+    /// are epoch milliseconds.
     ///
-    /// `near` keeps the stretch in which the search ended, where the next one will begin.
-    pub(super) fn planned_of(
+    /// `cached_period` holds the offset period in which the last search ended, where the next
+    /// search usually starts.
+    pub(super) fn next_planned(
         &self,
-        rule: &Rule,
+        rule: &PlanRule,
         from: i64,
-        near: &mut Option<Stretch>,
+        cached_period: &mut Option<OffsetPeriod>,
     ) -> Option<i64> {
-        let (start, end) = self.within;
+        let (start, end) = self.active_range;
         let from = from.max(start);
         let next = match rule {
-            Rule::Cron(cron) => {
+            PlanRule::Cron(cron) => {
                 let second = from.div_euclid(1_000) + i64::from(from % 1_000 != 0);
-                let second = self.next_of_cron(cron, second, near);
+                let second = self.next_cron_time(cron, second, cached_period);
                 second.map(|second| second * 1_000)
             }
-            Rule::Every(every) => self.next_of_every(every, from),
-            Rule::At(at) => Some(*at).filter(|at| *at >= from && self.is_free(at / 1_000)),
+            PlanRule::Every(every) => self.next_interval_time(every, from),
+            PlanRule::At(at) => {
+                Some(*at).filter(|at| *at >= from && self.is_day_allowed(at / 1_000))
+            }
         };
         next.filter(|at| *at < end)
     }
 
-    fn is_free(&self, second: i64) -> bool {
-        self.free.is_empty() || self.free.frees(self.zone.shown(second))
+    fn is_day_allowed(&self, second: i64) -> bool {
+        self.exclusions.is_empty() || self.exclusions.allows(self.zone.local_time(second))
     }
 
-    fn next_of_every(&self, every: &Every, from: i64) -> Option<i64> {
+    fn next_interval_time(&self, every: &FixedInterval, from: i64) -> Option<i64> {
         let mut next = every.at_or_after(from);
-        while next < END * 1_000 && next < self.within.1 {
+        while next < RANGE_END * 1_000 && next < self.active_range.1 {
             let second = next.div_euclid(1_000);
-            if self.is_free(second) {
+            if self.is_day_allowed(second) {
                 return Some(next);
             }
-            next = every.at_or_after(self.zone.next_date(second) * 1_000);
+            next = every.at_or_after(self.zone.start_of_next_day(second) * 1_000);
         }
         None
     }
 
-    /// The first instant at or after one at which an expression fires, in seconds.
+    /// Returns the first time at or after `from` at which `cron` fires. Times are epoch seconds.
     ///
-    /// Between two changes of the offset the wall clock runs straight, so each such stretch is
-    /// searched by itself: for what its beginning left out, then for what it shows.
-    fn next_of_cron(&self, cron: &Cron, mut from: i64, near: &mut Option<Stretch>) -> Option<i64> {
-        let named = !cron.goes_through_all_hours();
-        let until = HORIZON.min(self.within.1 / 1_000 + 1);
+    /// Local time is linear between two offset changes, so each offset period is searched
+    /// separately: first for a match in the DST gap at its start, then for a match within it.
+    fn next_cron_time(
+        &self,
+        cron: &Cron,
+        mut from: i64,
+        cached_period: &mut Option<OffsetPeriod>,
+    ) -> Option<i64> {
+        let has_fixed_hours = !cron.matches_all_hours();
+        let until = SEARCH_HORIZON.min(self.active_range.1 / 1_000 + 1);
         while from < until {
-            let known = near.filter(|near| (near.start..near.end).contains(&from));
-            let stretch = known.unwrap_or_else(|| self.zone.stretch(from));
-            *near = Some(stretch);
-            if named
+            let cached = cached_period
+                .filter(|cached_period| (cached_period.start..cached_period.end).contains(&from));
+            let period = cached.unwrap_or_else(|| self.zone.period_at(from));
+            *cached_period = Some(period);
+            if has_fixed_hours
                 && self.dst.gap == Gap::After
-                && stretch.start >= from
-                && let Some((begins, ends)) = stretch.gap()
-                && (cron.at_or_after(begins, &self.free)).is_some_and(|left_out| left_out < ends)
-                && self.is_free(stretch.start)
+                && period.start >= from
+                && let Some((gap_start, range_end)) = period.gap()
+                && (cron.at_or_after(gap_start, &self.exclusions))
+                    .is_some_and(|skipped| skipped < range_end)
+                && self.is_day_allowed(period.start)
             {
-                return Some(stretch.start);
+                return Some(period.start);
             }
-            let mut low: Wall = from + stretch.offset;
-            if named
+            let mut low: LocalSeconds = from + period.offset;
+            if has_fixed_hours
                 && self.dst.overlap == Overlap::Once
                 && !bugs::on(Bug::ClockTwice)
-                && let Some((_, ends)) = stretch.overlap()
+                && let Some((_, range_end)) = period.overlap()
             {
-                low = low.max(ends);
+                low = low.max(range_end);
             }
-            let shown = cron
-                .at_or_after(low, &self.free)
-                .map(|wall| wall - stretch.offset);
-            if let Some(at) = shown.filter(|at| *at < stretch.end) {
+            let candidate = cron
+                .at_or_after(low, &self.exclusions)
+                .map(|local| local - period.offset);
+            if let Some(at) = candidate.filter(|at| *at < period.end) {
                 return Some(at);
             }
-            from = self.worth_looking(cron, stretch.end, stretch.offset)?;
+            from = self.skip_ahead(cron, period.end, period.offset)?;
         }
         None
     }
 
-    /// The end of a stretch, or a later instant before which nothing can fire: a rare expression
-    /// would walk through every year's changes otherwise.
-    fn worth_looking(&self, cron: &Cron, end: i64, offset: i64) -> Option<i64> {
-        if end >= HORIZON {
+    /// Returns the next time worth searching from: `end`, or later if nothing can match before
+    /// then. Without this, a rare expression would visit every offset change of every year.
+    fn skip_ahead(&self, cron: &Cron, end: i64, offset: i64) -> Option<i64> {
+        if end >= SEARCH_HORIZON {
             return None;
         }
-        // What the wall clock may show after the end begins here.
-        let shown = end + offset - 2 * OFFSET_MAX;
-        let next = cron.at_or_after(shown, &self.free)?;
-        Some(end.max(next - OFFSET_MAX))
+        // A lower bound on all local times after `end`.
+        let earliest_local = end + offset - 2 * MAX_OFFSET_SECONDS;
+        let next = cron.at_or_after(earliest_local, &self.exclusions)?;
+        Some(end.max(next - MAX_OFFSET_SECONDS))
     }
 }
 
-/// 2100-01-01T00:00:00Z, in seconds.
-const END: i64 = 4_102_444_800;
-/// By now every wall clock shows it.
-const HORIZON: i64 = END + OFFSET_MAX;
+/// 2100-01-01T00:00:00Z in epoch seconds: the end of the supported range.
+const RANGE_END: i64 = 4_102_444_800;
+/// The time at which the supported range has ended in every time zone.
+const SEARCH_HORIZON: i64 = RANGE_END + MAX_OFFSET_SECONDS;
 const _: () = assert!(YEAR_LAST == 2099);
 
-/// `90s` of `@every 90s`.
-fn every_text(text: &str) -> Option<&str> {
+/// Returns the argument of an `@every` expression, such as `90s`.
+fn strip_every_prefix(text: &str) -> Option<&str> {
     let (word, rest) = text.trim().split_once(char::is_whitespace)?;
     word.eq_ignore_ascii_case("@every").then_some(rest)
 }
 
-/// A number of occurrences.
+/// A number of occurrences, which may be capped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Count {
     pub n: u64,
-    /// Otherwise there are more than so many.
+    /// Whether `n` is exact. If not, there are more than `n` occurrences.
     pub exact: bool,
 }
 
-/// The occurrences of a plan, in order.
+/// An iterator over the occurrences of a plan, in time order.
 #[derive(Clone, Debug)]
 pub struct Occurrences<'a> {
     plan: &'a Plan,
-    /// The next one of each rule.
-    heads: Vec<Head>,
-    left: u64,
+    /// The next occurrence of each rule.
+    cursors: Vec<RuleCursor>,
+    remaining: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Head {
+struct RuleCursor {
     next: Option<i64>,
-    near: Option<Stretch>,
+    cached_period: Option<OffsetPeriod>,
 }
 
 impl<'a> Occurrences<'a> {
     fn new(plan: &'a Plan, from: i64) -> Occurrences<'a> {
-        let heads = plan.rules.iter().map(|(_, rule)| {
-            let mut near = None;
-            let next = plan.next_of(rule, from, &mut near);
-            Head { next, near }
+        let cursors = plan.rules.iter().map(|(_, rule)| {
+            let mut cached_period = None;
+            let next = plan.next_occurrence(rule, from, &mut cached_period);
+            RuleCursor {
+                next,
+                cached_period,
+            }
         });
         Occurrences {
-            heads: heads.collect(),
-            left: plan.max_runs.unwrap_or(u64::MAX),
+            cursors: cursors.collect(),
+            remaining: plan.max_runs.unwrap_or(u64::MAX),
             plan,
         }
     }
 
-    /// Ends when the plan's `max_runs` are reached, of which so many are behind; without this none
-    /// is.
+    /// Accounts for `runs` past runs, so that iteration ends when the plan's `max_runs` is reached.
+    /// By default, no past runs are assumed.
     pub fn having_run(self, runs: u64) -> Occurrences<'a> {
-        let most = self.plan.max_runs.unwrap_or(u64::MAX);
-        let left = most.saturating_sub(runs);
-        Occurrences { left, ..self }
+        let limit = self.plan.max_runs.unwrap_or(u64::MAX);
+        let remaining = limit.saturating_sub(runs);
+        Occurrences { remaining, ..self }
     }
 
-    /// As if there were no `max_runs`.
+    /// Ignores the plan's `max_runs`.
     pub fn without_limit(self) -> Occurrences<'a> {
-        let left = u64::MAX;
-        Occurrences { left, ..self }
+        let remaining = u64::MAX;
+        Occurrences { remaining, ..self }
     }
 }
 
@@ -487,11 +529,13 @@ impl Iterator for Occurrences<'_> {
     type Item = Time;
 
     fn next(&mut self) -> Option<Time> {
-        self.left = self.left.checked_sub(1)?;
-        let next = self.heads.iter().filter_map(|head| head.next).min()?;
-        for (head, (_, rule)) in self.heads.iter_mut().zip(&self.plan.rules) {
-            if head.next == Some(next) {
-                head.next = self.plan.next_of(rule, next + 1, &mut head.near);
+        self.remaining = self.remaining.checked_sub(1)?;
+        let next = self.cursors.iter().filter_map(|cursor| cursor.next).min()?;
+        for (cursor, (_, rule)) in self.cursors.iter_mut().zip(&self.plan.rules) {
+            if cursor.next == Some(next) {
+                cursor.next = self
+                    .plan
+                    .next_occurrence(rule, next + 1, &mut cursor.cached_period);
             }
         }
         Some(Time(next as u64))

@@ -1,17 +1,16 @@
-//! The calendar, from outside.
+//! Tests of the calendar module's public API, and shared test helpers.
 
+mod brute_force_oracle;
 mod dst;
 mod expressions;
-mod named;
-mod opinions;
-mod oracle;
-mod questions;
-mod written;
+mod forecast_and_compare;
+mod input_and_dialects;
+mod named_calendars;
+mod other_cron_libraries;
 
 use super::*;
 use crate::model::Time;
 
-/// An instant.
 fn time(text: &str) -> Time {
     Time::parse(text).unwrap()
 }
@@ -20,23 +19,23 @@ fn plan(spec: &PlanSpec) -> Plan {
     Plan::parse("group.name", spec).unwrap_or_else(|e| panic!("{e}"))
 }
 
-/// One expression in a zone, with the default policy.
+/// Parses one expression in a zone, with the default DST policy.
 fn cron(expression: &str, zone: &str) -> Plan {
     plan(&PlanSpec::cron(expression).in_zone(zone))
 }
 
-/// What an expression is refused with.
-fn refusal(expression: &str) -> String {
-    let refused = Plan::parse("group.name", &PlanSpec::cron(expression));
-    refused.expect_err(expression).to_string()
+/// Returns the error message for an invalid expression.
+fn parse_error(expression: &str) -> String {
+    let result = Plan::parse("group.name", &PlanSpec::cron(expression));
+    result.expect_err(expression).to_string()
 }
 
-/// What the wall clock shows at the next occurrences, with the offset.
-fn next(plan: &Plan, after: &str, n: usize) -> Vec<String> {
+/// Returns the next `n` occurrences as local times with offset.
+fn next_local_times(plan: &Plan, after: &str, n: usize) -> Vec<String> {
     let next = plan.after(time(after)).take(n);
-    next.map(|at| shown(plan, at)).collect()
+    next.map(|at| local_time(plan, at)).collect()
 }
 
-fn shown(plan: &Plan, at: Time) -> String {
+fn local_time(plan: &Plan, at: Time) -> String {
     plan.shown(at).split('[').next().unwrap().to_owned()
 }

@@ -1,60 +1,60 @@
-//! `app …`: pause, resume and sign the calls of an application.
+//! `horolog app`: pauses and resumes applications and manages their signing keys.
 
 use anyhow::Result;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::client::{Asked, Server, path};
+use super::client::{ApiClient, RemoteCommand, api_path};
 use super::key;
-use super::output::{line, rows, text};
+use super::output::{field_text, print_line, print_rows};
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Stops calling the tasks of an application.
+pub enum AppCommand {
+    /// Pauses delivery for an application.
     ///
-    /// They are still accepted, fall due and can be cancelled. They are called when the application
-    /// is resumed.
+    /// Its tasks are still accepted, become due and can be cancelled. They are delivered when the
+    /// application is resumed.
     Pause {
-        /// Application.
+        /// Application name.
         app: String,
-        /// Why; `horolog app list` shows it.
+        /// Reason for the pause, shown by `horolog app list`.
         #[arg(long)]
         reason: Option<String>,
     },
-    /// Calls the tasks of a paused application again.
+    /// Resumes delivery for a paused application.
     Resume {
-        /// Application.
+        /// Application name.
         app: String,
     },
     /// Lists the paused applications.
     List,
-    /// Makes, lists and ends the keys that calls are signed with.
+    /// Creates, lists and deletes webhook signing keys.
     #[command(subcommand)]
-    Key(key::Verb),
+    Key(key::KeyCommand),
 }
 
-/// Does what an `app` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let answer = match args.verb {
-        Verb::Pause { app, reason } => {
+/// Runs an `app` subcommand.
+pub async fn run(args: RemoteCommand<AppCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let response = match args.verb {
+        AppCommand::Pause { app, reason } => {
             let body = reason.map_or(json!({}), |reason| json!({ "reason": reason }));
-            server.post(path(["apps", &app, "pause"])).json(&body)
+            server.post(api_path(["apps", &app, "pause"])).json(&body)
         }
-        Verb::Resume { app } => server.post(path(["apps", &app, "resume"])),
-        Verb::Key(verb) => return key::run(&server, verb).await,
-        Verb::List => {
-            let members = ["app", "since", "by", "reason"];
-            let answer = server.get("/v1/apps").await?;
-            answer.show(|answer| rows(&answer["apps"], &members));
+        AppCommand::Resume { app } => server.post(api_path(["apps", &app, "resume"])),
+        AppCommand::Key(verb) => return key::run(&server, verb).await,
+        AppCommand::List => {
+            let columns = ["app", "since", "by", "reason"];
+            let response = server.get("/v1/apps").await?;
+            response.print(|response| print_rows(&response["apps"], &columns));
             return Ok(());
         }
     };
-    answer.await?.show(|app| {
-        let [name, since, by] = ["app", "since", "by"].map(|member| text(app, member));
+    response.await?.print(|app| {
+        let [name, since, by] = ["app", "since", "by"].map(|field| field_text(app, field));
         match app["paused"] == true {
-            true => line(&format!("{name} has been paused since {since} by {by}")),
-            false => line(&format!("{name} is not paused")),
+            true => print_line(&format!("{name} has been paused since {since} by {by}")),
+            false => print_line(&format!("{name} is not paused")),
         }
     });
     Ok(())

@@ -1,41 +1,41 @@
-//! `audit`: calculates anew what should have fired, and compares that with the ledger.
+//! `horolog audit`: compares recomputed schedule occurrences with the run history.
 
 use anyhow::{Result, bail};
 use clap::Args;
 
-use super::client::{Remote, Server};
-use super::output::{line, rows, say, text};
+use super::client::{ApiClient, ClientArgs};
+use super::output::{field_text, print_line, print_note, print_rows};
 use crate::model::Time;
 
 #[derive(Debug, Args)]
 pub struct AuditArgs {
-    /// Check occurrences planned at this time or later; by default all.
+    /// Check occurrences planned at or after this time. Default: all.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     from: Option<Time>,
-    /// Check occurrences planned up to this time; by default up to a few seconds ago.
+    /// Check occurrences planned up to this time. Default: a few seconds ago.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     to: Option<Time>,
     /// Check only this schedule.
     #[arg(long, value_name = "ID")]
     schedule: Option<String>,
     #[command(flatten)]
-    remote: Remote,
+    remote: ClientArgs,
 }
 
-/// Audits the ledger.
+/// Runs the audit on the server and prints the result.
 ///
 /// # Errors
-/// There are differences, or the server did not answer.
+/// Fails if the audit finds differences or the request fails.
 pub async fn run(args: AuditArgs) -> Result<()> {
-    let server = Server::new(&args.remote)?;
+    let server = ApiClient::new(&args.remote)?;
     let request = server
         .get("/v1/audit")
-        .with("from", args.from.map(|at| at.0))
-        .with("to", args.to.map(|at| at.0))
-        .with("schedule", args.schedule);
-    let answer = request.await?;
-    answer.show(|audit| {
-        for member in [
+        .query("from", args.from.map(|at| at.0))
+        .query("to", args.to.map(|at| at.0))
+        .query("schedule", args.schedule);
+    let response = request.await?;
+    response.print(|audit| {
+        for field in [
             "schedules",
             "expected",
             "outcomes",
@@ -44,25 +44,25 @@ pub async fn run(args: AuditArgs) -> Result<()> {
             "from",
             "to",
         ] {
-            line(&format!("{member:<14} {}", text(audit, member)));
+            print_line(&format!("{field:<14} {}", field_text(audit, field)));
         }
         if audit["found"]
             .as_array()
             .is_some_and(|found| !found.is_empty())
         {
-            let members = ["schedule", "version", "planned", "what", "detail"];
-            rows(&audit["found"], &members);
+            let columns = ["schedule", "version", "planned", "what", "detail"];
+            print_rows(&audit["found"], &columns);
         }
         for version in audit["unproven"].as_array().into_iter().flatten() {
-            say(&format!(
-                "{version} has too many occurrences to calculate: only its entries in the ledger were \
-                 checked"
+            print_note(&format!(
+                "{version} has too many occurrences to recompute; only its run history entries \
+                 were checked"
             ));
         }
     });
-    match answer.json["differences"].as_u64() {
+    match response.json["differences"].as_u64() {
         Some(0) => Ok(()),
-        Some(n) => bail!("{n} differences between what should have fired and the ledger"),
-        None => bail!("the server's answer has no count of differences"),
+        Some(n) => bail!("{n} differences between the expected occurrences and the run history"),
+        None => bail!("the server's response has no `differences` field"),
     }
 }

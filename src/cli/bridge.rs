@@ -1,5 +1,5 @@
-//! `bridge …`: checks what a file of settings says of bridges, makes their tables, and shows, pauses and
-//! moves those that run.
+//! `horolog bridge`: checks bridge settings, creates bridge tables, and lists, pauses and seeks
+//! running bridges.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Subcommand;
@@ -8,20 +8,20 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::client::{Asked, Server, path};
-use super::output::{line, rows, text};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{field_text, print_line, print_rows};
 use crate::api::Compat;
-use crate::bridge::{Asked as Asks, SinkSettings, SourceSettings, TargetSettings};
+use crate::bridge::{RecordAction, SinkSettings, SourceSettings, TargetSettings};
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Shows every bridge: which node runs it, how far it has come, and what is wrong.
+pub enum BridgeCommand {
+    /// Lists the bridges with their node, progress and errors.
     List,
-    /// Pauses a bridge; it keeps its place.
+    /// Pauses a bridge, keeping its offset.
     Pause {
         /// Name of the bridge.
         name: String,
-        /// Why; `horolog bridge list --json` shows it.
+        /// Reason for the pause, shown by `horolog bridge list --json`.
         #[arg(long)]
         reason: Option<String>,
     },
@@ -30,21 +30,23 @@ pub enum Verb {
         /// Name of the bridge.
         name: String,
     },
-    /// Has a bridge go on from somewhere else.
-    From {
+    /// Moves a bridge to another offset.
+    #[command(alias = "from")]
+    Seek {
         /// Name of the bridge.
         name: String,
-        /// `newest`, `oldest`, a time (a source), or a position of the change feed (a sink).
+        /// `newest`, `oldest`, a time (for a source), or a change feed position (for a sink).
         place: String,
     },
-    /// Deletes how far a bridge had come that is not in the settings any more.
-    Forget {
+    /// Deletes the stored offset of a bridge that is no longer configured.
+    #[command(alias = "forget")]
+    DeleteOffset {
         /// Name of the bridge.
         name: String,
     },
-    /// Connects to what a settings file names, and shows what the last record would become.
+    /// Connects to the bridges in a settings file and shows how the latest record would be handled.
     ///
-    /// It takes nothing away and changes nothing.
+    /// Consumes no records and changes nothing.
     Check {
         /// Settings file with `[sources]`, `[sinks]` or `[targets]`.
         file: PathBuf,
@@ -53,137 +55,153 @@ pub enum Verb {
     Create {
         /// Settings file with `[sources]`, `[sinks]` or `[targets]`.
         file: PathBuf,
-        /// Only print the statements.
+        /// Print the SQL statements without running them.
         #[arg(long)]
         print: bool,
     },
 }
 
-/// Of a settings file, what is said of bridges.
+/// The bridge sections of a settings file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Bridges {
+struct BridgeSections {
     sources: BTreeMap<String, SourceSettings>,
     sinks: BTreeMap<String, SinkSettings>,
     targets: BTreeMap<String, TargetSettings>,
     compat: Compat,
 }
 
-/// Does what a `bridge` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let on = |name: &str, verb: &str| path(["bridges", name, verb]);
-    let server = Server::new(&args.remote)?;
-    let answer = match args.verb {
-        Verb::Check { file } => return check(&read(&file)?).await,
-        Verb::Create { file, print } => return create(&read(&file)?, print).await,
-        Verb::List => {
-            let answer = server.get("/v1/bridges").await?;
-            let members = [
+/// Runs a `bridge` subcommand.
+pub async fn run(args: RemoteCommand<BridgeCommand>) -> Result<()> {
+    let bridge_path = |name: &str, verb: &str| api_path(["bridges", name, verb]);
+    let server = ApiClient::new(&args.remote)?;
+    let request = match args.verb {
+        BridgeCommand::Check { file } => return check(&read_settings(&file)?).await,
+        BridgeCommand::Create { file, print } => {
+            return create_tables(&read_settings(&file)?, print).await;
+        }
+        BridgeCommand::List => {
+            let response = server.get("/v1/bridges").await?;
+            let columns = [
                 "name", "kind", "type", "node", "passed", "rejected", "lag", "paused", "error",
             ];
-            answer.show(|answer| rows(&plain(&answer["bridges"]), &members));
+            response
+                .print(|response| print_rows(&with_pause_reasons(&response["bridges"]), &columns));
             return Ok(());
         }
-        Verb::Pause { name, reason } => {
+        BridgeCommand::Pause { name, reason } => {
             let body = reason.map_or(json!({}), |reason| json!({ "reason": reason }));
-            server.post(on(&name, "pause")).json(&body)
+            server.post(bridge_path(&name, "pause")).json(&body)
         }
-        Verb::Resume { name } => server.post(on(&name, "resume")),
-        Verb::From { name, place } => server
-            .post(on(&name, "from"))
+        BridgeCommand::Resume { name } => server.post(bridge_path(&name, "resume")),
+        BridgeCommand::Seek { name, place } => server
+            .post(bridge_path(&name, "from"))
             .json(&json!({ "from": place })),
-        Verb::Forget { name } => server.request(http::Method::DELETE, path(["bridges", &name])),
+        BridgeCommand::DeleteOffset { name } => {
+            server.request(http::Method::DELETE, api_path(["bridges", &name]))
+        }
     };
-    answer.await?.show(|bridge| {
+    request.await?.print(|bridge| {
         let state = match bridge["paused"].is_object() {
             true => "paused",
             false => "not paused",
         };
-        line(&format!("{} is {state}", text(bridge, "name")));
+        print_line(&format!("{} is {state}", field_text(bridge, "name")));
     });
     Ok(())
 }
 
-/// With the reason of a pause in the place of the whole pause.
-fn plain(bridges: &Value) -> Value {
+/// Replaces each bridge's `paused` object with its reason, for display in a table.
+fn with_pause_reasons(bridges: &Value) -> Value {
     let mut bridges = bridges.clone();
     for bridge in bridges.as_array_mut().into_iter().flatten() {
         let pause = bridge["paused"].take();
         if pause.is_object() {
-            let why = pause["reason"].as_str().unwrap_or("yes");
-            bridge["paused"] = why.into();
+            let reason = pause["reason"].as_str().unwrap_or("yes");
+            bridge["paused"] = reason.into();
         }
     }
     bridges
 }
 
-fn read(file: &Path) -> Result<Bridges> {
+fn read_settings(file: &Path) -> Result<BridgeSections> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
-    let bridges: Bridges = toml::from_str(&text).with_context(|| file.display().to_string())?;
+    let bridges: BridgeSections =
+        toml::from_str(&text).with_context(|| file.display().to_string())?;
     if bridges.sources.is_empty() && bridges.sinks.is_empty() && bridges.targets.is_empty() {
-        bail!("{}: has no [sources], [sinks] or [targets]", file.display());
+        bail!(
+            "{}: no [sources], [sinks] or [targets] section",
+            file.display()
+        );
     }
     Ok(bridges)
 }
 
-async fn check(bridges: &Bridges) -> Result<()> {
-    let mut wrong = 0;
+async fn check(bridges: &BridgeSections) -> Result<()> {
+    let mut failures = 0;
     for (name, source) in &bridges.sources {
         match source.check(&bridges.compat).await {
-            Ok(None) => line(&format!("{name}: connected; there is no record yet")),
-            Ok(Some(seen)) => {
-                let would = match seen.asks {
-                    Ok(Asks::Submit(submission)) => format!("be submitted as\n{submission:#}"),
-                    Ok(Asks::Run(schedule)) => format!("run the schedule {schedule}"),
-                    Ok(Asks::Nothing) => "be passed over: `apps` does not name its own".into(),
-                    Err(why) => format!("be set aside: {why}"),
+            Ok(None) => print_line(&format!("{name}: connected; no records yet")),
+            Ok(Some(sample)) => {
+                let action = match sample.action {
+                    Ok(RecordAction::Submit(submission)) => {
+                        format!("be submitted as\n{submission:#}")
+                    }
+                    Ok(RecordAction::Run(schedule)) => format!("run the schedule {schedule}"),
+                    Ok(RecordAction::Skip) => {
+                        "be skipped: its application is not listed in `apps`".into()
+                    }
+                    Err(reason) => format!("be dead-lettered: {reason}"),
                 };
-                line(&format!(
-                    "{name}: record {} would {would}",
-                    seen.record.name
+                print_line(&format!(
+                    "{name}: record {} would {action}",
+                    sample.record.name
                 ));
             }
-            Err(why) => {
-                wrong += 1;
-                line(&format!("{name}: {why}"));
+            Err(reason) => {
+                failures += 1;
+                print_line(&format!("{name}: {reason}"));
             }
         }
     }
-    let mut told = Vec::new();
+    let mut results = Vec::new();
     for (name, sink) in &bridges.sinks {
-        told.push((name, sink.check().await));
+        results.push((name, sink.check().await));
     }
     for (name, target) in &bridges.targets {
-        told.push((name, target.check().await));
+        results.push((name, target.check().await));
     }
-    for (name, answer) in told {
-        wrong += usize::from(answer.is_err());
-        let answer = answer.err().unwrap_or_else(|| "connected".to_owned());
-        line(&format!("{name}: {answer}"));
+    for (name, result) in results {
+        failures += usize::from(result.is_err());
+        let message = result.err().unwrap_or_else(|| "connected".to_owned());
+        print_line(&format!("{name}: {message}"));
     }
-    match wrong {
+    match failures {
         0 => Ok(()),
-        wrong => bail!("{wrong} of the bridges cannot run like this"),
+        failures => bail!("{failures} of the bridges failed the check"),
     }
 }
 
-async fn create(bridges: &Bridges, print: bool) -> Result<()> {
-    let failed = |name: &String, why: String| anyhow!("{name}: {why}");
+async fn create_tables(bridges: &BridgeSections, print: bool) -> Result<()> {
+    let failed = |name: &String, reason: String| anyhow!("{name}: {reason}");
     let mut statements = Vec::new();
     for (name, source) in &bridges.sources {
-        statements.extend(source.schema().map_err(|why| failed(name, why))?);
+        statements.extend(source.schema().map_err(|reason| failed(name, reason))?);
         if !print {
-            source.create().await.map_err(|why| failed(name, why))?;
+            source
+                .create()
+                .await
+                .map_err(|reason| failed(name, reason))?;
         }
     }
     for (name, sink) in &bridges.sinks {
-        statements.extend(sink.schema().map_err(|why| failed(name, why))?);
+        statements.extend(sink.schema().map_err(|reason| failed(name, reason))?);
         if !print {
-            sink.create().await.map_err(|why| failed(name, why))?;
+            sink.create().await.map_err(|reason| failed(name, reason))?;
         }
     }
     for statement in &statements {
-        line(&format!("{statement};"));
+        print_line(&format!("{statement};"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `calendar …`: holidays and freezes that schedules share.
+//! `horolog calendar`: manages holidays and freeze periods shared by schedules.
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
@@ -6,47 +6,50 @@ use http::Method;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
-use super::WrongUsage;
-use super::client::{Asked, Server, path};
-use super::input::read;
-use super::output::{in_line, line, rows, table, text};
+use super::UsageError;
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::input::read_input;
+use super::output::{escape_inline, field_text, print_line, print_rows, print_table};
 use crate::model::Time;
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum CalendarCommand {
     /// Lists the calendars.
     List,
-    /// Shows a calendar, and which schedules observe it.
-    Show {
-        /// Name.
+    /// Shows a calendar and the schedules that use it.
+    #[command(alias = "show")]
+    Get {
+        /// Calendar name.
         name: String,
     },
-    /// Makes a calendar, or replaces what is in it.
+    /// Creates a calendar, or replaces its contents.
     ///
-    /// Schedules that observe it do not run on its days and hours: `horolog schedule update ID
-    /// --except NAME`.
-    Put {
-        /// Name.
+    /// Schedules that use the calendar do not run on its days and hours. To attach it, run `horolog
+    /// schedule update ID --except NAME`.
+    #[command(alias = "put")]
+    Create {
+        /// Calendar name.
         name: String,
         #[command(flatten)]
-        days: Days,
-        /// Change it only if this is its current version.
+        days: CalendarArgs,
+        /// Replace the calendar only if this is its current version.
         #[arg(long, value_name = "N")]
         if_version: Option<u32>,
     },
-    /// Removes a calendar that no schedule observes.
-    Remove {
-        /// Name.
+    /// Deletes a calendar that no schedule uses.
+    #[command(alias = "remove")]
+    Delete {
+        /// Calendar name.
         name: String,
     },
-    /// Shows the versions of a calendar: who made them, and when.
+    /// Lists the versions of a calendar, with author and time.
     History {
-        /// Name.
+        /// Calendar name.
         name: String,
     },
     /// Restores an earlier version of a calendar, as a new version.
     Revert {
-        /// Name.
+        /// Calendar name.
         name: String,
         /// Version to restore.
         #[arg(value_name = "VERSION")]
@@ -54,40 +57,40 @@ pub enum Verb {
     },
 }
 
-/// What is in a calendar: a file of JSON, or flags.
+/// The contents of a calendar, from a JSON file or from flags.
 #[derive(Debug, Args)]
-pub struct Days {
-    /// File with the calendar as JSON; - is standard input. Other flags override its members.
+pub struct CalendarArgs {
+    /// JSON file with the calendar, or - for standard input. Other flags override its fields.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Time zone of its days and hours; by default that of each schedule.
+    /// Time zone of the days and hours. Default: the zone of each schedule.
     #[arg(long)]
     zone: Option<String>,
-    /// Day: 2027-05-06, or 12-25 for every year; several with commas.
+    /// Excluded dates, comma-separated: 2027-05-06, or 12-25 for every year.
     #[arg(long, value_name = "DATE", value_delimiter = ',')]
     date: Vec<String>,
-    /// Day of the week, such as SUN; several with commas.
+    /// Excluded weekdays, comma-separated, such as SUN.
     #[arg(long, value_name = "DAY", value_delimiter = ',')]
     weekday: Vec<String>,
-    /// Part of every day, such as 22:00-06:00; several with commas.
+    /// Excluded hours of every day, comma-separated, such as 22:00-06:00.
     #[arg(long, value_name = "FROM-TO", value_delimiter = ',')]
     hours: Vec<String>,
-    /// Time without runs, such as 2027-06-01T12:00:00Z/2027-06-03T06:00:00Z; may be repeated.
-    #[arg(long, value_name = "FROM/TO", value_parser = freeze)]
+    /// Freeze period, such as 2027-06-01T12:00:00Z/2027-06-03T06:00:00Z. Can be repeated.
+    #[arg(long, value_name = "FROM/TO", value_parser = parse_freeze)]
     freeze: Vec<(Time, Time)>,
-    /// What it is for.
+    /// Description of the calendar.
     #[arg(long)]
     note: Option<String>,
 }
 
-fn freeze(text: &str) -> Result<(Time, Time), String> {
+fn parse_freeze(text: &str) -> Result<(Time, Time), String> {
     let parts = text.split_once('/');
-    let (from, to) = parts.ok_or("write two times with a / between them")?;
+    let (from, to) = parts.ok_or("expected two times separated by /")?;
     Ok((Time::parse(from)?, Time::parse(to)?))
 }
 
-impl Days {
-    fn onto(self, mut whole: Map<String, Value>) -> Value {
+impl CalendarArgs {
+    fn merge_into(self, mut body: Map<String, Value>) -> Value {
         let freezes = self.freeze.iter();
         let freezes: Vec<Value> = freezes
             .map(|(from, to)| json!({ "from": from, "to": to }))
@@ -101,26 +104,23 @@ impl Days {
         let lists = lists.into_iter().filter(|(_, list)| *list != json!([]));
         let texts = [("zone", self.zone), ("note", self.note)].into_iter();
         let texts = texts.filter_map(|(name, text)| Some((name, json!(text?))));
-        whole.extend(
+        body.extend(
             lists
                 .chain(texts)
                 .map(|(name, value)| (name.to_owned(), value)),
         );
-        Value::Object(whole)
+        Value::Object(body)
     }
 }
 
-/// Does what a `calendar` line says.
-///
-/// # Errors
-/// What the server said.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let own = |name: &str| path(["calendars", name]);
-    let part = |name: &str, part: &str| path(["calendars", name, part]);
+/// Runs a `calendar` subcommand.
+pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let calendar_path = |name: &str| api_path(["calendars", name]);
+    let part = |name: &str, part: &str| api_path(["calendars", name, part]);
     let request = match args.verb {
-        Verb::List => {
-            let members = [
+        CalendarCommand::List => {
+            let columns = [
                 "name",
                 "version",
                 "note",
@@ -130,68 +130,76 @@ pub async fn run(args: Asked<Verb>) -> Result<()> {
                 "freezes",
                 "schedules",
             ];
-            let answer = server.get("/v1/calendars").await?;
-            answer.show(|answer| {
-                let all = answer["calendars"].as_array().into_iter().flatten();
-                let row = |calendar| members.iter().map(|name| listed(calendar, name)).collect();
-                table(&members, all.map(row));
+            let response = server.get("/v1/calendars").await?;
+            response.print(|response| {
+                let all = response["calendars"].as_array().into_iter().flatten();
+                let row = |calendar| {
+                    columns
+                        .iter()
+                        .map(|name| format_field(calendar, name))
+                        .collect()
+                };
+                print_table(&columns, all.map(row));
             });
             return Ok(());
         }
-        Verb::Show { name } => server.get(own(&name)),
-        Verb::Put {
+        CalendarCommand::Get { name } => server.get(calendar_path(&name)),
+        CalendarCommand::Create {
             name,
             days,
             if_version,
         } => {
-            let file = days.file.as_deref().map(read).transpose()?;
-            let whole = match &file {
+            let file = days.file.as_deref().map(read_input).transpose()?;
+            let body = match &file {
                 Some(file) => {
                     serde_json::from_slice(file).context("the file is not a JSON object")?
                 }
                 None => Map::new(),
             };
-            let mut whole = days.onto(whole);
-            if whole == json!({}) {
-                let why = "say what is in it: --date, --weekday, --hours, --freeze or --file";
-                return Err(WrongUsage(why.to_owned()).into());
+            let mut body = days.merge_into(body);
+            if body == json!({}) {
+                let message =
+                    "the calendar is empty: pass --date, --weekday, --hours, --freeze or --file";
+                return Err(UsageError(message.to_owned()).into());
             }
             if let Some(version) = if_version {
-                whole["version"] = json!(version);
+                body["version"] = json!(version);
             }
-            server.request(Method::PUT, own(&name)).json(&whole)
+            server
+                .request(Method::PUT, calendar_path(&name))
+                .json(&body)
         }
-        Verb::Remove { name } => server.request(Method::DELETE, own(&name)),
-        Verb::Revert { name, version } => {
+        CalendarCommand::Delete { name } => server.request(Method::DELETE, calendar_path(&name)),
+        CalendarCommand::Revert { name, version } => {
             let version = json!({ "version": version });
             server.post(part(&name, "revert")).json(&version)
         }
-        Verb::History { name } => {
-            let members = ["version", "at", "by", "why", "note"];
-            let answer = server.get(part(&name, "history")).await?;
-            answer.show(|answer| rows(&answer["versions"], &members));
+        CalendarCommand::History { name } => {
+            let columns = ["version", "at", "by", "why", "note"];
+            let response = server.get(part(&name, "history")).await?;
+            response.print(|response| print_rows(&response["versions"], &columns));
             return Ok(());
         }
     };
-    request.await?.show(told);
+    request.await?.print(print_calendar);
     Ok(())
 }
 
-/// A member as text; a list without its brackets.
-fn listed(calendar: &Value, member: &str) -> String {
+/// Formats a field as text. List items are separated by spaces.
+fn format_field(calendar: &Value, field: &str) -> String {
     let part = |part: &Value| match part.as_str() {
-        Some(text) => in_line(text),
-        None => format!("{}/{}", text(part, "from"), text(part, "to")),
+        Some(text) => escape_inline(text),
+        None => format!("{}/{}", field_text(part, "from"), field_text(part, "to")),
     };
-    match calendar[member].as_array() {
+    match calendar[field].as_array() {
         Some(parts) => parts.iter().map(part).collect::<Vec<_>>().join(" "),
-        None => text(calendar, member),
+        None => field_text(calendar, field),
     }
 }
 
-/// Prints a calendar, a member a line.
-fn told(calendar: &Value) {
-    for member in [
+/// Prints a calendar, one field per line.
+fn print_calendar(calendar: &Value) {
+    for field in [
         "name",
         "version",
         "note",
@@ -204,9 +212,9 @@ fn told(calendar: &Value) {
         "at",
         "by",
     ] {
-        let value = listed(calendar, member);
+        let value = format_field(calendar, field);
         if !value.is_empty() {
-            line(&format!("{member:<10} {value}"));
+            print_line(&format!("{field:<10} {value}"));
         }
     }
 }

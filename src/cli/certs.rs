@@ -1,4 +1,4 @@
-//! `cluster certs`: a CA of one's own, a certificate for each node, and one for the API.
+//! `horolog cluster certs`: generates a private CA, node certificates and an API certificate.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
@@ -7,151 +7,158 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::output::{line, say};
+use super::output::{print_line, print_note};
 use crate::model::{Clock as _, Span};
 use crate::node::SystemClock;
-use crate::raft::{Authority, Issued};
+use crate::raft::{CertificateAuthority, IssuedCertificate};
 
-const CA: &str = "ca.pem";
-const CA_KEY: &str = "ca-key.pem";
-const API: &str = "api";
+const CA_CERT_FILE: &str = "ca.pem";
+const CA_KEY_FILE: &str = "ca-key.pem";
+const API_CERT_NAME: &str = "api";
 /// The CA is valid ten times as long as the certificates that it signs.
-const AUTHORITY_LIVES: u64 = 10;
-/// A hundred years: longer is a slip of the finger.
+const CA_VALIDITY_FACTOR: u64 = 10;
+/// 100 years. A longer validity is assumed to be a typo.
 const DAYS_MAX: u64 = 36_500;
 
 #[derive(Debug, Args)]
 pub struct CertsArgs {
-    /// Folder for the files; created if it does not exist.
+    /// Output directory; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Number of nodes: one certificate for each of the nodes 1 to N.
+    /// Number of nodes. Creates one certificate for each node from 1 to N.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1000))]
     nodes: u64,
-    /// How many days the certificates are valid.
+    /// Validity of the certificates, in days.
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=DAYS_MAX))]
     days: u64,
     /// Also create a certificate for the API, for these host names and IP addresses.
     #[arg(long, value_name = "NAME,ADDR,…", value_delimiter = ',')]
     api: Vec<String>,
-    /// Replace existing certificates by new ones, signed by the same CA.
+    /// Replace existing certificates with new ones signed by the same CA.
     #[arg(long)]
     renew: bool,
 }
 
-/// Writes the files; prints the settings that name them.
+/// Writes the certificates and prints the TLS settings that refer to them.
 ///
 /// # Errors
-/// Which file cannot be written, or does not fit to what is there.
+/// Fails if a file cannot be written, or if the existing CA files are incomplete or invalid.
 pub fn run(args: &CertsArgs) -> Result<()> {
     let dir = &args.dir;
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let now = SystemClock::default().wall();
-    let lives = Span::days(args.days);
-    let authority = authority(
+    let validity = Span::days(args.days);
+    let ca = load_or_create_ca(
         dir,
-        Span::days(args.days.saturating_mul(AUTHORITY_LIVES).min(DAYS_MAX)),
+        Span::days(args.days.saturating_mul(CA_VALIDITY_FACTOR).min(DAYS_MAX)),
     )?;
     for node in 1..=args.nodes {
-        let issue = || authority.issue(node, now, lives);
-        make(dir, &format!("node-{node}"), args.renew, issue)?;
+        let issue = || ca.issue(node, now, validity);
+        write_cert(dir, &format!("node-{node}"), args.renew, issue)?;
     }
     if !args.api.is_empty() {
-        let issue = || authority.issue_server(&args.api, now, lives);
-        make(dir, API, args.renew, issue)?;
+        let issue = || ca.issue_server(&args.api, now, validity);
+        write_cert(dir, API_CERT_NAME, args.renew, issue)?;
     }
-    say("Copy ca.pem and a node's own two files to each node. Keep ca-key.pem to yourself.");
+    print_note(
+        "Copy ca.pem and each node's certificate and key to that node. Keep ca-key.pem secret.",
+    );
     if !args.api.is_empty() {
-        say("Copy api.pem and api-key.pem to all nodes, and ca.pem to the clients (--ca).");
+        print_note("Copy api.pem and api-key.pem to all nodes, and ca.pem to the clients (--ca).");
     }
     for node in 1..=args.nodes {
-        line(&format!("# node {node}"));
-        line("[cluster.tls]");
-        line(&format!("ca = {:?}", dir.join(CA).display().to_string()));
-        pair(dir, &format!("node-{node}"));
+        print_line(&format!("# node {node}"));
+        print_line("[cluster.tls]");
+        print_line(&format!(
+            "ca = {:?}",
+            dir.join(CA_CERT_FILE).display().to_string()
+        ));
+        print_cert_settings(dir, &format!("node-{node}"));
         if !args.api.is_empty() {
-            line("[api.tls]");
-            pair(dir, API);
+            print_line("[api.tls]");
+            print_cert_settings(dir, API_CERT_NAME);
         }
     }
     Ok(())
 }
 
-/// The files of a certificate and its key.
-fn files(dir: &Path, name: &str) -> (PathBuf, PathBuf) {
-    let file = |end: &str| dir.join(format!("{name}{end}.pem"));
+/// Returns the paths of a certificate and its key.
+fn cert_paths(dir: &Path, name: &str) -> (PathBuf, PathBuf) {
+    let file = |suffix: &str| dir.join(format!("{name}{suffix}.pem"));
     (file(""), file("-key"))
 }
 
-/// Prints the settings that name them.
-fn pair(dir: &Path, name: &str) {
-    let (cert, key) = files(dir, name);
-    line(&format!("cert = {:?}", cert.display().to_string()));
-    line(&format!("key = {:?}", key.display().to_string()));
+/// Prints the `cert` and `key` settings for a certificate.
+fn print_cert_settings(dir: &Path, name: &str) {
+    let (cert, key) = cert_paths(dir, name);
+    print_line(&format!("cert = {:?}", cert.display().to_string()));
+    print_line(&format!("key = {:?}", key.display().to_string()));
 }
 
-/// Writes them, unless they exist and may stay.
-fn make(
+/// Issues and writes a certificate and its key, unless both exist and `renew` is false.
+fn write_cert(
     dir: &Path,
     name: &str,
     renew: bool,
-    issue: impl FnOnce() -> Result<Issued, String>,
+    issue: impl FnOnce() -> Result<IssuedCertificate, String>,
 ) -> Result<()> {
-    let (cert, key) = files(dir, name);
+    let (cert, key) = cert_paths(dir, name);
     if cert.exists() && key.exists() && !renew {
         let cert = cert.display();
-        say(&format!("{cert} exists and stays; --renew replaces it"));
+        print_note(&format!(
+            "keeping existing {cert}; use --renew to replace it"
+        ));
         return Ok(());
     }
     let issued = issue().map_err(|e| anyhow!(e))?;
-    write(&key, &issued.key, 0o600)?;
-    write(&cert, &issued.cert, 0o644)
+    write_atomic(&key, &issued.key, 0o600)?;
+    write_atomic(&cert, &issued.cert, 0o644)
 }
 
-/// The existing CA, or a new one.
-fn authority(dir: &Path, lives: Span) -> Result<Authority> {
-    let (cert, key) = (dir.join(CA), dir.join(CA_KEY));
+/// Loads the CA in `dir`, or creates one.
+fn load_or_create_ca(dir: &Path, validity: Span) -> Result<CertificateAuthority> {
+    let (cert, key) = (dir.join(CA_CERT_FILE), dir.join(CA_KEY_FILE));
     match (cert.exists(), key.exists()) {
         (true, true) => {
             let text = fs::read_to_string(&key)
                 .with_context(|| format!("cannot read {}", key.display()))?;
-            Authority::from_key(&text).map_err(|e| anyhow!("{}: {e}", key.display()))
+            CertificateAuthority::from_key(&text).map_err(|e| anyhow!("{}: {e}", key.display()))
         }
         (false, false) => {
             let now = SystemClock::default().wall();
-            let (authority, issued) = Authority::new(now, lives).map_err(|e| anyhow!(e))?;
-            write(&key, &issued.key, 0o600)?;
-            write(&cert, &issued.cert, 0o644)?;
-            Ok(authority)
+            let (ca, issued) = CertificateAuthority::new(now, validity).map_err(|e| anyhow!(e))?;
+            write_atomic(&key, &issued.key, 0o600)?;
+            write_atomic(&cert, &issued.cert, 0o644)?;
+            Ok(ca)
         }
-        (cert_there, _) => {
-            let (there, missing) = if cert_there {
-                (CA, CA_KEY)
+        (cert_exists, _) => {
+            let (present, missing) = if cert_exists {
+                (CA_CERT_FILE, CA_KEY_FILE)
             } else {
-                (CA_KEY, CA)
+                (CA_KEY_FILE, CA_CERT_FILE)
             };
             bail!(
-                "{}: {there} exists, but {missing} does not: copy it back, or choose an empty --dir",
+                "{}: {present} exists, but {missing} does not: restore it, or choose an empty \
+                 --dir",
                 dir.display()
             )
         }
     }
 }
 
-/// Writes a new file and renames it: a node that reads it meanwhile gets the old one or the new
-/// one.
-fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    let beside = path.with_extension("new");
+/// Replaces a file atomically, so that a node never reads a partial certificate.
+fn write_atomic(path: &Path, text: &str, mode: u32) -> Result<()> {
+    let temp_path = path.with_extension("new");
     let failed = || format!("cannot write {}", path.display());
-    // An interrupted run may have left it, with another mode.
-    let _ = fs::remove_file(&beside);
+    // An interrupted run may have left the temporary file behind, with a different mode.
+    let _ = fs::remove_file(&temp_path);
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(mode)
-        .open(&beside)
+        .open(&temp_path)
         .with_context(failed)?;
     file.write_all(text.as_bytes()).with_context(failed)?;
     file.sync_all().with_context(failed)?;
-    fs::rename(&beside, path).with_context(failed)
+    fs::rename(&temp_path, path).with_context(failed)
 }

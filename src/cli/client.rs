@@ -1,4 +1,4 @@
-//! Requests to a running server, for the commands that ask one.
+//! HTTP client for the commands that talk to a running server.
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
@@ -14,37 +14,37 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::input::pairs;
-use super::lenient::{NESTED, lenient};
-use super::output::data;
-use super::table::show_all;
-use crate::executor::{Connector, Guard, Trust};
+use super::input::parse_pairs;
+use super::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
+use super::output::print_data;
+use super::table::enable_wide;
+use crate::executor::{Connector, Guard, TrustStore};
 use crate::model::Span;
 
-/// How long a request may take, besides what it asks the server to wait for.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Largest answer: a page of a thousand large tasks.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
-/// What a path segment or a query value cannot hold as it is.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+/// Request timeout, excluding any time that the request asks the server to wait.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum response size; enough for a page of 1,000 large tasks.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// Characters that are percent-encoded in path segments and query values.
+const PERCENT_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~')
     .remove(b'-');
 
-/// A command for a server.
+/// A subcommand together with the options for reaching the server.
 #[derive(Debug, Args)]
-pub struct Asked<V: Subcommand> {
+pub struct RemoteCommand<V: Subcommand> {
     #[command(subcommand)]
     pub verb: V,
     #[command(flatten)]
-    pub remote: Remote,
+    pub remote: ClientArgs,
 }
 
-/// Which server, and how to print its answers.
+/// Server connection and output options.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Server and output")]
-pub struct Remote {
+pub struct ClientArgs {
     /// URL of any node of the cluster.
     #[arg(
         long,
@@ -54,7 +54,7 @@ pub struct Remote {
         default_value = "http://127.0.0.1:7400"
     )]
     pub server: String,
-    /// Client token, if the server demands one.
+    /// API token, if the server requires one.
     #[arg(
         long,
         global = true,
@@ -63,21 +63,21 @@ pub struct Remote {
         hide_env_values = true
     )]
     pub token: Option<String>,
-    /// File (PEM) with a CA to trust for https, besides the public ones and the system's.
+    /// PEM file with a CA to trust for HTTPS, in addition to the public and system CAs.
     #[arg(long, global = true, value_name = "FILE", env = "HOROLOG_CA")]
     pub ca: Option<PathBuf>,
-    /// Print the server's answer as JSON.
+    /// Print the server's response as JSON.
     #[arg(long, global = true)]
     pub json: bool,
-    /// Print all columns of a table, however long its lines become.
+    /// Print all table columns, even if they exceed the terminal width.
     #[arg(long, global = true)]
     pub wide: bool,
 }
 
-impl Remote {
-    /// A server that no flag names.
-    pub fn at(url: &str, token: Option<String>) -> Remote {
-        Remote {
+impl ClientArgs {
+    /// Returns default options for the server at `url`.
+    pub fn for_url(url: &str, token: Option<String>) -> ClientArgs {
+        ClientArgs {
             server: url.to_owned(),
             token,
             ca: None,
@@ -87,40 +87,40 @@ impl Remote {
     }
 }
 
-/// A server to ask.
-pub struct Server {
+/// A client for the HTTP API of one node.
+pub struct ApiClient {
     base: String,
     token: Option<String>,
     client: Client<Connector, Full<Bytes>>,
-    /// Answers are printed as they came.
+    /// Whether responses are printed as raw JSON (`--json`).
     pub as_json: bool,
 }
 
-/// A request; awaiting it sends it.
-pub struct Request<'a> {
-    server: &'a Server,
+/// A request builder. Awaiting it sends the request.
+pub struct ApiRequest<'a> {
+    server: &'a ApiClient,
     method: Method,
     target: String,
     body: Option<(&'static str, Vec<u8>)>,
-    wait: Span,
+    extra_timeout: Span,
 }
 
-/// The server says that the request cannot be answered, whenever it is sent.
+/// The server rejected the request with a 4xx status, so a retry is not expected to succeed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(String);
+pub struct RequestRejected(String);
 
-/// An answer that is read while it comes.
-pub struct Pieces(Incoming);
+/// A streaming response body.
+pub struct BodyStream(Incoming);
 
-impl Pieces {
-    /// The next bytes; `None`: that was all.
+impl BodyStream {
+    /// Returns the next chunk, or `None` at the end of the body.
     ///
     /// # Errors
-    /// The connection broke before the end.
+    /// Fails if the connection is lost before the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         while let Some(frame) = self.0.frame().await {
-            let frame = frame.context("the connection broke during the answer")?;
+            let frame = frame.context("connection lost while reading the response")?;
             if let Ok(data) = frame.into_data() {
                 return Ok(Some(data));
             }
@@ -129,54 +129,54 @@ impl Pieces {
     }
 }
 
-/// The same, line by line.
-pub struct Lines {
-    pieces: Pieces,
-    /// The beginning of the next line.
-    read: Vec<u8>,
+/// A streaming response body, split into lines.
+pub struct LineStream {
+    body: BodyStream,
+    /// Bytes received but not yet returned as a line.
+    buffer: Vec<u8>,
 }
 
-impl Lines {
-    /// The next line; `None`: there are no more, or the connection is lost.
+impl LineStream {
+    /// Returns the next line, or `None` at the end of the body or if the connection is lost.
     pub async fn next(&mut self) -> Option<String> {
         loop {
-            if let Some(end) = self.read.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.read.drain(..=end).collect();
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Some(String::from_utf8_lossy(&line[..end]).into_owned());
             }
-            let piece = self.pieces.next().await.ok()??;
-            self.read.extend_from_slice(&piece);
+            let chunk = self.body.next().await.ok()??;
+            self.buffer.extend_from_slice(&chunk);
         }
     }
 }
 
-/// What the server answered.
-pub struct Answer {
+/// A successful response, as raw text and as parsed JSON.
+pub struct ApiResponse {
     pub text: String,
     pub json: Value,
     as_json: bool,
 }
 
-impl Server {
-    /// `--wide` holds from now on.
+impl ApiClient {
+    /// Creates a client. Also applies `--wide` to all later tables of this process.
     ///
     /// # Errors
-    /// The URL or the CA file is of no use.
-    pub fn new(remote: &Remote) -> Result<Server> {
+    /// Fails if the URL or the CA file is invalid.
+    pub fn new(remote: &ClientArgs) -> Result<ApiClient> {
         if remote.wide {
-            show_all();
+            enable_wide();
         }
         let base = remote.server.trim_end_matches('/').to_owned();
         let uri: Uri = base.parse().with_context(|| format!("--server {base:?}"))?;
         if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.authority().is_none() {
-            bail!("--server {base:?}: write http://HOST:PORT or https://HOST:PORT");
+            bail!("--server {base:?}: expected http://HOST:PORT or https://HOST:PORT");
         }
-        let trust = Trust::new("--ca", remote.ca.clone());
+        let trust = TrustStore::new("--ca", remote.ca.clone());
         if remote.ca.is_some() {
-            trust.read().map_err(|e| anyhow!(e))?;
+            trust.reload().map_err(|e| anyhow!(e))?;
         }
         let connector = Connector::new(Guard::none(), trust.into(), None);
-        Ok(Server {
+        Ok(ApiClient {
             base,
             token: remote.token.clone(),
             client: Client::builder(TokioExecutor::new()).build(connector),
@@ -184,106 +184,109 @@ impl Server {
         })
     }
 
-    pub fn get(&self, path: impl Into<String>) -> Request<'_> {
+    pub fn get(&self, path: impl Into<String>) -> ApiRequest<'_> {
         self.request(Method::GET, path)
     }
 
-    pub fn post(&self, path: impl Into<String>) -> Request<'_> {
+    pub fn post(&self, path: impl Into<String>) -> ApiRequest<'_> {
         self.request(Method::POST, path)
     }
 
-    pub fn request(&self, method: Method, path: impl Into<String>) -> Request<'_> {
-        Request {
+    pub fn request(&self, method: Method, path: impl Into<String>) -> ApiRequest<'_> {
+        ApiRequest {
             server: self,
             method,
             target: path.into(),
             body: None,
-            wait: Span::ZERO,
+            extra_timeout: Span::ZERO,
         }
     }
 
-    /// Sends a request, and returns what comes back once its head is there.
-    async fn ask(&self, request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>> {
+    /// Sends a request and returns as soon as the response headers arrive.
+    async fn send_streaming(
+        &self,
+        request: http::Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>> {
         let unreachable = || match self.base.starts_with("https") {
             true => format!(
-                "{} cannot be reached; is the server running, does it speak TLS, and is its \
-                 certificate from a public CA or from that of --ca?",
+                "{} cannot be reached; check that the server is running, uses TLS, and has a \
+                 certificate from a public CA or the CA in --ca",
                 self.base
             ),
             false => format!("{} cannot be reached; is the server running?", self.base),
         };
-        let answer = self.client.request(request).await;
-        answer.with_context(unreachable)
+        let result = self.client.request(request).await;
+        result.with_context(unreachable)
     }
 
-    async fn exchange(&self, request: http::Request<Full<Bytes>>) -> Result<Answer> {
-        let response = self.ask(request).await?;
+    async fn send_buffered(&self, request: http::Request<Full<Bytes>>) -> Result<ApiResponse> {
+        let response = self.send_streaming(request).await?;
         let status = response.status();
-        let (text, json) = read(response).await?;
+        let (text, json) = read_body(response).await?;
         match status.is_success() {
-            true => Ok(Answer {
+            true => Ok(ApiResponse {
                 text,
                 json,
                 as_json: self.as_json,
             }),
-            false => Err(refusal(status, &json)),
+            false => Err(problem_to_error(status, &json)),
         }
     }
 }
 
-/// Reads an answer to its end, as text and as JSON.
-async fn read(response: Response<Incoming>) -> Result<(String, Value)> {
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
+/// Reads a whole response body and returns it as text and as JSON.
+async fn read_body(response: Response<Incoming>) -> Result<(String, Value)> {
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
     let bytes = body
         .await
-        .map_err(|error| anyhow!("the connection broke during the answer: {error}"))?;
+        .map_err(|error| anyhow!("connection lost while reading the response: {error}"))?;
     let text = String::from_utf8(bytes.to_bytes().into());
-    let text = text.context("the answer is not UTF-8")?;
-    let json = lenient(&text, NESTED);
+    let text = text.context("the response is not valid UTF-8")?;
+    let json = parse_lenient(&text, TASK_DEPTH_MAX);
     Ok((text, json))
 }
 
-/// What the server says in the place of an answer.
-fn refusal(status: StatusCode, problem: &Value) -> anyhow::Error {
-    let part = |name: &str| problem[name].as_str().unwrap_or_default();
-    let why = match (part("title"), part("detail")) {
-        ("", _) => format!("the server answered {status}"),
+/// Converts an error response (problem details) into an error.
+fn problem_to_error(status: StatusCode, problem: &Value) -> anyhow::Error {
+    let field = |name: &str| problem[name].as_str().unwrap_or_default();
+    let message = match (field("title"), field("detail")) {
+        ("", _) => format!("the server returned {status}"),
         (title, detail) => format!("{title} ({}): {detail}", status.as_u16()),
     };
     match status.is_client_error() {
-        true => Refused(why).into(),
-        false => anyhow!(why),
+        true => RequestRejected(message).into(),
+        false => anyhow!(message),
     }
 }
 
-impl Request<'_> {
-    /// Adds a parameter to the query, if it has a value.
-    pub fn with(mut self, name: &str, value: Option<impl ToString>) -> Self {
+impl ApiRequest<'_> {
+    /// Adds a query parameter if `value` is `Some`.
+    pub fn query(mut self, name: &str, value: Option<impl ToString>) -> Self {
         if let Some(value) = value {
-            let mark = if self.target.contains('?') { '&' } else { '?' };
+            let separator = if self.target.contains('?') { '&' } else { '?' };
             let (name, value) = (encode(name), encode(&value.to_string()));
-            self.target.push_str(&format!("{mark}{name}={value}"));
+            self.target.push_str(&format!("{separator}{name}={value}"));
         }
         self
     }
 
-    /// Adds what `--label` says.
+    /// Adds a `label.KEY=VALUE` query parameter for each `--label` flag.
     ///
     /// # Errors
-    /// One is not `KEY=VALUE`.
+    /// Fails if a label is not of the form `KEY=VALUE`.
     pub fn with_labels(self, labels: &[String]) -> Result<Self> {
-        let labels = pairs("--label", '=', labels)?.into_iter();
+        let labels = parse_pairs("--label", '=', labels)?.into_iter();
         Ok(labels.fold(self, |request, (key, value)| {
-            request.with(&format!("label.{key}"), Some(value))
+            request.query(&format!("label.{key}"), Some(value))
         }))
     }
 
     pub fn json(self, body: &Value) -> Self {
-        self.text(body.to_string())
+        self.raw_json(body.to_string())
     }
 
-    /// JSON as somebody wrote it.
-    pub fn text(self, body: impl Into<Vec<u8>>) -> Self {
+    /// Sets a JSON body that is sent verbatim.
+    pub fn raw_json(self, body: impl Into<Vec<u8>>) -> Self {
         let body = Some(("application/json", body.into()));
         Self { body, ..self }
     }
@@ -293,9 +296,12 @@ impl Request<'_> {
         Self { body, ..self }
     }
 
-    /// Allows the server this much more time.
-    pub fn wait(self, wait: Span) -> Self {
-        Self { wait, ..self }
+    /// Extends the timeout by `wait`.
+    pub fn extend_timeout(self, wait: Span) -> Self {
+        Self {
+            extra_timeout: wait,
+            ..self
+        }
     }
 
     #[cfg(test)]
@@ -303,7 +309,7 @@ impl Request<'_> {
         &self.target
     }
 
-    fn built(self) -> Result<http::Request<Full<Bytes>>> {
+    fn build(self) -> Result<http::Request<Full<Bytes>>> {
         let server = self.server;
         let uri = format!("{}{}", server.base, self.target);
         let mut request = http::Request::builder().method(self.method).uri(&uri);
@@ -317,68 +323,69 @@ impl Request<'_> {
         Ok(request.body(Full::from(bytes))?)
     }
 
-    /// Sends it, and reads an answer that may have no end, line by line.
+    /// Sends the request and streams the possibly endless response line by line.
     ///
     /// # Errors
-    /// As of any request; [`Refused`] if asking again would change nothing.
-    pub async fn lines(self) -> Result<Lines> {
-        Ok(Lines {
-            pieces: self.pieces().await?,
-            read: Vec::new(),
+    /// Fails if the request fails; with [`RequestRejected`] if a retry would not help.
+    pub async fn lines(self) -> Result<LineStream> {
+        Ok(LineStream {
+            body: self.stream().await?,
+            buffer: Vec::new(),
         })
     }
 
-    /// The same for an answer of any bytes.
+    /// Sends the request and streams the response as raw bytes.
     ///
     /// # Errors
-    /// As of [`Request::lines`].
-    pub async fn pieces(self) -> Result<Pieces> {
-        let (server, limit) = (self.server, PATIENCE + self.wait.std());
-        let request = self.built()?;
-        let answered = tokio::time::timeout(limit, server.ask(request)).await;
-        let response = answered.map_err(|_| anyhow!("{} did not answer", server.base))??;
+    /// See [`ApiRequest::lines`].
+    pub async fn stream(self) -> Result<BodyStream> {
+        let (server, timeout) = (self.server, REQUEST_TIMEOUT + self.extra_timeout.std());
+        let request = self.build()?;
+        let result = tokio::time::timeout(timeout, server.send_streaming(request)).await;
+        let response = result.map_err(|_| anyhow!("{} did not respond", server.base))??;
         let status = response.status();
         if !status.is_success() {
-            return Err(refusal(status, &read(response).await?.1));
+            return Err(problem_to_error(status, &read_body(response).await?.1));
         }
-        Ok(Pieces(response.into_body()))
+        Ok(BodyStream(response.into_body()))
     }
 
-    async fn send(self) -> Result<Answer> {
-        let (server, limit) = (self.server, PATIENCE + self.wait.std());
-        let request = self.built()?;
-        match tokio::time::timeout(limit, server.exchange(request)).await {
-            Ok(answer) => answer,
+    async fn send(self) -> Result<ApiResponse> {
+        let (server, timeout) = (self.server, REQUEST_TIMEOUT + self.extra_timeout.std());
+        let request = self.build()?;
+        match tokio::time::timeout(timeout, server.send_buffered(request)).await {
+            Ok(result) => result,
             Err(_) => Err(anyhow!(
-                "{} did not answer within {limit:?}; whether it did what was asked is unknown",
+                "{} did not respond within {timeout:?}; the request may or may not have taken \
+                 effect",
                 server.base
             )),
         }
     }
 }
 
-impl<'a> IntoFuture for Request<'a> {
-    type Output = Result<Answer>;
-    type IntoFuture = BoxFuture<'a, Result<Answer>>;
+impl<'a> IntoFuture for ApiRequest<'a> {
+    type Output = Result<ApiResponse>;
+    type IntoFuture = BoxFuture<'a, Result<ApiResponse>>;
 
     fn into_future(self) -> Self::IntoFuture {
         self.send().boxed()
     }
 }
 
-impl Answer {
-    /// Prints it: with `--json` as it came, otherwise in the form for people.
-    pub fn show(&self, people: impl FnOnce(&Value)) {
+impl ApiResponse {
+    /// Prints the raw response with `--json`; otherwise calls `print_text` to format it.
+    pub fn print(&self, print_text: impl FnOnce(&Value)) {
         if self.as_json {
-            data(self.text.trim_end());
+            print_data(self.text.trim_end());
         } else {
-            people(&self.json);
+            print_text(&self.json);
         }
     }
 }
 
-/// A path of the API, with its segments encoded.
-pub fn path<const N: usize>(segments: [&str; N]) -> String {
+/// Builds an API path under `/v1` from percent-encoded segments.
+pub fn api_path<const N: usize>(segments: [&str; N]) -> String {
     let segments = segments
         .iter()
         .map(|segment| format!("/{}", encode(segment)));
@@ -386,7 +393,7 @@ pub fn path<const N: usize>(segments: [&str; N]) -> String {
 }
 
 fn encode(text: &str) -> String {
-    utf8_percent_encode(text, ENCODED).to_string()
+    utf8_percent_encode(text, PERCENT_ENCODED).to_string()
 }
 
 #[cfg(test)]
@@ -395,19 +402,19 @@ mod tests {
 
     #[test]
     fn paths_and_queries_are_encoded() {
-        let plain = path(["a.b_c~d-1", "a/b c:ü"]);
+        let plain = api_path(["a.b_c~d-1", "a/b c:ü"]);
         assert_eq!(plain, "/v1/a.b_c~d-1/a%2Fb%20c%3A%C3%BC");
-        let server = Server::new(&Remote::at("http://a", None)).unwrap();
+        let server = ApiClient::new(&ClientArgs::for_url("http://a", None)).unwrap();
         let request = server
             .get("/x")
-            .with("none", None::<u8>)
-            .with("at", Some("+08:00"));
+            .query("none", None::<u8>)
+            .query("at", Some("+08:00"));
         let request = request.with_labels(&["order=3 1".into()]).unwrap();
         assert_eq!(request.target, "/x?at=%2B08%3A00&label.order=3%201");
     }
 
-    /// A server that answers canned JSON, until the sender goes.
-    async fn serve() -> (Server, tokio::sync::oneshot::Sender<()>) {
+    /// Starts a server with canned responses, which runs until the returned sender is dropped.
+    async fn serve() -> (ApiClient, tokio::sync::oneshot::Sender<()>) {
         use axum::http::{HeaderMap, StatusCode};
         use axum::routing::get;
         let problem = r#"{"title":"There is no such task","status":404,"detail":"look elsewhere"}"#;
@@ -432,12 +439,12 @@ mod tests {
         tokio::spawn(crate::api::serve::serve(listener, router, limits, async {
             let _ = stopped.await;
         }));
-        let remote = Remote::at(&server, Some("t".into()));
-        (Server::new(&remote).unwrap(), stop)
+        let remote = ClientArgs::for_url(&server, Some("t".into()));
+        (ApiClient::new(&remote).unwrap(), stop)
     }
 
     #[tokio::test]
-    async fn answers_and_problems_come_through() {
+    async fn returns_responses_and_problem_details() {
         let (server, _stop) = serve().await;
         assert_eq!(server.get("/who").await.unwrap().json["bearer"], "Bearer t");
         let error = server.get("/gone").await.err().unwrap().to_string();
@@ -445,12 +452,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_is_not_there_is_named() {
-        // Closed at once, so that nobody listens on its port.
+    async fn connection_error_names_the_server() {
+        // Bind and close a listener to get a port that nothing listens on.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         drop(listener);
-        let server = Server::new(&Remote::at(&url, None)).unwrap();
+        let server = ApiClient::new(&ClientArgs::for_url(&url, None)).unwrap();
         let error = server.get("/").await.err().unwrap().to_string();
         assert!(
             error.contains(&format!("{url} cannot be reached")),
@@ -459,8 +466,8 @@ mod tests {
     }
 
     #[test]
-    fn the_server_is_checked() {
-        let server = |url: &str| Server::new(&Remote::at(url, None)).map(|s| s.base);
+    fn validates_server_url() {
+        let server = |url: &str| ApiClient::new(&ClientArgs::for_url(url, None)).map(|s| s.base);
         assert_eq!(server("http://a:1/").unwrap(), "http://a:1");
         assert_eq!(server("https://a").unwrap(), "https://a");
         assert!(server("a:1").is_err() && server("ftp://a").is_err());

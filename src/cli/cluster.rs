@@ -1,5 +1,4 @@
-//! `cluster …`: the nodes and their shards, changes of the members and the leader, and regular
-//! duties run by hand.
+//! `horolog cluster`: status, membership changes, leadership transfer and maintenance jobs.
 
 use anyhow::{Result, ensure};
 use clap::{Subcommand, ValueEnum};
@@ -9,214 +8,243 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use super::certs::{self, CertsArgs};
-use super::client::{Asked, Server, path};
-use super::output::{self, line, say, text};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{self, field_text, print_line, print_note};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum ClusterCommand {
     /// Shows the leader, the nodes and their shards.
     Status,
-    /// Shows the targets that the asked node calls: breaker, queue, calls under way.
+    /// Shows the node's delivery targets: circuit breaker, queued and in-flight requests.
     Targets,
-    /// Adds a node that runs and waits to be added.
+    /// Adds a running node to the cluster.
     Add {
         /// Id of the new node.
         id: u64,
-        /// Its peer address, HOST:PORT.
+        /// Peer address of the new node, HOST:PORT.
         peer: String,
-        /// Keep it a learner: it has all data and never votes.
+        /// Keep the node as a learner, which replicates all data but never votes.
         #[arg(long)]
         learner: bool,
     },
-    /// Removes a node for good: it cannot come back with its data directory.
+    /// Permanently removes a node. It cannot rejoin with its data directory.
     Remove {
         /// Id of the node.
         id: u64,
     },
-    /// Adds a node and, once it has caught up, removes another one in the same step.
+    /// Adds a node and, once it has caught up, removes another in the same membership change.
     Replace {
-        /// Id of the node to remove; it may be dead.
+        /// Id of the node to remove; it may be down.
         old: u64,
-        /// Id of the new node, which runs and waits to be added.
+        /// Id of the new node, which must be running.
         id: u64,
         /// Peer address of the new node, HOST:PORT.
         peer: String,
     },
-    /// Makes another voter the leader.
-    Lead {
-        /// Id of the node; by default the fittest.
+    /// Transfers leadership to another voter.
+    #[command(alias = "lead")]
+    TransferLeader {
+        /// Id of the new leader. Default: the healthiest voter.
         to: Option<u64>,
     },
-    /// Creates certificates for TLS between nodes, signed by a CA of your own.
+    /// Creates a private CA and certificates for TLS between nodes.
     ///
-    /// Existing files stay: with more --nodes than before, only the missing certificates are
+    /// Existing files are kept. If --nodes is higher than before, only the missing certificates are
     /// created, signed by the same CA.
     Certs(CertsArgs),
-    /// Moves the shards of a node to the others; it gets none until it starts again.
+    /// Moves a node's shards to the other nodes. The node gets no shards until it restarts.
     Drain {
         /// Id of the node.
         id: u64,
-        /// Let the node have shards again.
+        /// Undrain the node, so that it gets shards again.
         #[arg(long)]
         undo: bool,
     },
-    /// Checks that schedules, their runs and the waiting tasks agree, and repairs what it can.
+    /// Checks schedules, runs and pending tasks for consistency, and repairs what it can.
     ///
-    /// The exit status is 1 if something could not be repaired.
+    /// The exit status is 1 if a problem could not be repaired.
     Check,
-    /// Runs a regular duty now, on the asked node or, for a duty of the leader, on the leader.
+    /// Runs a maintenance job now: on the contacted node, or on the leader if it is a leader job.
     Run {
-        /// What to run.
-        duty: Duty,
+        /// Maintenance job to run.
+        duty: MaintenanceJobArg,
     },
 }
 
-/// What a node otherwise does at regular intervals.
+/// A maintenance job that nodes normally run periodically.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Duty {
+pub enum MaintenanceJobArg {
     /// Load the tasks that are due soon.
     Load,
-    /// Hand out again due tasks that no node holds.
+    /// Redispatch due tasks that no node holds.
     Watchdog,
-    /// Delete finished tasks whose retention is over.
+    /// Purge finished tasks whose retention has expired.
     Retire,
     /// Write the state to the store.
     Checkpoint,
 }
 
-impl Duty {
+impl MaintenanceJobArg {
     fn name(self) -> &'static str {
         match self {
-            Duty::Load => "load",
-            Duty::Watchdog => "watchdog",
-            Duty::Retire => "retire",
-            Duty::Checkpoint => "checkpoint",
+            MaintenanceJobArg::Load => "load",
+            MaintenanceJobArg::Watchdog => "watchdog",
+            MaintenanceJobArg::Retire => "retire",
+            MaintenanceJobArg::Checkpoint => "checkpoint",
         }
     }
 }
 
-/// How much longer than another request a duty may take.
-pub const RUN: Span = Span::minutes(3);
-/// The same for a change of the members.
-const CHANGE: Span = Span::minutes(6);
-/// The same for a new node that catches up; the server ends it sooner when that node is gone.
-const CATCH_UP: Span = Span::hours(48);
-/// How often the progress of such a node is told.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// Extra request timeout for a maintenance job.
+pub const JOB_TIMEOUT: Span = Span::minutes(3);
+/// Extra request timeout for a membership change.
+const MEMBERSHIP_TIMEOUT: Span = Span::minutes(6);
+/// Extra request timeout while a new node catches up. The server fails the request sooner if that
+/// node disappears.
+const CATCH_UP_TIMEOUT: Span = Span::hours(48);
+/// How often catch-up progress is printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Does what a `cluster` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let change = |path: &str, body: Value| server.post(path).json(&body).wait(CHANGE);
-    let answer = match args.verb {
-        // Writes files here, and asks no server.
-        Verb::Certs(certs) => return certs::run(&certs),
-        Verb::Status => server.get("/v1/cluster").await?,
-        Verb::Targets => {
-            server.get("/v1/targets").await?.show(targets);
+/// Runs a `cluster` subcommand.
+pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let change = |path: &str, body: Value| {
+        server
+            .post(path)
+            .json(&body)
+            .extend_timeout(MEMBERSHIP_TIMEOUT)
+    };
+    let response = match args.verb {
+        // Writes local files and needs no server.
+        ClusterCommand::Certs(certs) => return certs::run(&certs),
+        ClusterCommand::Status => server.get("/v1/cluster").await?,
+        ClusterCommand::Targets => {
+            server.get("/v1/targets").await?.print(print_targets);
             return Ok(());
         }
-        Verb::Add { id, peer, learner } => {
+        ClusterCommand::Add { id, peer, learner } => {
             let body = json!({ "id": id, "peer": peer, "promote": !learner });
             change("/v1/cluster/nodes", body).await?
         }
-        Verb::Remove { id } => {
+        ClusterCommand::Remove { id } => {
             let path = format!("/v1/cluster/nodes/{id}");
-            server.request(Method::DELETE, path).wait(CHANGE).await?
+            server
+                .request(Method::DELETE, path)
+                .extend_timeout(MEMBERSHIP_TIMEOUT)
+                .await?
         }
-        Verb::Replace { old, id, peer } => {
+        ClusterCommand::Replace { old, id, peer } => {
             let path = format!("/v1/cluster/nodes/{old}/replace");
             let body = json!({ "id": id, "peer": peer });
-            let replaced = server.post(path).json(&body).wait(CATCH_UP);
+            let replaced = server
+                .post(path)
+                .json(&body)
+                .extend_timeout(CATCH_UP_TIMEOUT);
             tokio::select! {
-                answer = replaced => answer?,
-                never = tell(&server, id) => match never {},
+                response = replaced => response?,
+                never = report_catch_up(&server, id) => match never {},
             }
         }
-        Verb::Lead { to } => change("/v1/cluster/lead", json!({ "node": to })).await?,
-        Verb::Drain { id, undo } => {
+        ClusterCommand::TransferLeader { to } => {
+            change("/v1/cluster/lead", json!({ "node": to })).await?
+        }
+        ClusterCommand::Drain { id, undo } => {
             let body = json!({ "node": id, "drain": !undo });
             change("/v1/cluster/drain", body).await?
         }
-        Verb::Check => {
-            let answer = server.post("/v1/cluster/check").wait(RUN).await?;
-            answer.show(checked);
-            let findings = answer.json["findings"].as_array();
-            let left = findings.into_iter().flatten();
-            let left = left.filter(|finding| finding["mended"] == false).count();
-            ensure!(left == 0, "{left} findings could not be repaired");
+        ClusterCommand::Check => {
+            let response = server
+                .post("/v1/cluster/check")
+                .extend_timeout(JOB_TIMEOUT)
+                .await?;
+            response.print(print_check);
+            let findings = response.json["findings"].as_array();
+            let unrepaired = findings.into_iter().flatten();
+            let unrepaired = unrepaired
+                .filter(|finding| finding["mended"] == false)
+                .count();
+            ensure!(
+                unrepaired == 0,
+                "{unrepaired} findings could not be repaired"
+            );
             return Ok(());
         }
-        Verb::Run { duty } => {
-            let path = path(["lifecycle", duty.name()]);
-            server.post(path).wait(RUN).await?.show(ran);
+        ClusterCommand::Run { duty } => {
+            let path = api_path(["lifecycle", duty.name()]);
+            server
+                .post(path)
+                .extend_timeout(JOB_TIMEOUT)
+                .await?
+                .print(print_job_result);
             return Ok(());
         }
     };
-    answer.show(status);
+    response.print(print_status);
     Ok(())
 }
 
-/// Tells how far a new node has caught up: a large state may take hours.
-async fn tell(server: &Server, id: u64) -> Infallible {
+/// Periodically prints the catch-up progress of a new node. A large state can take hours.
+async fn report_catch_up(server: &ApiClient, id: u64) -> Infallible {
     loop {
-        #[allow(clippy::disallowed_methods)] // Asked over HTTP, nothing wakes us.
-        tokio::time::sleep(TELL_EVERY).await;
-        let Ok(answer) = server.get("/v1/cluster").await else {
+        #[allow(clippy::disallowed_methods)] // Polls over HTTP.
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let Ok(response) = server.get("/v1/cluster").await else {
             continue;
         };
         let applied = |id: &Value| {
-            let nodes = answer.json["nodes"].as_array()?;
+            let nodes = response.json["nodes"].as_array()?;
             let node = nodes.iter().find(|node| node["id"] == *id)?;
             node["last_applied"].as_u64()
         };
-        match (applied(&id.into()), applied(&answer.json["leader"])) {
-            (Some(0), _) => say(&format!(
-                "node {id} receives the state; its log shows the progress"
+        match (applied(&id.into()), applied(&response.json["leader"])) {
+            (Some(0), _) => print_note(&format!(
+                "node {id} is receiving a snapshot; see its log for progress"
             )),
-            (Some(theirs), Some(all)) => {
-                say(&format!("node {id} is at log index {theirs} of {all}"));
+            (Some(node_index), Some(leader_index)) => {
+                print_note(&format!(
+                    "node {id} is at log index {node_index} of {leader_index}"
+                ));
             }
             _ => {}
         }
     }
 }
 
-fn checked(check: &Value) {
+fn print_check(check: &Value) {
     let findings = check["findings"].as_array();
     for finding in findings.into_iter().flatten() {
         let repaired = match finding["mended"] == true {
             true => "repaired",
             false => "not repaired",
         };
-        line(&format!("{} ({repaired})", text(finding, "what")));
+        print_line(&format!("{} ({repaired})", field_text(finding, "what")));
     }
     let count = findings.map_or(0, Vec::len);
-    let members = ["schedules", "tasks", "node", "took_ms", "index"];
-    let [schedules, tasks, node, took, index] = members.map(|name| text(check, name));
-    line(&format!(
+    let fields = ["schedules", "tasks", "node", "took_ms", "index"];
+    let [schedules, tasks, node, took, index] = fields.map(|name| field_text(check, name));
+    print_line(&format!(
         "{count} findings in {schedules} schedules and {tasks} tasks on node {node}, checked in \
          {took} ms at log index {index}"
     ));
 }
 
-fn ran(run: &Value) {
-    let members = ["duty", "node", "handled", "examined", "took_ms", "index"];
-    let [duty, node, handled, examined, took, index] = members.map(|name| text(run, name));
-    line(&format!(
+fn print_job_result(run: &Value) {
+    let fields = ["duty", "node", "handled", "examined", "took_ms", "index"];
+    let [duty, node, handled, examined, took, index] = fields.map(|name| field_text(run, name));
+    print_line(&format!(
         "{duty} on node {node}: {handled} of {examined} examined tasks handled in {took} ms, at log \
          index {index}"
     ));
 }
 
-fn status(cluster: &Value) {
+fn print_status(cluster: &Value) {
     let leader = match &cluster["leader"] {
         Value::Null => "no leader".to_owned(),
         leader => format!("leader {leader}"),
     };
-    let shards = text(&cluster["shards"], "total");
-    line(&format!(
+    let shards = field_text(&cluster["shards"], "total");
+    print_line(&format!(
         "{leader}, term {}, {shards} shards",
         cluster["term"]
     ));
@@ -227,7 +255,7 @@ fn status(cluster: &Value) {
     };
     if let Some(committed) = number("committed").min() {
         let open = number("open").sum::<u64>();
-        line(&format!(
+        print_line(&format!(
             "{open} tasks open, none up to log index {committed}"
         ));
     }
@@ -247,15 +275,15 @@ fn status(cluster: &Value) {
     ];
     let owned = &cluster["shards"]["owned"];
     let cell = |node: &Value, name: &str| match name {
-        "shards" => text(owned, &text(node, "id")),
-        name => text(node, name),
+        "shards" => field_text(owned, &field_text(node, "id")),
+        name => field_text(node, name),
     };
     let row = |node| columns.iter().map(|name| cell(node, name)).collect();
     let nodes = cluster["nodes"].as_array().into_iter().flatten();
-    output::table(&columns, nodes.clone().map(row));
+    output::print_table(&columns, nodes.clone().map(row));
     for node in nodes.clone() {
         if let Some(reason) = node["stalled"].as_str() {
-            line(&format!(
+            print_line(&format!(
                 "warning: node {} is stalled: {reason}",
                 node["id"]
             ));
@@ -268,11 +296,11 @@ fn status(cluster: &Value) {
             .iter()
             .map(|(id, timing)| format!("node {id} uses {timing}"));
         let each = each.collect::<Vec<_>>().join(", ");
-        line(&format!("warning: raft.timing differs: {each}"));
+        print_line(&format!("warning: raft.timing differs: {each}"));
     }
 }
 
-fn targets(answer: &Value) {
+fn print_targets(response: &Value) {
     let columns = [
         "target",
         "breaker",
@@ -283,9 +311,9 @@ fn targets(answer: &Value) {
         "failed",
         "tried_again_in",
     ];
-    output::rows(&answer["targets"], &columns);
-    say(&format!(
-        "as seen by node {}; each node judges by its own calls",
-        text(answer, "node")
+    output::print_rows(&response["targets"], &columns);
+    print_note(&format!(
+        "as seen by node {}; each node tracks only its own deliveries",
+        field_text(response, "node")
     ));
 }

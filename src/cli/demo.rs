@@ -1,4 +1,5 @@
-//! The demo: tasks that fire before your eyes, also after their leader was killed.
+//! `horolog dev --demo`: submits tasks, prints each delivery, and shows that none is lost when the
+//! leader is killed.
 
 use anyhow::{Context as _, Result};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -9,81 +10,84 @@ use std::io::{IsTerminal as _, stderr, stdout};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-use super::nodes::{Nodes, Place};
-use super::output::{Unprinted, line, try_data};
-use super::receiver::{Call, late};
+use super::local_cluster::{LocalCluster, LocalNodeHandle};
+use super::output::{StdoutError, print_line, try_print_data};
+use super::receiver::{ReceivedRequest, format_micros};
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;
 
 /// Number of tasks submitted at the beginning.
-const TASKS: u64 = 60;
-/// They are due within this time. Each later task is submitted this long before it is due.
-const OVER: Span = Span::seconds(20);
-/// When the first one is due: this leaves time to read the lines above it.
-const FIRST: Span = Span::seconds(2);
-/// Time between two later tasks.
-const TRICKLE: Span = Span::millis(500);
+const INITIAL_TASKS: u64 = 60;
+/// The initial tasks are due within this period. Each later task is submitted this long before it
+/// is due.
+const INITIAL_PERIOD: Span = Span::seconds(20);
+/// Delay until the first task is due, which leaves time to read the preceding output.
+const FIRST_DELAY: Span = Span::seconds(2);
+/// Interval between the tasks that follow the initial ones.
+const TASK_INTERVAL: Span = Span::millis(500);
 /// Interval of the schedule that the demo creates.
-const SCHEDULE: Span = Span::seconds(5);
-/// A task that is later than this is shown.
-const LATE_US: i64 = 1_000_000;
-/// How long a submit may fail before the demo gives up; a new leader takes less.
-const TAKEN_WITHIN: Duration = Duration::from_secs(60);
-/// Time between two tries.
-const AGAIN: Duration = Duration::from_millis(200);
-/// The application of the tasks, and the beginning of their ids.
+const SCHEDULE_INTERVAL: Span = Span::seconds(5);
+/// A delivery later than this gets its own line of output.
+const LATE_THRESHOLD_US: i64 = 1_000_000;
+/// How long a submit is retried. A leader election takes less.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// Application of the demo's tasks.
 const APP: &str = "demo";
-const PREFIX: &str = "task-";
+const ID_PREFIX: &str = "task-";
 
-/// The tasks of one demo.
-struct Plan {
+/// Due times and target of the demo's tasks.
+struct DemoPlan {
     start: Time,
     receiver: String,
 }
 
-impl Plan {
+impl DemoPlan {
     fn due(&self, n: u64) -> Time {
         let after = match n {
-            ..TASKS => FIRST.0 + (OVER.0 - FIRST.0) * n / TASKS,
-            _ => OVER.0 + TRICKLE.0 * (n - TASKS),
+            ..INITIAL_TASKS => {
+                FIRST_DELAY.0 + (INITIAL_PERIOD.0 - FIRST_DELAY.0) * n / INITIAL_TASKS
+            }
+            _ => INITIAL_PERIOD.0 + TASK_INTERVAL.0 * (n - INITIAL_TASKS),
         };
         self.start.plus(Span(after))
     }
 
-    /// How many tasks are due by a time after [`OVER`].
+    /// Returns the number of tasks due by `at`, which must be after [`INITIAL_PERIOD`].
     fn due_by(&self, at: Time) -> u64 {
-        TASKS + at.since(self.due(TASKS)).0 / TRICKLE.0 + 1
+        INITIAL_TASKS + at.since(self.due(INITIAL_TASKS)).0 / TASK_INTERVAL.0 + 1
     }
 
     fn task(&self, n: u64) -> Value {
         json!({
             "app": APP,
-            "id": format!("{PREFIX}{n:03}-{}", std::process::id()),
+            "id": format!("{ID_PREFIX}{n:03}-{}", std::process::id()),
             "due_at": self.due(n),
             "target": { "http": { "url": self.receiver } },
         })
     }
 }
 
-/// What the demo shows: lines, below them a status line, and counts at the end.
-pub(super) struct Shown {
-    /// On a terminal, tasks that fire in time appear here and scroll nothing away.
+/// The demo's output: scrolling lines, a status line below them, and final totals.
+pub(super) struct DemoOutput {
+    /// On a terminal, on-time deliveries are shown here so that the instructions do not scroll
+    /// away.
     pub(super) status: ProgressBar,
     submitted: Cell<u64>,
     fired: Cell<u64>,
 }
 
-impl Shown {
-    /// `on`: there is a demo.
-    pub(super) fn new(on: bool) -> Shown {
-        let target = match on && stdout().is_terminal() && stderr().is_terminal() {
+impl DemoOutput {
+    /// The status line is hidden unless `enabled` is true and the output is a terminal.
+    pub(super) fn new(enabled: bool) -> DemoOutput {
+        let target = match enabled && stdout().is_terminal() && stderr().is_terminal() {
             true => ProgressDrawTarget::stderr(),
             false => ProgressDrawTarget::hidden(),
         };
         let status = ProgressBar::with_draw_target(None, target);
         let style = ProgressStyle::with_template("{msg}");
         status.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
-        Shown {
+        DemoOutput {
             status,
             submitted: Cell::new(0),
             fired: Cell::new(0),
@@ -91,89 +95,94 @@ impl Shown {
     }
 
     /// Prints lines above the status line.
-    fn tell(&self, text: &str) {
-        self.status.suspend(|| line(text));
+    fn print(&self, text: &str) {
+        self.status.suspend(|| print_line(text));
     }
 
-    fn call(&self, call: &Call, note: &str) -> Result<(), Unprinted> {
-        self.status.suspend(|| try_data(&format!("{call}{note}")))
+    fn print_request(
+        &self,
+        print_request: &ReceivedRequest,
+        note: &str,
+    ) -> Result<(), StdoutError> {
+        self.status
+            .suspend(|| try_print_data(&format!("{print_request}{note}")))
     }
 
-    /// Shows a call in time; on a terminal it replaces the previous one.
-    fn latest(&self, call: &Call) -> Result<(), Unprinted> {
+    /// Shows an on-time delivery. On a terminal, it replaces the previous one in the status line.
+    fn show_latest(&self, call: &ReceivedRequest) -> Result<(), StdoutError> {
         if self.status.is_hidden() {
-            return self.call(call, "");
+            return self.print_request(call, "");
         }
         self.status.set_message(call.to_string());
         Ok(())
     }
 
-    /// Prints the counts, if there was a demo.
-    pub(super) fn last_words(&self) {
+    /// Prints the totals if the demo submitted any tasks.
+    pub(super) fn print_totals(&self) {
         self.status.finish_and_clear();
         let (submitted, fired) = (self.submitted.get(), self.fired.get());
         if submitted > 0 {
             let rest = submitted - fired;
-            line(&format!(
+            print_line(&format!(
                 "\n{fired} of {submitted} tasks have fired; {rest} were not due yet"
             ));
         }
     }
 }
 
-/// Runs until it is dropped.
+/// Runs the demo until the future is dropped.
 ///
 /// # Errors
-/// No node takes a task, or nobody reads what it prints.
+/// Fails if no node accepts a task or standard output is closed.
 pub(super) async fn run(
-    nodes: &RefCell<Nodes>,
+    nodes: &RefCell<LocalCluster>,
     receiver: &str,
-    calls: &mut mpsc::Receiver<Call>,
-    shown: &Shown,
+    calls: &mut mpsc::Receiver<ReceivedRequest>,
+    output: &DemoOutput,
 ) -> Result<()> {
-    let plan = Plan {
+    let plan = DemoPlan {
         start: SystemClock::default().wall(),
         receiver: receiver.to_owned(),
     };
-    for n in 0..TASKS {
-        ask(nodes, "/v1/tasks", &plan.task(n)).await?;
-        shown.submitted.set(n + 1);
+    for n in 0..INITIAL_TASKS {
+        post_to_any_node(nodes, "/v1/tasks", &plan.task(n)).await?;
+        output.submitted.set(n + 1);
     }
-    line(&format!(
-        "{TASKS} tasks are submitted, due within the next {OVER}\n"
+    print_line(&format!(
+        "{INITIAL_TASKS} tasks submitted, due within the next {INITIAL_PERIOD}\n"
     ));
     tokio::select! {
-        ended = submit(nodes, &plan, shown) => ended,
-        ended = show(nodes, &plan, calls, shown) => Ok(ended?),
+        result = submit(nodes, &plan, output) => result,
+        result = print_deliveries(nodes, &plan, calls, output) => Ok(result?),
     }
 }
 
-/// Submits one task after the other, each until a node accepts it.
-async fn submit(nodes: &RefCell<Nodes>, plan: &Plan, shown: &Shown) -> Result<()> {
-    let mut ticks = tokio::time::interval(TRICKLE.std());
-    for n in TASKS.. {
+/// Submits a steady stream of tasks, retrying each until a node accepts it.
+async fn submit(nodes: &RefCell<LocalCluster>, plan: &DemoPlan, output: &DemoOutput) -> Result<()> {
+    let mut ticks = tokio::time::interval(TASK_INTERVAL.std());
+    for n in INITIAL_TASKS.. {
         ticks.tick().await;
         let task = plan.task(n);
-        let taken = async {
-            // Submitting it again is harmless: it has the same id.
-            while ask(nodes, "/v1/tasks", &task).await.is_err() {
-                #[allow(clippy::disallowed_methods)] // Asked over HTTP, nothing wakes us.
-                tokio::time::sleep(AGAIN).await;
+        let accepted = async {
+            // Retrying is idempotent, because the task has an id.
+            while post_to_any_node(nodes, "/v1/tasks", &task).await.is_err() {
+                #[allow(clippy::disallowed_methods)] // Retry delay.
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        let taken = tokio::time::timeout(TAKEN_WITHIN, taken).await;
-        taken.with_context(|| format!("no node accepted task {n} within {TAKEN_WITHIN:?}"))?;
-        shown.submitted.set(n + 1);
+        let accepted = tokio::time::timeout(SUBMIT_TIMEOUT, accepted).await;
+        accepted.with_context(|| format!("no node accepted task {n} within {SUBMIT_TIMEOUT:?}"))?;
+        output.submitted.set(n + 1);
     }
     Ok(())
 }
 
-/// Sends a request to one node after the other, until one accepts it.
-async fn ask(nodes: &RefCell<Nodes>, path: &str, body: &Value) -> Result<()> {
-    let places = nodes.borrow().places();
+/// Posts a request to each node in turn until one accepts it.
+async fn post_to_any_node(nodes: &RefCell<LocalCluster>, path: &str, body: &Value) -> Result<()> {
+    let handles = nodes.borrow().handles();
     let mut last = None;
-    for place in &places {
-        let server = place.server()?;
+    for node in &handles {
+        let server = node.client()?;
         match server.post(path).json(body).await {
             Ok(_) => return Ok(()),
             Err(e) => last = Some(e),
@@ -182,66 +191,66 @@ async fn ask(nodes: &RefCell<Nodes>, path: &str, body: &Value) -> Result<()> {
     Err(last.context("there are no nodes")?)
 }
 
-/// Shows each task as it fires. After the first ones it suggests what to try, and after late ones
-/// how to see why.
-async fn show(
-    nodes: &RefCell<Nodes>,
-    plan: &Plan,
-    calls: &mut mpsc::Receiver<Call>,
-    shown: &Shown,
-) -> Result<(), Unprinted> {
-    let ours = format!("-{}", std::process::id());
+/// Prints each delivery. Suggests next steps after the initial tasks, and an `explain` command
+/// after late deliveries.
+async fn print_deliveries(
+    nodes: &RefCell<LocalCluster>,
+    plan: &DemoPlan,
+    calls: &mut mpsc::Receiver<ReceivedRequest>,
+    output: &DemoOutput,
+) -> Result<(), StdoutError> {
+    let id_suffix = format!("-{}", std::process::id());
     let mut seen = BTreeSet::new();
     let mut first_us = Vec::new();
     let mut delayed = Vec::new();
     while let Some(call) = calls.recv().await {
         let task = call.task.as_ref().filter(|task| task.app == APP);
         let Some(task) = task else {
-            // The user has submitted it.
-            shown.call(&call, "")?;
+            // Not a demo task: the user submitted it.
+            output.print_request(&call, "")?;
             continue;
         };
-        if !(task.id.starts_with(PREFIX) && task.id.ends_with(&ours)) {
-            // It belongs to the schedule, or to an earlier demo.
-            shown.latest(&call)?;
+        if !(task.id.starts_with(ID_PREFIX) && task.id.ends_with(&id_suffix)) {
+            // A run of the demo's schedule, or a task from an earlier demo.
+            output.show_latest(&call)?;
             continue;
         }
-        let again = !seen.insert(task.id.clone());
+        let is_duplicate = !seen.insert(task.id.clone());
         let fired = seen.len() as u64;
-        shown.fired.set(fired);
-        let note = match again {
-            true => "  (again: its node died before it could report)",
+        output.fired.set(fired);
+        let note = match is_duplicate {
+            true => "  (duplicate: the node died before recording the outcome)",
             false => "",
         };
-        if fired <= TASKS {
-            shown.call(&call, note)?;
-            first_us.extend((!again).then_some(task.late_us));
-            if fired == TASKS && !again {
-                shown.tell(&summary(&mut first_us));
-                what_to_try(nodes, plan, shown).await;
+        if fired <= INITIAL_TASKS {
+            output.print_request(&call, note)?;
+            first_us.extend((!is_duplicate).then_some(task.late_us));
+            if fired == INITIAL_TASKS && !is_duplicate {
+                output.print(&summary(&mut first_us));
+                suggest_next_steps(nodes, plan, output).await;
             }
-        } else if again || task.late_us > LATE_US {
-            shown.call(&call, note)?;
+        } else if is_duplicate || task.late_us > LATE_THRESHOLD_US {
+            output.print_request(&call, note)?;
             delayed.push((task.late_us, task.id.clone()));
         } else {
-            shown.latest(&call)?;
+            output.show_latest(&call)?;
             // Wait until all due tasks have fired.
             if fired >= plan.due_by(call.at)
-                && let Some((most, id)) = delayed.iter().max()
+                && let Some((max_late, id)) = delayed.iter().max()
             {
                 let count = delayed.len();
-                let most = late(*most);
-                shown.tell(&format!(
-                    "\n{count} tasks were late, by up to {most}; none is missing. See why, or repeat \
-                     it:\n"
+                let max_late = format_micros(*max_late);
+                output.print(&format!(
+                    "\n{count} tasks were late, by up to {max_late}; none is missing. See why, \
+                     or kill the leader again:\n"
                 ));
                 let program = program();
-                if let Some(leader) = leader(nodes).await {
+                if let Some(leader) = find_leader(nodes).await {
                     let server = &leader.url;
-                    shown.tell(&format!(
+                    output.print(&format!(
                         "    {program} task explain {APP} {id} --server {server}"
                     ));
-                    shown.tell(&kill(&leader));
+                    output.print(&kill_command(&leader));
                 }
                 delayed.clear();
             }
@@ -253,65 +262,65 @@ async fn show(
 fn summary(late_us: &mut [i64]) -> String {
     late_us.sort_unstable();
     let early = late_us.iter().filter(|late| **late < 0).count();
-    let at = |part: usize| late(late_us[(late_us.len() - 1) * part / 100]);
+    let at = |percent: usize| format_micros(late_us[(late_us.len() - 1) * percent / 100]);
     format!(
-        "\n{} of {TASKS} tasks have fired, {} late (median; p99: {}), {early} too early\n",
+        "\n{} of {INITIAL_TASKS} tasks have fired, {} late (median; p99: {}), {early} too early\n",
         late_us.len(),
         at(50),
         at(99),
     )
 }
 
-/// Creates a schedule, and suggests to kill the leader.
-async fn what_to_try(nodes: &RefCell<Nodes>, plan: &Plan, shown: &Shown) {
+/// Creates a schedule and suggests killing the leader.
+async fn suggest_next_steps(nodes: &RefCell<LocalCluster>, plan: &DemoPlan, output: &DemoOutput) {
     let id = format!("{APP}.tick");
     let schedule = json!({
         "id": id,
-        "every": SCHEDULE,
+        "every": SCHEDULE_INTERVAL,
         "overlap": "skip",
         "target": { "http": { "url": plan.receiver } },
     });
-    let Some(leader) = leader(nodes).await else {
+    let Some(leader) = find_leader(nodes).await else {
         return;
     };
     let (program, server) = (program(), &leader.url);
-    match ask(nodes, "/v1/schedules", &schedule).await {
-        Ok(()) => shown.tell(&format!(
-            "From now on a schedule fires every {SCHEDULE}. See its occurrences:\n\n    \
+    match post_to_any_node(nodes, "/v1/schedules", &schedule).await {
+        Ok(()) => output.print(&format!(
+            "From now on a schedule fires every {SCHEDULE_INTERVAL}. See its occurrences:\n\n    \
              {program} schedule fires {id} --server {server}\n"
         )),
-        Err(e) => shown.tell(&format!("{e:#}")),
+        Err(e) => output.print(&format!("{e:#}")),
     }
-    shown.tell(&format!(
-        "And a task fires every {TRICKLE}. Kill the leader, and watch:\n\n{}\n\n\
+    output.print(&format!(
+        "And a task fires every {TASK_INTERVAL}. Kill the leader, and watch:\n\n{}\n\n\
          Within seconds another node continues. Tasks that were due meanwhile are late, but none is\n\
          missing. The killed node starts again, so repeat this as often as you like. Ctrl-C stops\n\
          everything.\n",
-        kill(&leader)
+        kill_command(&leader)
     ));
 }
 
-/// The command that started this program.
+/// Returns the command name that this process was started with.
 fn program() -> String {
     let name = std::env::args_os().next();
     name.map_or("horolog".into(), |name| name.to_string_lossy().into_owned())
 }
 
-async fn leader(nodes: &RefCell<Nodes>) -> Option<Place> {
-    let places = nodes.borrow().places();
-    for place in &places {
-        let Ok(server) = place.server() else { continue };
+async fn find_leader(nodes: &RefCell<LocalCluster>) -> Option<LocalNodeHandle> {
+    let handles = nodes.borrow().handles();
+    for node in &handles {
+        let Ok(server) = node.client() else { continue };
         let Ok(view) = server.get("/v1/cluster").await else {
             continue;
         };
         if let Some(id) = view.json["leader"].as_u64() {
-            return places.into_iter().find(|place| place.id == id);
+            return handles.into_iter().find(|node| node.id == id);
         }
     }
     None
 }
 
-fn kill(leader: &Place) -> String {
+fn kill_command(leader: &LocalNodeHandle) -> String {
     let pid = leader.pid.map_or("PID".into(), |pid| pid.to_string());
     format!("    kill -9 {pid}        # node {}, the leader", leader.id)
 }
@@ -321,12 +330,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_is_counted() {
-        let plan = Plan {
+    fn due_by_counts_due_tasks() {
+        let plan = DemoPlan {
             start: Time(1_000_000),
             receiver: String::new(),
         };
-        for n in [TASKS, TASKS + 1, TASKS + 100] {
+        for n in [INITIAL_TASKS, INITIAL_TASKS + 1, INITIAL_TASKS + 100] {
             assert_eq!(plan.due_by(plan.due(n)), n + 1);
             assert_eq!(plan.due_by(Time(plan.due(n + 1).0 - 1)), n + 1);
         }

@@ -1,4 +1,4 @@
-//! `dev`: a cluster on this machine to try things out.
+//! `horolog dev`: runs a local development cluster.
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -8,25 +8,25 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::nodes::Nodes;
-use super::output::{line, say};
-use super::receiver::{Answers, listen};
+use super::local_cluster::LocalCluster;
+use super::output::{print_line, print_note};
+use super::receiver::{ResponseArgs, listen};
 use super::{block_on, demo};
 
-/// The receiver listens at `port + RECEIVER_PORT`, beyond the ports of nine nodes.
-const RECEIVER_PORT: u16 = 50;
-/// How often the processes of the nodes are checked.
-const LOOK: Duration = Duration::from_millis(200);
+/// Offset of the receiver's port from `--port`; above the ports of all nine possible nodes.
+const RECEIVER_PORT_OFFSET: u16 = 50;
+/// How often the node processes are checked for exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A cluster on loopback, one process per node, and a receiver that shows each call.
+/// A cluster on loopback with one process per node, and a receiver that prints each delivery.
 #[derive(Clone, Debug, Args)]
 pub struct DevArgs {
-    /// Folder for the data; by default a temporary one, deleted at the end.
+    /// Data directory. Default: a temporary directory that is deleted on exit.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Port of the first node; the others follow.
+    /// HTTP port of the first node; the other nodes use the following ports.
     ///
-    /// Peer ports begin at this port + 100. The receiver listens at this port + 50.
+    /// Peer ports start at this port + 100. The receiver listens on this port + 50.
     #[arg(long, default_value_t = 7400)]
     pub port: u16,
     /// Number of nodes.
@@ -35,30 +35,30 @@ pub struct DevArgs {
     /// Submit tasks, show each as it fires, and explain how to kill the leader.
     #[arg(long)]
     pub demo: bool,
-    /// Restart nodes whose process has ended; --demo always does.
+    /// Restart nodes that exit. Implied by --demo.
     #[arg(long)]
     pub restart: bool,
 }
 
-/// Runs the cluster until it is told to stop.
+/// Runs the cluster until SIGINT or SIGTERM.
 ///
 /// # Errors
-/// When it cannot be started.
+/// Fails if the cluster cannot be started.
 pub fn run(args: &DevArgs) -> Result<()> {
-    let folder = Folder::new(args.dir.as_deref())?;
-    block_on(cluster(args, folder.path()))?;
-    line(&match folder.temporary {
-        true => "stopped; the data is deleted (--dir DIR keeps it)".to_owned(),
-        false => format!("stopped; the data is in {}", folder.path().display()),
+    let work_dir = WorkDir::new(args.dir.as_deref())?;
+    block_on(run_cluster(args, work_dir.path()))?;
+    print_line(&match work_dir.temporary {
+        true => "stopped; the data was deleted (use --dir DIR to keep it)".to_owned(),
+        false => format!("stopped; the data is in {}", work_dir.path().display()),
     });
     Ok(())
 }
 
-async fn cluster(args: &DevArgs, dir: &Path) -> Result<()> {
+async fn run_cluster(args: &DevArgs, dir: &Path) -> Result<()> {
     let mut stop = Box::pin(stop_signal()?);
-    let mut nodes = Nodes::start(dir, args.port, args.nodes)?;
+    let mut nodes = LocalCluster::start(dir, args.port, args.nodes)?;
     for node in &nodes.nodes {
-        line(&format!(
+        print_line(&format!(
             "node {}  {}  log: {}",
             node.id,
             node.url,
@@ -66,72 +66,76 @@ async fn cluster(args: &DevArgs, dir: &Path) -> Result<()> {
         ));
     }
     let ready = tokio::select! {
-        ready = nodes.ready() => ready.map(|()| true),
+        ready = nodes.wait_ready() => ready.map(|()| true),
         () = &mut stop => Ok(false),
     };
     let nodes = RefCell::new(nodes);
-    let ended = match ready {
-        Ok(true) => run_on(args, &nodes, &mut stop).await,
+    let result = match ready {
+        Ok(true) => run_until_stopped(args, &nodes, &mut stop).await,
         other => other.map(drop),
     };
     nodes.into_inner().stop().await;
-    ended
+    result
 }
 
-async fn run_on(
+async fn run_until_stopped(
     args: &DevArgs,
-    nodes: &RefCell<Nodes>,
+    nodes: &RefCell<LocalCluster>,
     stop: &mut (impl Future<Output = ()> + Unpin),
 ) -> Result<()> {
-    line("ready");
+    print_line("ready");
     let at = |port: u16| format!("127.0.0.1:{port}");
-    let (receiver, mut calls) =
-        match listen(&at(args.port + RECEIVER_PORT), Answers::default()).await {
-            Ok(listens) => listens,
-            // Another process has the port: any other will do.
-            Err(_) => listen(&at(0), Answers::default()).await?,
-        };
+    let (receiver, mut calls) = match listen(
+        &at(args.port + RECEIVER_PORT_OFFSET),
+        ResponseArgs::default(),
+    )
+    .await
+    {
+        Ok(listening) => listening,
+        // The port is in use, so fall back to any free port.
+        Err(_) => listen(&at(0), ResponseArgs::default()).await?,
+    };
     let receiver = format!("http://{receiver}/");
-    line(&format!("console   {}/ui", nodes.borrow().nodes[0].url));
-    line(&format!(
-        "receiver  {receiver}  answers every call and shows it here"
+    print_line(&format!("console   {}/ui", nodes.borrow().nodes[0].url));
+    print_line(&format!(
+        "receiver  {receiver}  accepts every request and prints it here"
     ));
-    let shown = demo::Shown::new(args.demo);
-    let showing = async {
+    let output = demo::DemoOutput::new(args.demo);
+    let printing = async {
         if args.demo {
-            return demo::run(nodes, &receiver, &mut calls, &shown).await;
+            return demo::run(nodes, &receiver, &mut calls, &output).await;
         }
-        line(&first_task(&nodes.borrow().nodes[0].url, &receiver));
+        print_line(&example_command(&nodes.borrow().nodes[0].url, &receiver));
         while let Some(call) = calls.recv().await {
-            // A script that waited for `ready` may have closed the pipe; the nodes go on.
-            let _ = call.show();
+            // A script that waited for `ready` may have closed the pipe. Keep the nodes running.
+            let _ = call.print();
         }
         Ok(())
     };
-    let ended = tokio::select! {
-        ended = showing => ended,
-        ended = watch(nodes, args.restart || args.demo, &shown.status) => ended,
+    let result = tokio::select! {
+        result = printing => result,
+        result = supervise(nodes, args.restart || args.demo, &output.status) => result,
         () = stop => Ok(()),
     };
-    shown.last_words();
-    ended
+    output.print_totals();
+    result
 }
 
-/// A first command to paste.
-fn first_task(server: &str, receiver: &str) -> String {
-    let given = |name: &str| std::env::var_os(name).is_some();
-    let mut more = String::new();
-    if given("HOROLOG_TOKEN") {
-        more.push_str(" -H \"authorization: Bearer $HOROLOG_TOKEN\"");
+/// Returns an example `curl` command that submits a task.
+fn example_command(server: &str, receiver: &str) -> String {
+    let is_set = |name: &str| std::env::var_os(name).is_some();
+    let mut extra_args = String::new();
+    if is_set("HOROLOG_TOKEN") {
+        extra_args.push_str(" -H \"authorization: Bearer $HOROLOG_TOKEN\"");
     }
-    if given("HOROLOG_CA") && server.starts_with("https") {
-        more.push_str(" --cacert \"$HOROLOG_CA\"");
+    if is_set("HOROLOG_CA") && server.starts_with("https") {
+        extra_args.push_str(" --cacert \"$HOROLOG_CA\"");
     }
     format!(
         r#"
 Submit a first task, from another terminal:
 
-curl {server}/v1/tasks{more} -H 'content-type: application/json' -d '{{
+curl {server}/v1/tasks{extra_args} -H 'content-type: application/json' -d '{{
   "app": "shop", "id": "order-17", "delay": "5s",
   "target": {{ "http": {{ "url": "{receiver}hook", "body": {{ "order": 17 }} }} }}
 }}'
@@ -141,24 +145,29 @@ Ctrl-C stops everything.
     )
 }
 
-/// Tells when the process of a node has ended; with `restart`, starts it again.
-async fn watch(nodes: &RefCell<Nodes>, restart: bool, status: &ProgressBar) -> Result<()> {
+/// Reports nodes that exit, and restarts them if `restart` is set.
+async fn supervise(
+    nodes: &RefCell<LocalCluster>,
+    restart: bool,
+    status: &ProgressBar,
+) -> Result<()> {
     loop {
-        let ended = nodes.borrow_mut().ended(restart)?;
-        for id in ended {
-            let then = match restart {
-                true => "it is started again",
-                false => "--restart would start it again",
+        let exited = nodes.borrow_mut().reap_exited(restart)?;
+        for id in exited {
+            let hint = match restart {
+                true => "restarting it",
+                false => "use --restart to restart nodes automatically",
             };
-            status.suspend(|| say(&format!("node {id} has ended; {then}")));
+            status.suspend(|| print_note(&format!("node {id} exited; {hint}")));
         }
-        #[allow(clippy::disallowed_methods)] // A process that ends wakes nobody here.
-        tokio::time::sleep(LOOK).await;
+        #[allow(clippy::disallowed_methods)] // Polls for process exit.
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn stop_signal() -> Result<impl Future<Output = ()>> {
-    let mut terminated = signal(SignalKind::terminate()).context("cannot wait for signals")?;
+    let mut terminated =
+        signal(SignalKind::terminate()).context("cannot install the signal handler")?;
     Ok(async move {
         tokio::select! {
             _ = tokio::signal::ctrl_c() => {}
@@ -167,41 +176,41 @@ fn stop_signal() -> Result<impl Future<Output = ()>> {
     })
 }
 
-/// A folder for data: kept, or deleted when this process ends.
-pub(super) struct Folder {
+/// A working directory. A temporary one is deleted on drop.
+pub(super) struct WorkDir {
     path: PathBuf,
     temporary: bool,
 }
 
-impl Folder {
-    fn new(kept: Option<&Path>) -> Result<Folder> {
-        let Some(path) = kept else {
-            return Folder::temporary(&std::env::temp_dir(), "dev");
+impl WorkDir {
+    fn new(dir: Option<&Path>) -> Result<WorkDir> {
+        let Some(path) = dir else {
+            return WorkDir::temporary(&std::env::temp_dir(), "dev");
         };
-        Folder::make(path.to_path_buf(), false)
+        WorkDir::create(path.to_path_buf(), false)
     }
 
-    /// A folder within another one, deleted when this process ends.
-    pub(super) fn temporary(parent: &Path, verb: &str) -> Result<Folder> {
-        let name = format!("horolog-{verb}-{}", std::process::id());
-        Folder::make(parent.join(name), true)
+    /// Creates a temporary directory in `parent`, named after the command and the process id.
+    pub(super) fn temporary(parent: &Path, command: &str) -> Result<WorkDir> {
+        let name = format!("horolog-{command}-{}", std::process::id());
+        WorkDir::create(parent.join(name), true)
     }
 
-    /// A new temporary folder with a random name, which only this user can enter.
-    pub(super) fn private(parent: &Path, verb: &str) -> Result<Folder> {
+    /// Creates a temporary directory with a random name that only the current user can access.
+    pub(super) fn private(parent: &Path, command: &str) -> Result<WorkDir> {
         use std::os::unix::fs::DirBuilderExt as _;
-        let path = parent.join(format!("horolog-{verb}-{:032x}", crate::node::random()?));
+        let path = parent.join(format!("horolog-{command}-{:032x}", crate::node::random()?));
         std::fs::DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Folder {
+        Ok(WorkDir {
             path,
             temporary: true,
         })
     }
 
-    fn make(path: PathBuf, temporary: bool) -> Result<Folder> {
+    fn create(path: PathBuf, temporary: bool) -> Result<WorkDir> {
         std::fs::create_dir_all(&path)
             .with_context(|| format!("cannot create {}", path.display()))?;
-        Ok(Folder { path, temporary })
+        Ok(WorkDir { path, temporary })
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -209,10 +218,10 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for WorkDir {
     fn drop(&mut self) {
         if self.temporary {
-            // What cannot be deleted lies in a folder for temporary files.
+            // Best effort: any leftovers are in a temporary directory.
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }

@@ -1,8 +1,10 @@
-//! Examples for the help of each command. They work with a cluster that `horolog dev` has started.
+//! Usage examples for each command's `--help`. They work against a cluster started by `horolog
+//! dev`.
 
 use clap::Command;
 
-/// Each line belongs to the command that it begins with, and to the groups of that command.
+/// Each example is shown in the help of the command that it starts with, and of its parent
+/// commands.
 const EXAMPLES: &[&str] = &[
     "horolog dev",
     "horolog dev --demo",
@@ -10,7 +12,7 @@ const EXAMPLES: &[&str] = &[
     "horolog serve --id 1 --dir data/1 --http 127.0.0.1:7400 --peer 127.0.0.1:7500",
     "horolog receiver",
     "horolog receiver --status 503 --every 2",
-    "horolog bench floors",
+    "horolog bench baselines",
     "horolog task submit --app shop --id order-17 --delay 1h --url http://127.0.0.1:7450/hook",
     "horolog task submit --app shop --delay 5s --url http://127.0.0.1:7450/hook --body-json '{\"order\": 17}'",
     "horolog task submit --file task.json",
@@ -26,17 +28,17 @@ const EXAMPLES: &[&str] = &[
     "horolog task run shop order-17 --wait 10s",
     "horolog task done shop order-17",
     "horolog task done shop order-17 --failed --error 'out of stock'",
-    "horolog task change shop order-17 --delay 3h",
-    "horolog task change shop order-17 --set '{\"retry\": {\"attempts\": 5}}'",
+    "horolog task update shop order-17 --delay 3h",
+    "horolog task update shop order-17 --set '{\"retry\": {\"attempts\": 5}}'",
     "horolog task bulk cancel --app shop --label order=17",
     "horolog task bulk run --app shop --stage dead --yes",
     "horolog task stats --app shop",
     "horolog shards list",
-    "horolog shards make eu 12",
-    "horolog shards remove eu",
+    "horolog shards create eu 12",
+    "horolog shards delete eu",
     "horolog shards fill eu --window 5m",
     "horolog shards pop eu",
-    "horolog shards hit eu shop order-17",
+    "horolog shards locate eu shop order-17",
     "horolog schedule next '0 30 9 ? * MON-FRI' --zone Europe/Berlin",
     "horolog schedule create shop.report --cron @daily --url http://127.0.0.1:7450/report",
     "horolog schedule get shop.report",
@@ -52,13 +54,13 @@ const EXAMPLES: &[&str] = &[
     "horolog schedule fires shop.report --outcome missed",
     "horolog schedule runs --schedule shop.report",
     "horolog schedule forecast --span 1h",
-    "horolog schedule moves",
+    "horolog schedule tz-diff",
     "horolog schedule bulk pause --group shop --dry-run",
-    "horolog calendar put holidays --date 12-25,12-26 --weekday SUN --zone Europe/Berlin",
-    "horolog calendar put deploys --freeze 2027-06-01T12:00:00Z/2027-06-03T06:00:00Z",
+    "horolog calendar create holidays --date 12-25,12-26 --weekday SUN --zone Europe/Berlin",
+    "horolog calendar create deploys --freeze 2027-06-01T12:00:00Z/2027-06-03T06:00:00Z",
     "horolog calendar list",
-    "horolog calendar show holidays",
-    "horolog calendar remove deploys",
+    "horolog calendar get holidays",
+    "horolog calendar delete deploys",
     "horolog calendar history holidays",
     "horolog calendar revert holidays 1",
     "horolog audit",
@@ -70,7 +72,7 @@ const EXAMPLES: &[&str] = &[
     "horolog cluster add 4 127.0.0.1:7503",
     "horolog cluster remove 4",
     "horolog cluster replace 3 4 127.0.0.1:7503",
-    "horolog cluster lead 2",
+    "horolog cluster transfer-leader 2",
     "horolog cluster certs --dir certs --nodes 3",
     "horolog cluster drain 2",
     "horolog cluster drain 2 --undo",
@@ -84,9 +86,9 @@ const EXAMPLES: &[&str] = &[
     "horolog app pause shop --reason maintenance",
     "horolog app resume shop",
     "horolog app list",
-    "horolog app key make shop --retire 1d",
+    "horolog app key create shop --retire 1d",
     "horolog app key list shop",
-    "horolog app key remove shop 8d7c2e95f1a0",
+    "horolog app key delete shop 8d7c2e95f1a0",
     "horolog sign --secret-file secret body.json > headers",
     "horolog verify --secret-file secret --headers headers body.json",
     "horolog bridge list",
@@ -94,20 +96,20 @@ const EXAMPLES: &[&str] = &[
     "horolog bridge resume orders",
     "horolog queue list",
     "horolog queue workers",
-    "horolog queue show mail",
-    "horolog queue set mail --concurrency 200 --rate 500/s --key-concurrency 2",
-    "horolog queue pause mail --key customer-7 --reason moves",
+    "horolog queue get mail",
+    "horolog queue update mail --concurrency 200 --rate 500/s --key-concurrency 2",
+    "horolog queue pause mail --key customer-7 --reason migration",
     "horolog queue resume mail --key customer-7",
-    "horolog token make ci --role manage --apps shop",
+    "horolog token create ci --role manage --apps shop",
     "horolog token list",
-    "horolog token remove ci",
-    "horolog bridge from outcomes oldest",
-    "horolog bridge forget orders",
+    "horolog token delete ci",
+    "horolog bridge seek outcomes oldest",
+    "horolog bridge delete-offset orders",
     "horolog bridge check horolog.toml",
     "horolog bridge create horolog.toml --print",
-    "horolog import tasks.ndjson --state done.txt --rejects refused.ndjson",
+    "horolog import tasks.ndjson --state done.txt --rejects rejected.ndjson",
     "horolog import --quartz mysql://reader@db/quartz --jobs sys_job --zone Asia/Shanghai --dry-run",
-    "horolog log show data/1",
+    "horolog log get data/1",
     "horolog log export data/1 --from 1 --to 1000",
     "horolog log verify data/1",
     "horolog log convert data/1",
@@ -117,21 +119,21 @@ const EXAMPLES: &[&str] = &[
     "horolog manual man",
 ];
 
-/// Examples in the help of a group.
-const OF_A_GROUP: usize = 3;
+/// Maximum number of examples in the help of a command that has subcommands.
+const GROUP_EXAMPLES_MAX: usize = 3;
 
-/// For new users.
-const FIRST: &str = "\
+/// Shown at the end of the top-level help.
+const FIRST_STEPS: &str = "\
 First steps:
   horolog dev --demo
   horolog dev
   horolog task submit --app shop --delay 5s --url http://127.0.0.1:7450/
   horolog task list --app shop";
 
-/// Adds the examples to the help of the program.
-pub fn shown(program: Command) -> Command {
+/// Adds the examples to the help of the program and all its subcommands.
+pub fn add_to_help(program: Command) -> Command {
     let name = program.get_name().to_owned();
-    with_examples(program, &name).after_help(FIRST)
+    with_examples(program, &name).after_help(FIRST_STEPS)
 }
 
 fn with_examples(command: Command, path: &str) -> Command {
@@ -139,20 +141,20 @@ fn with_examples(command: Command, path: &str) -> Command {
         let path = format!("{path} {}", inner.get_name());
         with_examples(inner, &path)
     });
-    let most = match command.has_subcommands() {
-        true => OF_A_GROUP,
+    let limit = match command.has_subcommands() {
+        true => GROUP_EXAMPLES_MAX,
         false => EXAMPLES.len(),
     };
-    let examples: Vec<&str> = of(path).take(most).collect();
+    let examples: Vec<&str> = examples_for(path).take(limit).collect();
     command.after_help(format!("Examples:\n  {}", examples.join("\n  ")))
 }
 
-fn of(path: &str) -> impl Iterator<Item = &'static str> {
-    let of = move |line: &&'static str| {
+fn examples_for(path: &str) -> impl Iterator<Item = &'static str> {
+    let matches_path = move |line: &&'static str| {
         let rest = line.strip_prefix(path);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     };
-    EXAMPLES.iter().copied().filter(of)
+    EXAMPLES.iter().copied().filter(matches_path)
 }
 
 #[cfg(test)]
@@ -160,7 +162,7 @@ mod tests {
     use super::*;
     use clap::CommandFactory as _;
 
-    /// Splits as a shell does, as far as the examples need it.
+    /// Splits a command line into words, with just enough shell syntax for the examples.
     fn words(line: &str) -> Vec<String> {
         let line = line.split(" > ").next().unwrap();
         let mut words = Vec::new();
@@ -173,27 +175,27 @@ mod tests {
         words
     }
 
-    fn without_example(command: &Command, path: &str, missing: &mut Vec<String>) {
-        if !command.has_subcommands() && of(path).next().is_none() {
+    fn collect_missing_examples(command: &Command, path: &str, missing: &mut Vec<String>) {
+        if !command.has_subcommands() && examples_for(path).next().is_none() {
             missing.push(path.to_owned());
         }
         for inner in command.get_subcommands() {
-            without_example(inner, &format!("{path} {}", inner.get_name()), missing);
+            collect_missing_examples(inner, &format!("{path} {}", inner.get_name()), missing);
         }
     }
 
     #[test]
-    fn every_command_has_examples_that_are_understood() {
+    fn every_command_has_a_valid_example() {
         let program = super::super::Cli::command();
         let mut missing = Vec::new();
-        without_example(&program, "horolog", &mut missing);
-        assert_eq!(missing, [""; 0], "each wants a line in EXAMPLES");
-        let first = FIRST.lines().skip(1).map(str::trim);
+        collect_missing_examples(&program, "horolog", &mut missing);
+        assert_eq!(missing, [""; 0], "these commands need a line in EXAMPLES");
+        let first = FIRST_STEPS.lines().skip(1).map(str::trim);
         for line in EXAMPLES.iter().copied().chain(first) {
-            let parsed = shown(program.clone()).try_get_matches_from(words(line));
+            let parsed = add_to_help(program.clone()).try_get_matches_from(words(line));
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
         }
-        let mut program = shown(program);
+        let mut program = add_to_help(program);
         let task = program.find_subcommand_mut("task").unwrap();
         let help = task.find_subcommand_mut("get").unwrap().render_help();
         assert!(

@@ -1,18 +1,18 @@
-//! `import`: submits the tasks of a file, in batches.
+//! `horolog import`: submits the tasks in a file in batches.
 //!
-//! Every task needs an id. Then submitting it again is harmless, and an interrupted import can
-//! simply be started again.
+//! Every task needs an id. That makes submitting idempotent, so an interrupted import can simply be
+//! rerun.
 
 #[cfg(feature = "sql")]
-mod jobs;
-mod lines;
-mod note;
+mod database;
+#[cfg(feature = "sql")]
+mod legacy_invoke;
+mod progress_file;
 #[cfg(feature = "sql")]
 mod quartz;
 #[cfg(feature = "sql")]
 mod schedules;
-#[cfg(feature = "sql")]
-mod tables;
+mod task_reader;
 #[cfg(feature = "sql")]
 mod xxl_job;
 
@@ -26,82 +26,83 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use self::lines::{Lines, Numbered};
-use self::note::Note;
-use super::client::{Remote, Server};
-use super::output::{data, line, say};
+use self::progress_file::ProgressFile;
+use self::task_reader::{NumberedTask, TaskReader};
+use super::client::{ApiClient, ClientArgs};
+use super::output::{print_data, print_line, print_note};
 use crate::model::Span;
 use crate::model::limits::TASK_BYTES_MAX;
 
-/// Most tasks in a batch.
+/// Maximum number of tasks in a batch.
 const BATCH_LINES: usize = 1_000;
 /// A batch ends with the task that reaches this size.
 const BATCH_BYTES: usize = 8 << 20;
-/// How much longer than another request a batch may take.
-const BATCH_WAIT: Span = Span::minutes(2);
-/// How often a batch is sent to a busy server, a second apart, before the import gives up.
-const TRIES: u32 = 30;
-/// How many refusals are printed.
-const TOLD: u64 = 20;
+/// Extra request timeout for a batch.
+const BATCH_TIMEOUT: Span = Span::minutes(2);
+/// Maximum number of times that a batch is sent to a busy server, one second apart.
+const ATTEMPTS_MAX: u32 = 30;
+/// Maximum number of rejections that are printed.
+const PRINTED_REJECTIONS_MAX: u64 = 20;
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// File with one task a line, as JSON, or with a JSON array of tasks; - is standard input.
+    /// File with one JSON task per line, or with a JSON array of tasks; - for standard input.
     ///
-    /// Each task has the members of a submit (POST /v1/tasks), and must have an `id`.
+    /// Each task has the fields of POST /v1/tasks and must have an `id`.
     #[arg(required_unless_present = "database")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    tables: TableArgs,
-    /// File in which the import notes its progress; the next run continues there.
+    tables: DatabaseArgs,
+    /// File that records progress, so that the next run resumes where this one stopped.
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
-    /// File to which refused tasks are appended, as they are.
+    /// File to which rejected tasks are appended unchanged.
     #[arg(long, value_name = "FILE")]
     rejects: Option<PathBuf>,
     #[command(flatten)]
-    remote: Remote,
+    remote: ClientArgs,
 }
 
-/// What became of the tasks.
+/// Number of tasks by import result.
 #[derive(Debug, Default, PartialEq, Eq, serde::Serialize)]
-struct Counts {
+struct ImportCounts {
     skipped: u64,
     created: u64,
     existed: u64,
     rejected: u64,
 }
 
-struct Import {
-    server: Server,
-    lines: Lines,
+struct Importer {
+    server: ApiClient,
+    lines: TaskReader,
     /// Tasks that were read ahead.
-    left: VecDeque<Numbered>,
-    note: Note,
+    read_ahead: VecDeque<NumberedTask>,
+    progress_file: ProgressFile,
     rejects: Option<File>,
-    counts: Counts,
+    counts: ImportCounts,
 }
 
-/// Tables of other schedulers, or any others.
+/// Options for importing from a database.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "From a database (needs a build with the feature sql)")]
-pub struct TableArgs {
-    /// Import the tasks that a query finds, a row each: `postgres://`, `mysql://` or `sqlite:`.
+#[command(next_help_heading = "Database import (requires a build with the sql feature)")]
+pub struct DatabaseArgs {
+    /// Import one task per query result row from this database: `postgres://`, `mysql://` or
+    /// `sqlite:`.
     ///
-    /// Columns are called like the members of a submit. Objects are JSON, and `url` stands for the
-    /// target. Let the query order its rows, so that --state finds its place again.
+    /// Name the columns after the fields of POST /v1/tasks. Objects are JSON, and `url` is short
+    /// for the target. Use ORDER BY so that --state can resume.
     #[arg(long, value_name = "URL", group = "database", requires = "query")]
     sql: Option<String>,
     /// Query for --sql.
     #[arg(long, value_name = "SELECT", requires = "sql")]
     query: Option<String>,
-    /// Import the triggers of Quartz as schedules, from its tables.
+    /// Import Quartz triggers from this database as schedules.
     #[arg(long, value_name = "URL", group = "database")]
     quartz: Option<String>,
-    /// With --quartz: table that says what its jobs call, such as `sys_job`.
+    /// With --quartz: the table that defines what each job invokes, such as `sys_job`.
     #[arg(long, value_name = "TABLE", requires = "quartz")]
     jobs: Option<String>,
-    /// What the names of Quartz's tables begin with.
+    /// Prefix of the Quartz table names.
     #[arg(
         long,
         value_name = "PREFIX",
@@ -109,19 +110,19 @@ pub struct TableArgs {
         requires = "quartz"
     )]
     prefix: String,
-    /// Import the jobs of XXL-JOB as schedules, from its tables.
+    /// Import XXL-JOB jobs from this database as schedules.
     #[arg(long, value_name = "URL", group = "database")]
     xxl_job: Option<String>,
-    /// Time zone of schedules whose tables name none: that of the old scheduler's servers.
+    /// Time zone for schedules that have none. Use the zone of the old scheduler's servers.
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
-    /// URL that is asked to run the jobs; without it they run in programs that embed a node.
+    /// URL to call to run the jobs. Without it, jobs run as handlers in programs that embed a node.
     #[arg(long = "call", value_name = "URL", conflicts_with = "queue")]
     call: Option<String>,
     /// Queue whose workers run the jobs.
     #[arg(long, value_name = "QUEUE", conflicts_with = "sql")]
     queue: Option<String>,
-    /// Only show what would be imported, and what cannot be and why.
+    /// Only show what would be imported, and what cannot be imported and why.
     #[arg(long, requires = "database")]
     dry_run: bool,
 }
@@ -129,9 +130,9 @@ pub struct TableArgs {
 pub async fn run(args: ImportArgs) -> Result<()> {
     let Some(file) = args.file else {
         #[cfg(feature = "sql")]
-        return tables::run(args).await;
+        return database::run(args).await;
         #[cfg(not(feature = "sql"))]
-        bail!("this binary was built without databases; build it with --features sql");
+        bail!("this binary has no database support; build it with --features sql");
     };
     import(&file, args.state, args.rejects, &args.remote).await
 }
@@ -141,27 +142,27 @@ async fn import(
     file: &Path,
     state: Option<PathBuf>,
     rejects: Option<PathBuf>,
-    remote: &Remote,
+    remote: &ClientArgs,
 ) -> Result<()> {
-    let mut lines = Lines::open(file)?;
-    let mut note = Note::read(state)?;
-    let (left, skipped) = note.resume(file, &mut lines)?;
+    let mut lines = TaskReader::open(file)?;
+    let mut progress_file = ProgressFile::read(state)?;
+    let (read_ahead, skipped) = progress_file.resume(file, &mut lines)?;
     let rejects = rejects.as_ref().map(|path| {
         let file = File::options().create(true).append(true).open(path);
         file.with_context(|| path.display().to_string())
     });
-    let mut import = Import {
-        server: Server::new(remote)?,
+    let mut import = Importer {
+        server: ApiClient::new(remote)?,
         lines,
-        left,
-        note,
+        read_ahead,
+        progress_file,
         rejects: rejects.transpose()?,
-        counts: Counts {
+        counts: ImportCounts {
             skipped,
-            ..Counts::default()
+            ..ImportCounts::default()
         },
     };
-    let shown = std::io::stderr().is_terminal();
+    let show_progress = std::io::stderr().is_terminal();
     loop {
         let batch = import.next_batch()?;
         let Some((last, _)) = batch.last() else {
@@ -169,112 +170,115 @@ async fn import(
         };
         let progress = format!("\r{last} {}s", import.lines.unit());
         import.send(batch).await?;
-        import.note.write()?;
-        if shown {
+        import.progress_file.write()?;
+        if show_progress {
             eprint!("{progress}");
         }
     }
-    if shown {
-        say("");
+    if show_progress {
+        print_note("");
     }
-    import.summary(remote.json)
+    import.print_summary(remote.json)
 }
 
-/// What is wrong with a task that the server would refuse anyway.
-fn flaw(text: &[u8]) -> Option<String> {
+/// Returns the reason to reject a task without sending it, if there is one.
+fn precheck(text: &[u8]) -> Option<String> {
     if text.len() > TASK_BYTES_MAX {
-        return Some(format!("it is longer than {TASK_BYTES_MAX} bytes"));
+        return Some(format!("the task is larger than {TASK_BYTES_MAX} bytes"));
     }
-    // A body may be any JSON, also one that `Value` cannot hold.
+    // Use `RawValue`, because a body may be valid JSON that `Value` cannot represent.
     match serde_json::from_slice::<BTreeMap<String, Box<RawValue>>>(text) {
         Ok(task) if task.get("id").is_some_and(|id| id.get().starts_with('"')) => None,
-        Ok(_) => Some("it has no id, so importing it again would create another task".into()),
+        Ok(_) => Some("the task has no id, so a repeated import would create a duplicate".into()),
         Err(error) => Some(error.to_string()),
     }
 }
 
-impl Import {
-    fn next_batch(&mut self) -> Result<Vec<Numbered>> {
+impl Importer {
+    fn next_batch(&mut self) -> Result<Vec<NumberedTask>> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while batch.len() < BATCH_LINES && bytes < BATCH_BYTES {
-            let next = match self.left.pop_front() {
-                Some(one) => Some(one),
+            let next = match self.read_ahead.pop_front() {
+                Some(task) => Some(task),
                 None => self.lines.next()?,
             };
-            let Some(one) = next else {
+            let Some(task) = next else {
                 break;
             };
-            bytes += one.1.len();
-            batch.push(one);
+            bytes += task.1.len();
+            batch.push(task);
         }
         Ok(batch)
     }
 
-    /// Sends tasks until each has a final answer.
-    async fn send(&mut self, batch: Vec<Numbered>) -> Result<()> {
+    /// Submits a batch, retrying until every task is accepted or rejected.
+    async fn send(&mut self, batch: Vec<NumberedTask>) -> Result<()> {
         let mut waiting = Vec::with_capacity(batch.len());
-        for one in batch {
-            match flaw(&one.1) {
-                Some(why) => self.reject(&one, &why)?,
-                None => waiting.push(one),
+        for task in batch {
+            match precheck(&task.1) {
+                Some(reason) => self.reject(&task, &reason)?,
+                None => waiting.push(task),
             }
         }
         for attempt in 0.. {
             if waiting.is_empty() {
                 return Ok(());
             }
-            if attempt == TRIES {
-                bail!("the server is still busy after {TRIES} tries; start the import again later");
+            if attempt == ATTEMPTS_MAX {
+                bail!(
+                    "the server is still busy after {ATTEMPTS_MAX} attempts; rerun the import \
+                     later"
+                );
             }
             if attempt > 0 {
-                #[allow(clippy::disallowed_methods)] // Gives a busy server time.
+                #[allow(clippy::disallowed_methods)] // Backs off from a busy server.
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            waiting = self.once(waiting).await?;
+            waiting = self.send_once(waiting).await?;
         }
         Ok(())
     }
 
-    /// Sends tasks once; returns those that must be sent again.
-    async fn once(&mut self, lines: Vec<Numbered>) -> Result<Vec<Numbered>> {
+    /// Submits tasks once and returns those that must be retried.
+    async fn send_once(&mut self, lines: Vec<NumberedTask>) -> Result<Vec<NumberedTask>> {
         let texts: Vec<&[u8]> = lines.iter().map(|(_, text)| &**text).collect();
         let body = texts.join(&b'\n');
         let request = self.server.post("/v1/tasks/batch").ndjson(body);
-        let answer = request.wait(BATCH_WAIT).await?;
-        let mut answers = answer.text.lines();
-        let mut again = Vec::new();
-        for one in lines {
-            let Some(text) = answers.next() else {
-                again.push(one);
+        let response = request.extend_timeout(BATCH_TIMEOUT).await?;
+        let mut results = response.text.lines();
+        let mut to_retry = Vec::new();
+        for task in lines {
+            let Some(text) = results.next() else {
+                to_retry.push(task);
                 continue;
             };
-            let answer: Value =
-                serde_json::from_str(text).context("a line of the server's answer is not JSON")?;
-            match answer["status"].as_u64() {
+            let result: Value = serde_json::from_str(text)
+                .context("the server's response contains a line that is not JSON")?;
+            match result["status"].as_u64() {
                 Some(status @ (200 | 201)) => {
-                    self.note.settle(&one, true);
+                    self.progress_file.record(&task, true);
                     match status {
                         201 => self.counts.created += 1,
                         _ => self.counts.existed += 1,
                     }
                 }
-                Some(429 | 503 | 504) => again.push(one),
+                Some(429 | 503 | 504) => to_retry.push(task),
                 _ => {
-                    let part = |name: &str| answer[name].as_str().unwrap_or_default();
-                    let why = format!("{}: {}", part("title"), part("detail"));
-                    self.reject(&one, &why)?;
+                    let field = |name: &str| result[name].as_str().unwrap_or_default();
+                    let reason = format!("{}: {}", field("title"), field("detail"));
+                    self.reject(&task, &reason)?;
                 }
             }
         }
-        Ok(again)
+        Ok(to_retry)
     }
 
-    fn reject(&mut self, one: &Numbered, why: &str) -> Result<()> {
-        let (number, text) = one;
-        self.note.settle(one, false);
+    fn reject(&mut self, task: &NumberedTask, reason: &str) -> Result<()> {
+        let (number, text) = task;
+        self.progress_file.record(task, false);
         self.counts.rejected += 1;
-        if self.counts.rejected <= TOLD {
-            say(&format!("{} {number}: {why}", self.lines.unit()));
+        if self.counts.rejected <= PRINTED_REJECTIONS_MAX {
+            print_note(&format!("{} {number}: {reason}", self.lines.unit()));
         }
         if let Some(file) = &mut self.rejects {
             file.write_all(&[text, &b"\n"[..]].concat())
@@ -283,19 +287,19 @@ impl Import {
         Ok(())
     }
 
-    fn summary(&self, as_json: bool) -> Result<()> {
+    fn print_summary(&self, as_json: bool) -> Result<()> {
         let counts = &self.counts;
         match as_json {
-            true => data(&serde_json::to_string(counts)?),
-            false => line(&format!(
+            true => print_data(&serde_json::to_string(counts)?),
+            false => print_line(&format!(
                 "{} created, {} existed, {} rejected, {} skipped",
                 counts.created, counts.existed, counts.rejected, counts.skipped
             )),
         }
         match counts.rejected {
             0 => Ok(()),
-            1 => bail!("a {} was refused", self.lines.unit()),
-            n => bail!("{n} {}s were refused", self.lines.unit()),
+            1 => bail!("1 {} was rejected", self.lines.unit()),
+            n => bail!("{n} {}s were rejected", self.lines.unit()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads what users write: pairs in flags, and files.
+//! Input helpers: parses `name=value` flags and reads input files.
 
 use anyhow::{Context, Result, bail};
 use std::collections::BTreeMap;
@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::model::unmarked;
 
-/// Splits each `name=value`.
-pub fn pairs<'a>(
+/// Splits each value of `flag` into a name and a value at `separator`.
+pub fn parse_pairs<'a>(
     flag: &str,
     separator: char,
     texts: &'a [String],
@@ -16,15 +16,15 @@ pub fn pairs<'a>(
     let mut pairs = BTreeMap::new();
     for text in texts {
         let Some((name, value)) = text.split_once(separator) else {
-            bail!("{flag} {text:?}: write NAME{separator}VALUE");
+            bail!("{flag} {text:?}: expected NAME{separator}VALUE");
         };
         pairs.insert(name.trim(), value.trim());
     }
     Ok(pairs)
 }
 
-/// The text of a file, or of standard input (`-`), without a byte order mark.
-pub fn read(file: &Path) -> Result<Vec<u8>> {
+/// Reads a file, or standard input for `-`, and strips any byte order mark.
+pub fn read_input(file: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = match file.as_os_str() == "-" {
         true => std::io::stdin().read_to_end(&mut bytes).map(drop),

@@ -1,4 +1,4 @@
-//! `app key …`: the keys that calls of an application are signed with.
+//! `horolog app key`: manages an application's webhook signing keys.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -6,80 +6,87 @@ use http::Method;
 use serde_json::json;
 use std::path::PathBuf;
 
-use super::client::{Server, path};
-use super::input::read;
-use super::output::{line, rows, say, text};
+use super::client::{ApiClient, api_path};
+use super::input::read_input;
+use super::output::{field_text, print_line, print_note, print_rows};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Makes a key and prints its secret, which receivers need. It cannot be shown again.
+pub enum KeyCommand {
+    /// Creates a signing key and prints its secret, which receivers need. The secret is shown only
+    /// once.
     ///
-    /// From then on the calls of the application are signed with it, beside the keys that are there.
-    Make {
-        /// Application.
+    /// The application's deliveries are then signed with the new key as well as the existing keys.
+    #[command(alias = "make")]
+    Create {
+        /// Application name.
         app: String,
-        /// End the other keys after this time: until then receivers can change to the new one.
+        /// Expire the other keys after this duration, which gives receivers time to switch to the
+        /// new key.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         retire: Option<Span>,
-        /// Take over the secret in this file, which receivers have already; `-` for standard input.
+        /// Use the existing secret in this file instead of generating one; `-` for standard input.
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
     },
     /// Lists the keys of an application.
     List {
-        /// Application.
+        /// Application name.
         app: String,
     },
-    /// Ends a key: calls are not signed with it any more.
-    Remove {
-        /// Application.
+    /// Deletes a key, so that deliveries are no longer signed with it.
+    #[command(alias = "remove")]
+    Delete {
+        /// Application name.
         app: String,
-        /// Key, as `list` names it.
+        /// Key id, as shown by `list`.
         key: String,
-        /// End it after this time.
+        /// Keep signing with the key for this duration first.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         after: Option<Span>,
     },
 }
 
-/// Does what an `app key` line says.
-pub async fn run(server: &Server, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Make {
+/// Runs an `app key` subcommand.
+pub async fn run(server: &ApiClient, command: KeyCommand) -> Result<()> {
+    match command {
+        KeyCommand::Create {
             app,
             retire,
             secret_file,
         } => {
-            let mut asked = json!({});
+            let mut body = json!({});
             if let Some(file) = secret_file {
-                asked["secret"] = json!(String::from_utf8(read(&file)?)?);
+                body["secret"] = json!(String::from_utf8(read_input(&file)?)?);
             }
             if let Some(retire) = retire {
-                asked["retire"] = json!(retire.to_string());
+                body["retire"] = json!(retire.to_string());
             }
-            let made = server.post(path(["apps", &app, "keys"])).json(&asked);
-            made.await?.show(|made| {
-                line(&text(made, "secret"));
-                say(&format!(
-                    "key {} signs the calls of {app}",
-                    text(made, "id")
+            let request = server.post(api_path(["apps", &app, "keys"])).json(&body);
+            request.await?.print(|created| {
+                print_line(&field_text(created, "secret"));
+                print_note(&format!(
+                    "key {} now signs the deliveries of {app}",
+                    field_text(created, "id")
                 ));
             });
         }
-        Verb::List { app } => {
-            let answer = server.get(path(["apps", &app, "keys"])).await?;
-            let members = ["id", "state", "ends", "made", "by", "encrypted"];
-            answer.show(|answer| rows(&answer["keys"], &members));
+        KeyCommand::List { app } => {
+            let response = server.get(api_path(["apps", &app, "keys"])).await?;
+            let columns = ["id", "state", "ends", "made", "by", "encrypted"];
+            response.print(|response| print_rows(&response["keys"], &columns));
         }
-        Verb::Remove { app, key, after } => {
-            let path = path(["apps", &app, "keys", &key]);
-            let ended = server.request(Method::DELETE, path).with("after", after);
-            ended.await?.show(|ended| {
-                let id = text(ended, "id");
+        KeyCommand::Delete { app, key, after } => {
+            let path = api_path(["apps", &app, "keys", &key]);
+            let request = server.request(Method::DELETE, path).query("after", after);
+            request.await?.print(|deleted| {
+                let id = field_text(deleted, "id");
                 match after.is_some_and(|after| after > Span::ZERO) {
-                    true => line(&format!("key {id} signs until {}", text(ended, "ends"))),
-                    false => line(&format!("key {id} signs no more")),
+                    true => print_line(&format!(
+                        "key {id} expires at {}",
+                        field_text(deleted, "ends")
+                    )),
+                    false => print_line(&format!("key {id} no longer signs deliveries")),
                 }
             });
         }

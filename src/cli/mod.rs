@@ -1,7 +1,7 @@
-//! The command line: starts nodes, and sends requests to a running server.
+//! The command line: runs nodes and sends requests to a running server.
 //!
-//! Answers go to standard output, remarks and errors to standard error; `--json` prints the
-//! server's answer as it came. The exit status is 1 after a failure, and 2 after wrong usage.
+//! Results go to standard output; notes and errors go to standard error. `--json` prints the
+//! server's response unchanged. The exit status is 1 for a failure and 2 for a usage error.
 
 mod app;
 mod audit;
@@ -18,9 +18,9 @@ mod examples;
 mod import;
 mod input;
 mod key;
-mod lenient;
+mod lenient_json;
+mod local_cluster;
 mod log;
-mod nodes;
 mod output;
 mod queue;
 mod receiver;
@@ -43,11 +43,11 @@ use std::process::ExitCode;
 pub use log::lines as log_lines;
 
 use bench::BenchArgs;
-use client::Asked;
+use client::RemoteCommand;
 use dev::DevArgs;
 use serve::ServeArgs;
 
-/// An event-sourced scheduler for delayed HTTP tasks: one binary, three of them make a cluster.
+/// An event-sourced scheduler for delayed HTTP tasks. A single binary; three nodes form a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "horolog", version = env!("BUILD_VERSION"), about, max_term_width = 100)]
 struct Cli {
@@ -57,88 +57,89 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Starts a cluster on this machine to try things out, and a receiver that shows each call.
+    /// Starts a local development cluster and a receiver that prints each delivery.
     Dev(DevArgs),
     /// Starts one node.
     ///
-    /// What no flag gives comes from the environment, then from the file --config, then from the
+    /// Flags override environment variables, which override the --config file, which overrides the
     /// defaults.
     Serve(Box<ServeArgs>),
-    /// Starts an HTTP endpoint that shows each call and answers it, to try tasks on.
+    /// Starts a test HTTP endpoint that prints and responds to each request.
     Receiver(receiver::ReceiverArgs),
-    /// Measures a cluster, and what this machine can do at best.
+    /// Benchmarks a cluster and the machine that it runs on.
     ///
-    /// Each figure stands beside the best possible one (its floor), measured in the same run. A run
-    /// does not count if tasks were lost or came early; then the exit status is 1.
+    /// Each result is shown next to its baseline: the best value possible on this machine, measured
+    /// in the same run. If tasks were lost or delivered early, the run is invalid and the exit
+    /// status is 1.
     Bench(Box<BenchArgs>),
-    /// Submits, reads and changes tasks.
-    Task(Asked<task::Verb>),
-    /// Splits tasks into shards, for consumers that share them among themselves.
-    Shards(Asked<shards::Verb>),
-    /// Creates, reads and changes schedules; shows when cron expressions fire.
-    Schedule(Asked<schedule::Verb>),
-    /// Makes, shows and removes calendars: holidays and freezes that schedules share.
-    Calendar(Asked<calendar::Verb>),
-    /// Checks that schedules have fired when they should.
+    /// Submits, inspects and updates tasks.
+    Task(RemoteCommand<task::TaskCommand>),
+    /// Manages shard sets, which partition tasks among consumers.
+    Shards(RemoteCommand<shards::ShardsCommand>),
+    /// Manages schedules and previews cron expressions.
+    Schedule(RemoteCommand<schedule::ScheduleCommand>),
+    /// Manages calendars: holidays and freeze periods shared by schedules.
+    Calendar(RemoteCommand<calendar::CalendarCommand>),
+    /// Verifies that schedules fired when they should have.
     ///
-    /// It calculates all occurrences anew and compares them with the ledger of the server. The exit
-    /// status is 1 if there are differences.
+    /// Recomputes all occurrences and compares them with the server's run history. The exit status
+    /// is 1 if they differ.
     Audit(audit::AuditArgs),
-    /// Shows what the cluster does at the moment, on one page that renews itself.
+    /// Shows a live dashboard of cluster activity.
     ///
-    /// Without a terminal it prints one page.
+    /// If the output is not a terminal, prints the dashboard once.
     Top(top::TopArgs),
-    /// Shows the cluster; adds, removes and drains nodes.
-    Cluster(Asked<cluster::Verb>),
-    /// Saves and checks backups, and begins a new cluster with one.
-    Backup(Asked<backup::Verb>),
-    /// Pauses, resumes and signs the calls of applications.
-    App(Asked<app::Verb>),
-    /// Shows, pauses and checks bridges to other systems.
-    Bridge(Asked<bridge::Verb>),
-    /// Shows queues and workers; sets limits, pauses and resumes.
-    Queue(Asked<queue::Verb>),
-    /// Makes, lists and removes tokens for clients, with their roles.
-    Token(Asked<token::Verb>),
-    /// Prints the headers of a signed call, to try a receiver with.
+    /// Shows cluster status; adds, removes and drains nodes.
+    Cluster(RemoteCommand<cluster::ClusterCommand>),
+    /// Saves and verifies backups, and restores them as a new cluster.
+    Backup(RemoteCommand<backup::BackupCommand>),
+    /// Pauses and resumes applications, and manages their signing keys.
+    App(RemoteCommand<app::AppCommand>),
+    /// Lists, pauses and checks bridges (connectors to other systems).
+    Bridge(RemoteCommand<bridge::BridgeCommand>),
+    /// Lists queues and workers; sets queue limits; pauses and resumes queues.
+    Queue(RemoteCommand<queue::QueueCommand>),
+    /// Creates, lists and revokes API tokens.
+    Token(RemoteCommand<token::TokenCommand>),
+    /// Prints the headers of a signed webhook request, for testing a receiver.
     Sign(sign::SignArgs),
-    /// Checks the signature of a call that a receiver got.
+    /// Verifies the signature of a received webhook request.
     ///
-    /// If it is not right, it says what is wrong, and the exit status is 1.
+    /// If the signature is invalid, prints the reason and exits with status 1.
     Verify(sign::VerifyArgs),
     /// Submits the tasks in a file.
     ///
-    /// It can be repeated: a task that was submitted before is not submitted again.
+    /// The import is idempotent: tasks that were already submitted are not created again.
     Import(import::ImportArgs),
-    /// Reads and checks the files of a stopped node.
+    /// Inspects and verifies the data directory of a stopped node.
     Log(log::LogArgs),
-    /// Starts a new cluster from one survivor, when a majority of the nodes is lost for good.
+    /// Forms a new cluster from one surviving node after the quorum is permanently lost.
     ///
-    /// Without --accept-loss it changes nothing, and shows the state of the survivor.
+    /// Without --accept-loss, changes nothing and shows the state of the surviving node.
     Recover(recover::RecoverArgs),
     /// Prints a completion script for a shell.
     Completions {
-        /// Which shell.
+        /// Shell to generate the script for.
         shell: Shell,
     },
-    /// Writes manual pages, one for each command.
+    /// Generates a manual page for each command.
     Manual {
-        /// Folder for them.
+        /// Output directory.
         dir: PathBuf,
     },
 }
 
-/// An argument is wrong, whatever the state of the server: exit status 2.
+/// A usage error: an argument is invalid regardless of server state. Exits with status 2.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct WrongUsage(String);
+struct UsageError(String);
 
-/// Parses the arguments of this process and does what they say.
+/// Parses the process arguments and runs the command.
 pub fn run() -> ExitCode {
-    // Damage to files is reported by the code that reads them, not by a backtrace.
-    crate::log::quiet_hook();
-    // This exits with status 2 after wrong usage.
-    let matches = examples::shown(Cli::command()).get_matches();
+    // Storage code reports file corruption as an error, so suppress the panic backtrace.
+    crate::log::install_engine_panic_hook();
+    // Exits with status 2 on a usage error.
+    let matches = examples::add_to_help(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
     let result = match cli.command {
         Command::Dev(args) => dev::run(&args),
@@ -163,26 +164,26 @@ pub fn run() -> ExitCode {
         Command::Log(args) => log::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Completions { shell } => {
-            // Into memory first, because it panics if it cannot write.
+            // Generate into a buffer, because `generate` panics on a write error.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "horolog", &mut script);
-            output::data(String::from_utf8_lossy(&script).trim_end());
+            output::print_data(String::from_utf8_lossy(&script).trim_end());
             Ok(())
         }
         Command::Manual { dir } => std::fs::create_dir_all(&dir)
-            .and_then(|()| clap_mangen::generate_to(examples::shown(Cli::command()), &dir))
+            .and_then(|()| clap_mangen::generate_to(examples::add_to_help(Cli::command()), &dir))
             .with_context(|| dir.display().to_string()),
     };
-    let unread = |error: &anyhow::Error| {
-        let lost = error.downcast_ref::<output::Unprinted>();
-        lost.is_some_and(output::Unprinted::is_unread)
+    let is_broken_pipe = |error: &anyhow::Error| {
+        let stdout_error = error.downcast_ref::<output::StdoutError>();
+        stdout_error.is_some_and(output::StdoutError::is_broken_pipe)
     };
-    match result.and_then(|()| output::all_printed()) {
+    match result.and_then(|()| output::check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if unread(&error) => ExitCode::SUCCESS,
+        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            output::complain(&error);
-            match error.is::<WrongUsage>() {
+            output::print_error(&error);
+            match error.is::<UsageError>() {
                 true => ExitCode::from(2),
                 false => ExitCode::FAILURE,
             }
@@ -190,12 +191,12 @@ pub fn run() -> ExitCode {
     }
 }
 
-fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("the runtime could not start")?
-        .block_on(work)
+        .context("cannot start the async runtime")?
+        .block_on(future)
 }
 
 #[cfg(test)]
@@ -203,12 +204,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tree_is_sound() {
+    fn command_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
+    /// Includes the old spellings of renamed verbs, which must keep working as aliases.
     #[test]
-    fn the_contracts_lines_are_understood() {
+    fn released_command_lines_still_parse() {
         for line in [
             "horolog dev",
             "horolog dev --dir d --port 7400 --nodes 3 --demo --restart",
@@ -279,16 +281,16 @@ mod tests {
             "horolog manual target/man",
         ] {
             let parsed = Cli::try_parse_from(line.split(' '));
-            let helped = |e: &clap::Error| e.kind() == clap::error::ErrorKind::DisplayHelp;
+            let is_help = |e: &clap::Error| e.kind() == clap::error::ErrorKind::DisplayHelp;
             assert!(
-                parsed.as_ref().map_or_else(helped, |_| true),
+                parsed.as_ref().map_or_else(is_help, |_| true),
                 "{line}: {parsed:?}"
             );
         }
     }
 
     #[test]
-    fn wrong_usage_is_status_2() {
+    fn usage_error_exits_with_status_2() {
         for line in [
             "horolog task get shop",
             "horolog task explain shop",

@@ -1,8 +1,9 @@
-//! Prints for people: answers on standard output, remarks and errors on standard error. Tables are
+//! Terminal output: results go to standard output, notes and errors to standard error. Tables are
 //! in `table`.
 //!
-//! Labels, reasons and errors come from whoever may submit tasks, and a terminal obeys control
-//! characters. So they are escaped in what people read. JSON for programs is printed as it came.
+//! Labels, reasons and errors are untrusted, since any client that submits tasks controls them.
+//! Control characters are therefore escaped in human-readable output. JSON output is printed
+//! unchanged.
 
 use anyhow::anyhow;
 use serde_json::Value;
@@ -10,117 +11,111 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
-pub use super::table::table;
+pub use super::table::print_table;
 use crate::node::telemetry::in_colour;
 
 /// Standard output could not be written.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output: {0}")]
-pub struct Unprinted(io::Error);
+pub struct StdoutError(io::Error);
 
-impl Unprinted {
-    /// The reader has gone (`| head`): this ends the command, and is no failure.
-    pub fn is_unread(&self) -> bool {
+impl StdoutError {
+    /// Returns true if the reader closed the pipe (`| head`), which ends the command successfully.
+    pub fn is_broken_pipe(&self) -> bool {
         self.0.kind() == io::ErrorKind::BrokenPipe
     }
 }
 
-/// Why the first lost line was lost: a full disk, for instance.
-static LOST: OnceLock<Unprinted> = OnceLock::new();
+/// The first error from writing to standard output, such as a full disk.
+static FIRST_WRITE_ERROR: OnceLock<StdoutError> = OnceLock::new();
 
-/// Prints a line as it is, for programs. A command that ends by itself goes on after a lost line,
-/// and [`all_printed`] tells in the end.
-pub fn data(text: &str) {
-    if let Err(lost) = try_data(text)
-        && !lost.is_unread()
+/// Prints a machine-readable line without escaping. A write error does not interrupt the command;
+/// [`check_stdout`] reports it at the end.
+pub fn print_data(text: &str) {
+    if let Err(error) = try_print_data(text)
+        && !error.is_broken_pipe()
     {
-        LOST.get_or_init(|| lost);
+        FIRST_WRITE_ERROR.get_or_init(|| error);
     }
 }
 
-/// The same for a command that runs until it is stopped, or for long.
-///
-/// # Errors
-/// The line was lost.
-pub fn try_data(text: &str) -> Result<(), Unprinted> {
-    writeln!(io::stdout().lock(), "{text}").map_err(Unprinted)
+/// Like `print_data`, but returns write errors, so that long-running commands can stop.
+pub fn try_print_data(text: &str) -> Result<(), StdoutError> {
+    writeln!(io::stdout().lock(), "{text}").map_err(StdoutError)
 }
 
-/// # Errors
-/// A line was lost.
-pub fn all_printed() -> anyhow::Result<()> {
-    LOST.get().map_or(Ok(()), |lost| Err(anyhow!("{lost}")))
+/// Returns the first write error that `print_data` recorded, if any.
+pub fn check_stdout() -> anyhow::Result<()> {
+    FIRST_WRITE_ERROR
+        .get()
+        .map_or(Ok(()), |error| Err(anyhow!("{error}")))
 }
 
-/// Prints a line of the answer, for people.
-pub fn line(text: &str) {
-    data(&harmless(text));
+/// Prints a human-readable line, with control characters escaped.
+pub fn print_line(text: &str) {
+    print_data(&escape_control(text));
 }
 
-/// The same for a command that runs until it is stopped.
-///
-/// # Errors
-/// The line was lost.
-pub fn try_line(text: &str) -> Result<(), Unprinted> {
-    try_data(&harmless(text))
+/// Like `print_line`, but returns write errors, so that long-running commands can stop.
+pub fn try_print_line(text: &str) -> Result<(), StdoutError> {
+    try_print_data(&escape_control(text))
 }
 
-/// Prints a remark on standard error.
-pub fn say(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", harmless(text));
+/// Prints a note to standard error.
+pub fn print_note(text: &str) {
+    let _ = writeln!(io::stderr().lock(), "{}", escape_control(text));
 }
 
-/// Escapes control characters, and those that change the direction of writing, as JSON does. Line
-/// breaks stay.
-fn harmless(text: &str) -> Cow<'_, str> {
-    let acts = |c: char| {
-        let turns = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        turns || (c.is_control() && c != '\n')
+/// Escapes control and bidirectional formatting characters as `\uXXXX`. Keeps line breaks.
+fn escape_control(text: &str) -> Cow<'_, str> {
+    let needs_escape = |c: char| {
+        let is_bidi = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        is_bidi || (c.is_control() && c != '\n')
     };
-    if !text.contains(acts) {
+    if !text.contains(needs_escape) {
         return text.into();
     }
-    let shown = |c: char| match acts(c) {
+    let escaped = |c: char| match needs_escape(c) {
         true => format!("\\u{:04x}", u32::from(c)),
         false => c.to_string(),
     };
-    text.chars().map(shown).collect()
+    text.chars().map(escaped).collect()
 }
 
-/// The same for a value within a line: line breaks are escaped, too.
-pub fn in_line(text: &str) -> String {
-    harmless(text).replace('\n', "\\n")
+/// Like `escape_control`, but also escapes line breaks.
+pub fn escape_inline(text: &str) -> String {
+    escape_control(text).replace('\n', "\\n")
 }
 
-/// Prints why the command failed.
-pub fn complain(error: &anyhow::Error) {
+/// Prints a command's error and its causes to standard error.
+pub fn print_error(error: &anyhow::Error) {
     let label = match in_colour() {
         true => "\x1b[1;31merror:\x1b[0m",
         false => "error:",
     };
     let error = format!("{error:#}");
-    let _ = writeln!(io::stderr().lock(), "{label} {}", harmless(&error));
+    let _ = writeln!(io::stderr().lock(), "{label} {}", escape_control(&error));
 }
 
-/// A member as text within a line; empty for null.
-pub fn text(value: &Value, member: &str) -> String {
-    match &value[member] {
+/// Formats a JSON field as escaped single-line text. Null becomes the empty string.
+pub fn field_text(value: &Value, field: &str) -> String {
+    match &value[field] {
         Value::Null => String::new(),
-        Value::String(text) => in_line(text),
-        other => in_line(&other.to_string()),
+        Value::String(text) => escape_inline(text),
+        other => escape_inline(&other.to_string()),
     }
 }
 
-/// Prints a table of these members, a row for each value of a list.
-pub fn rows(list: &Value, members: &[&str]) {
+/// Prints a JSON array as a table with the given fields as columns.
+pub fn print_rows(list: &Value, columns: &[&str]) {
     let list = list.as_array().into_iter().flatten();
-    let row = |value| members.iter().map(|name| text(value, name)).collect();
-    table(members, list.map(row));
+    let row = |value| columns.iter().map(|name| field_text(value, name)).collect();
+    print_table(columns, list.map(row));
 }
 
-/// Prints a task, a member a line.
-pub fn task(task: &Value) {
-    for member in [
+/// Prints a task, one field per line.
+pub fn print_task(task: &Value) {
+    for field in [
         "app",
         "id",
         "stage",
@@ -133,17 +128,17 @@ pub fn task(task: &Value) {
         "owner",
         "index",
     ] {
-        let value = text(task, member);
+        let value = field_text(task, field);
         if !value.is_empty() {
-            line(&format!("{member:<12} {value}"));
+            print_line(&format!("{field:<12} {value}"));
         }
     }
     let http = &task["target"]["http"];
-    line(&format!(
+    print_line(&format!(
         "{:<12} {} {}",
         "target",
-        text(http, "method"),
-        text(http, "url")
+        field_text(http, "method"),
+        field_text(http, "url")
     ));
     if let Some(labels) = task["labels"]
         .as_object()
@@ -151,9 +146,15 @@ pub fn task(task: &Value) {
     {
         let labels: Vec<_> = labels
             .keys()
-            .map(|key| format!("{}={}", in_line(key), text(&task["labels"], key)))
+            .map(|key| {
+                format!(
+                    "{}={}",
+                    escape_inline(key),
+                    field_text(&task["labels"], key)
+                )
+            })
             .collect();
-        line(&format!("{:<12} {}", "labels", labels.join(" ")));
+        print_line(&format!("{:<12} {}", "labels", labels.join(" ")));
     }
 }
 
@@ -163,10 +164,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_a_terminal_would_obey_is_written_out() {
+    fn escapes_terminal_control_characters() {
         let sent = json!({ "error": "\u{1b}[2Jgone\r\u{9b}0m\nforged \u{202e}txt" });
-        let shown = r"\u001b[2Jgone\u000d\u009b0m\nforged \u202etxt";
-        assert_eq!(text(&sent, "error"), shown);
-        assert_eq!(harmless("Größe 10 €\nand more"), "Größe 10 €\nand more");
+        let escaped = r"\u001b[2Jgone\u000d\u009b0m\nforged \u202etxt";
+        assert_eq!(field_text(&sent, "error"), escaped);
+        assert_eq!(
+            escape_control("Größe 10 €\nand more"),
+            "Größe 10 €\nand more"
+        );
     }
 }

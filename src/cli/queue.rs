@@ -1,93 +1,95 @@
-//! `queue …`: how queues stand, their limits, who fetches from them.
+//! `horolog queue`: shows queues and workers, sets limits, and pauses and resumes queues.
 
 use anyhow::Result;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::client::{Asked, Server, path};
-use super::output::{line, rows, text};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{field_text, print_line, print_rows};
 use crate::model::{Span, Time};
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Lists the queues: what is ready, what workers have, and what holds the rest back.
+pub enum QueueCommand {
+    /// Lists the queues with their ready and leased tasks, and what blocks further leases.
     List,
-    /// Lists the workers that have asked for tasks lately.
+    /// Lists the workers that have polled for tasks recently.
     Workers,
     /// Shows a queue with its limits.
-    Show {
-        /// Name.
+    #[command(alias = "show")]
+    Get {
+        /// Queue name.
         queue: String,
     },
-    /// Changes limits of a queue; the others stay. `none` removes one.
-    Set {
-        /// Name.
+    /// Updates the given limits of a queue and keeps the others. `none` removes a limit.
+    #[command(alias = "set")]
+    Update {
+        /// Queue name.
         queue: String,
-        /// Leases at once.
+        /// Maximum number of concurrent leases.
         #[arg(long, value_name = "N")]
         concurrency: Option<String>,
-        /// Leases in a time: 500/s, 30/m, 10/h.
+        /// Rate limit for leases, such as 500/s, 30/m or 10/h.
         #[arg(long)]
         rate: Option<String>,
-        /// Due tasks that may wait.
+        /// Maximum number of due tasks waiting for a worker.
         #[arg(long, value_name = "N")]
         waiting: Option<String>,
-        /// Leases at once for each key.
+        /// Maximum number of concurrent leases per key.
         #[arg(long, value_name = "N")]
         key_concurrency: Option<String>,
-        /// Leases in a time for each key.
+        /// Rate limit for leases per key.
         #[arg(long, value_name = "RATE")]
         key_rate: Option<String>,
-        /// Due tasks that may wait for each key.
+        /// Maximum number of due tasks waiting per key.
         #[arg(long, value_name = "N")]
         key_waiting: Option<String>,
-        /// How long a lease lasts that is not extended.
+        /// Duration of a lease, unless the worker extends it.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         lease: Option<Span>,
-        /// How often a worker that asks several queues begins with this one.
+        /// Relative weight: how often this queue is tried first when a worker polls several queues.
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
     },
-    /// Hands out nothing more; what workers have goes on.
+    /// Stops leasing tasks to workers. Existing leases are not affected.
     Pause {
-        /// Name.
+        /// Queue name.
         queue: String,
-        /// Only the tasks for this key.
+        /// Pause only the tasks with this key.
         #[arg(long)]
         key: Option<String>,
-        /// When it goes on by itself.
+        /// Resume automatically at this time.
         #[arg(long, value_name = "TIME", value_parser = Time::parse)]
         until: Option<Time>,
-        /// Why.
+        /// Reason for the pause.
         #[arg(long)]
         reason: Option<String>,
     },
-    /// Hands out tasks again.
+    /// Resumes leasing tasks to workers.
     Resume {
-        /// Name.
+        /// Queue name.
         queue: String,
-        /// Only the tasks for this key.
+        /// Resume only the tasks with this key.
         #[arg(long)]
         key: Option<String>,
     },
 }
 
-/// A limit as JSON: a number, a rate, or null for `none`.
-fn limit(given: &str) -> Value {
-    match (given, given.parse::<u64>()) {
+/// Converts a limit flag to JSON: a number, a rate, or null for `none`.
+fn limit_to_json(value: &str) -> Value {
+    match (value, value.parse::<u64>()) {
         ("none", _) => Value::Null,
         (_, Ok(number)) => number.into(),
         (text, _) => text.into(),
     }
 }
 
-/// Does what a `queue` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let named = |queue: &str, verb: &str| path(["queues", queue, verb]);
-    let answer = match args.verb {
-        Verb::List => {
-            let members = [
+/// Runs a `queue` subcommand.
+pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let action_path = |queue: &str, verb: &str| api_path(["queues", queue, verb]);
+    let response = match args.verb {
+        QueueCommand::List => {
+            let columns = [
                 "queue",
                 "ready",
                 "leased",
@@ -95,18 +97,18 @@ pub async fn run(args: Asked<Verb>) -> Result<()> {
                 "waiting_workers",
                 "held_by",
             ];
-            let answer = server.get("/v1/queues").await?;
-            answer.show(|answer| rows(&answer["queues"], &members));
+            let response = server.get("/v1/queues").await?;
+            response.print(|response| print_rows(&response["queues"], &columns));
             return Ok(());
         }
-        Verb::Workers => {
-            let answer = server.get("/v1/workers").await?;
-            let members = ["worker", "queues", "leased", "seen_at"];
-            answer.show(|answer| rows(&answer["workers"], &members));
+        QueueCommand::Workers => {
+            let response = server.get("/v1/workers").await?;
+            let columns = ["worker", "queues", "leased", "seen_at"];
+            response.print(|response| print_rows(&response["workers"], &columns));
             return Ok(());
         }
-        Verb::Show { queue } => server.get(path(["queues", &queue])).await?,
-        Verb::Set {
+        QueueCommand::Get { queue } => server.get(api_path(["queues", &queue])).await?,
+        QueueCommand::Update {
             queue,
             concurrency,
             rate,
@@ -117,26 +119,26 @@ pub async fn run(args: Asked<Verb>) -> Result<()> {
             lease,
             weight,
         } => {
-            let at = path(["queues", &queue]);
-            let mut settings = server.get(at.clone()).await?.json["settings"].clone();
-            let whole = [
+            let queue_path = api_path(["queues", &queue]);
+            let mut settings = server.get(queue_path.clone()).await?.json["settings"].clone();
+            let queue_limits = [
                 ("concurrency", concurrency),
                 ("rate", rate),
                 ("waiting", waiting),
             ];
-            let keys = [
+            let key_limits = [
                 ("concurrency", key_concurrency),
                 ("rate", key_rate),
                 ("waiting", key_waiting),
             ];
-            for (name, given) in whole {
-                if let Some(given) = given {
-                    settings[name] = limit(&given);
+            for (name, value) in queue_limits {
+                if let Some(value) = value {
+                    settings[name] = limit_to_json(&value);
                 }
             }
-            for (name, given) in keys {
-                if let Some(given) = given {
-                    settings["per_key"][name] = limit(&given);
+            for (name, value) in key_limits {
+                if let Some(value) = value {
+                    settings["per_key"][name] = limit_to_json(&value);
                 }
             }
             if let Some(lease) = lease {
@@ -146,35 +148,37 @@ pub async fn run(args: Asked<Verb>) -> Result<()> {
                 settings["weight"] = json!(weight);
             }
             for pause in ["paused", "paused_keys"] {
-                settings
-                    .as_object_mut()
-                    .map(|members| members.remove(pause));
+                settings.as_object_mut().map(|fields| fields.remove(pause));
             }
             server
-                .request(http::Method::PUT, at)
+                .request(http::Method::PUT, queue_path)
                 .json(&settings)
                 .await?
         }
-        Verb::Pause {
+        QueueCommand::Pause {
             queue,
             key,
             until,
             reason,
         } => {
             let body = json!({ "key": key, "until": until, "reason": reason });
-            server.post(named(&queue, "pause")).json(&body).await?
-        }
-        Verb::Resume { queue, key } => {
             server
-                .post(named(&queue, "resume"))
+                .post(action_path(&queue, "pause"))
+                .json(&body)
+                .await?
+        }
+        QueueCommand::Resume { queue, key } => {
+            server
+                .post(action_path(&queue, "resume"))
                 .json(&json!({ "key": key }))
                 .await?
         }
     };
-    answer.show(|queue| {
-        let [name, ready, leased] = ["queue", "ready", "leased"].map(|member| text(queue, member));
-        line(&format!("{name}: {ready} ready, {leased} with workers"));
-        line(&format!("{:#}", queue["settings"]));
+    response.print(|queue| {
+        let [name, ready, leased] =
+            ["queue", "ready", "leased"].map(|field| field_text(queue, field));
+        print_line(&format!("{name}: {ready} ready, {leased} leased"));
+        print_line(&format!("{:#}", queue["settings"]));
     });
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `receiver`: an endpoint that shows each call and answers it, to try tasks on.
+//! `horolog receiver`: a test HTTP endpoint that prints and responds to each request.
 
 use anyhow::{Context as _, Result};
 use axum::Router;
@@ -15,95 +15,97 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use super::output::{Unprinted, in_line, line, try_data};
+use super::output::{StdoutError, escape_inline, print_line, try_print_data};
 use crate::api::serve::{Limits, serve};
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;
 
-/// How much of a body is shown.
-const SHOWN_BYTES: usize = 500;
-/// Calls that wait to be shown; the next one gets its answer later.
+/// Maximum number of body bytes that are printed.
+const BODY_PREVIEW_BYTES: usize = 500;
+/// Maximum number of requests waiting to be printed. Beyond it, responses are delayed
+/// (backpressure).
 const WAITING_MAX: usize = 1_024;
 
-/// Where the endpoint listens, and how it answers.
+/// Listen address and response behaviour of the test receiver.
 #[derive(Clone, Debug, Args)]
 pub struct ReceiverArgs {
     /// Address to listen on.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7450")]
     listen: String,
     #[command(flatten)]
-    answers: Answers,
+    answers: ResponseArgs,
 }
 
-/// How calls are answered; 200 at once by default.
+/// How the receiver responds. Default: 200, immediately.
 #[derive(Clone, Debug, Default, Args)]
-pub(super) struct Answers {
-    /// Answer with this status: 503 to see retries, 202 to see tasks that wait for `task done`.
+pub(super) struct ResponseArgs {
+    /// Respond with this status: 503 to test retries, 202 to test tasks that wait for `task done`.
     #[arg(long, value_name = "CODE", value_parser = clap::value_parser!(u16).range(200..=599))]
     status: Option<u16>,
-    /// Answer only every Nth call with --status, and the others with 200.
+    /// Use --status only for every Nth request, and 200 for the others.
     #[arg(long, value_name = "N", requires = "status", value_parser = clap::value_parser!(u64).range(1..))]
     every: Option<u64>,
-    /// Delay each answer: 15s to see time-outs.
+    /// Delay each response, for example by 15s to test timeouts.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     delay: Option<Span>,
 }
 
-/// A call that has arrived.
-pub(super) struct Call {
+pub(super) struct ReceivedRequest {
     pub(super) at: Time,
     method: Method,
     path: String,
-    /// None if the call does not come from a node.
-    pub(super) task: Option<Delivery>,
+    /// `None` if the request did not come from a node.
+    pub(super) task: Option<DeliveryHeaders>,
     body: String,
     status: StatusCode,
 }
 
-/// The task of a call, from its headers.
-pub(super) struct Delivery {
+/// Task details parsed from the `horolog-*` headers of a request.
+pub(super) struct DeliveryHeaders {
     pub(super) app: String,
     pub(super) id: String,
     attempt: String,
     pub(super) late_us: i64,
 }
 
-struct Desk {
-    answers: Answers,
+struct ReceiverState {
+    responses: ResponseArgs,
     clock: SystemClock,
     calls: AtomicU64,
-    shown: mpsc::Sender<Call>,
+    sender: mpsc::Sender<ReceivedRequest>,
 }
 
-/// Shows calls until Ctrl-C.
+/// Prints incoming requests until Ctrl-C.
 ///
 /// # Errors
-/// It cannot listen there, or nobody reads what it prints.
+/// Fails if the address cannot be bound or standard output is closed.
 pub async fn run(args: ReceiverArgs) -> Result<()> {
     let (at, mut calls) = listen(&args.listen, args.answers).await?;
-    line(&format!("http://{at}/ answers every call; Ctrl-C stops it"));
+    print_line(&format!(
+        "http://{at}/ accepts every request; press Ctrl-C to stop"
+    ));
     while let Some(call) = calls.recv().await {
-        call.show()?;
+        call.print()?;
     }
     Ok(())
 }
 
-/// Answers calls from now on; returns the address, and the calls as they arrive.
+/// Starts the receiver. Returns its address and a channel of incoming requests.
 pub(super) async fn listen(
     at: &str,
-    answers: Answers,
-) -> Result<(SocketAddr, mpsc::Receiver<Call>)> {
+    responses: ResponseArgs,
+) -> Result<(SocketAddr, mpsc::Receiver<ReceivedRequest>)> {
     let listener = TcpListener::bind(at).await;
     let listener = listener.with_context(|| format!("cannot listen on {at}"))?;
     let at = listener.local_addr()?;
-    let (shown, calls) = mpsc::channel(WAITING_MAX);
-    let desk = Arc::new(Desk {
-        answers,
+    let (sender, calls) = mpsc::channel(WAITING_MAX);
+    let state = Arc::new(ReceiverState {
+        responses,
         clock: SystemClock::default(),
         calls: AtomicU64::new(0),
-        shown,
+        sender,
     });
-    let router = Router::new().fallback(take).with_state(desk);
+    let router = Router::new().fallback(handle_request).with_state(state);
     tokio::spawn(serve(
         listener,
         router,
@@ -113,48 +115,48 @@ pub(super) async fn listen(
     Ok((at, calls))
 }
 
-async fn take(State(desk): State<Arc<Desk>>, request: Request) -> StatusCode {
-    let now_us = desk.clock.wall_us();
+async fn handle_request(State(state): State<Arc<ReceiverState>>, request: Request) -> StatusCode {
+    let now_us = state.clock.wall_us();
     let (head, body) = request.into_parts();
-    let body = beginning(body).await;
-    let number = desk.calls.fetch_add(1, Ordering::Relaxed) + 1;
-    let status = desk.answers.to(number);
-    let call = Call {
+    let body = body_preview(body).await;
+    let number = state.calls.fetch_add(1, Ordering::Relaxed) + 1;
+    let status = state.responses.status_for(number);
+    let call = ReceivedRequest {
         at: Time(now_us / 1_000),
-        task: Delivery::read(&head, now_us),
+        task: DeliveryHeaders::parse(&head, now_us),
         path: head.uri.to_string(),
         method: head.method,
         body,
         status,
     };
-    // Nobody shows calls any more when this process is about to end.
-    let _ = desk.shown.send(call).await;
-    if let Some(delay) = desk.answers.delay {
-        #[allow(clippy::disallowed_methods)] // `--delay` asks for this wait.
+    // The channel is closed only while the process is exiting.
+    let _ = state.sender.send(call).await;
+    if let Some(delay) = state.responses.delay {
+        #[allow(clippy::disallowed_methods)] // The delay that `--delay` requests.
         tokio::time::sleep(delay.std()).await;
     }
     status
 }
 
-impl Answers {
-    fn to(&self, number: u64) -> StatusCode {
-        let meant = number.is_multiple_of(self.every.unwrap_or(1));
-        let status = self.status.filter(|_| meant);
+impl ResponseArgs {
+    fn status_for(&self, number: u64) -> StatusCode {
+        let is_selected = number.is_multiple_of(self.every.unwrap_or(1));
+        let status = self.status.filter(|_| is_selected);
         let status = status.map(StatusCode::from_u16).and_then(Result::ok);
         status.unwrap_or_default()
     }
 }
 
-/// Reads a body to its end, and keeps the beginning.
-async fn beginning(mut body: Body) -> String {
+/// Reads a whole body and returns its first `BODY_PREVIEW_BYTES` as text.
+async fn body_preview(mut body: Body) -> String {
     let (mut kept, mut length) = (Vec::new(), 0);
     while let Some(Ok(frame)) = body.frame().await {
-        let Ok(piece) = frame.into_data() else {
+        let Ok(chunk) = frame.into_data() else {
             continue;
         };
-        length += piece.len();
-        let room = SHOWN_BYTES - kept.len();
-        kept.extend_from_slice(&piece[..piece.len().min(room)]);
+        length += chunk.len();
+        let remaining = BODY_PREVIEW_BYTES - kept.len();
+        kept.extend_from_slice(&chunk[..chunk.len().min(remaining)]);
     }
     let text = String::from_utf8_lossy(&kept);
     match length > kept.len() {
@@ -163,11 +165,11 @@ async fn beginning(mut body: Body) -> String {
     }
 }
 
-impl Delivery {
-    fn read(head: &Parts, now_us: u64) -> Option<Delivery> {
+impl DeliveryHeaders {
+    fn parse(head: &Parts, now_us: u64) -> Option<DeliveryHeaders> {
         let header = |name: &str| head.headers.get(name)?.to_str().ok();
         let due = Time::parse(header("horolog-due")?).ok()?;
-        Some(Delivery {
+        Some(DeliveryHeaders {
             app: header("horolog-app")?.to_owned(),
             id: header("horolog-task")?.to_owned(),
             attempt: header("horolog-attempt")?.to_owned(),
@@ -176,48 +178,49 @@ impl Delivery {
     }
 }
 
-impl Call {
-    /// # Errors
-    /// Nobody reads it.
-    pub(super) fn show(&self) -> Result<(), Unprinted> {
-        try_data(&self.to_string())
+impl ReceivedRequest {
+    /// Prints the request to standard output.
+    pub(super) fn print(&self) -> Result<(), StdoutError> {
+        try_print_data(&self.to_string())
     }
 }
 
-/// A line, and a second one if there is a body.
-impl fmt::Display for Call {
+/// Formats the request on one line, and its body, if any, on a second line.
+impl fmt::Display for ReceivedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at.to_string();
-        // Without the date, which is today's.
+        // Omit the date, which is always today's.
         let time = at.split_once('T').map_or(&*at, |(_, time)| time);
-        write!(f, "{time}  {} {}", self.method, in_line(&self.path))?;
+        write!(f, "{time}  {} {}", self.method, escape_inline(&self.path))?;
         if let Some(task) = &self.task {
             let name = format!("{}/{}", task.app, task.id);
-            let (name, late) = (in_line(&name), lateness(task.late_us));
+            let (name, late) = (escape_inline(&name), describe_lateness(task.late_us));
             write!(f, "  {name}  attempt {}  {late}", task.attempt)?;
         }
         if self.status != StatusCode::OK {
-            write!(f, "  answered {}", self.status.as_u16())?;
+            write!(f, "  responded {}", self.status.as_u16())?;
         }
         if !self.body.is_empty() {
-            write!(f, "\n{:15}{}", "", in_line(&self.body))?;
+            write!(f, "\n{:15}{}", "", escape_inline(&self.body))?;
         }
         Ok(())
     }
 }
 
-/// A task that comes this early was run by hand.
-const BY_HAND_US: i64 = -1_000_000;
+/// A task that arrives at least this early is assumed to have been run manually.
+const MANUAL_RUN_THRESHOLD_US: i64 = -1_000_000;
 
-fn lateness(us: i64) -> String {
+fn describe_lateness(us: i64) -> String {
     match us {
-        ..=BY_HAND_US => format!("run by hand, {} before it was due", late(-us)),
-        _ => format!("{} late", late(us)),
+        ..=MANUAL_RUN_THRESHOLD_US => {
+            format!("run manually, {} before it was due", format_micros(-us))
+        }
+        _ => format!("{} late", format_micros(us)),
     }
 }
 
-/// A duration for people.
-pub(super) fn late(us: i64) -> String {
+/// Formats a duration in microseconds with a suitable unit.
+pub(super) fn format_micros(us: i64) -> String {
     match us {
         ..1_000_000 => format!("{:.2} ms", us as f64 / 1_000.0),
         1_000_000..60_000_000 => format!("{:.2} s", us as f64 / 1_000_000.0),
@@ -230,25 +233,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_nth_call_gets_the_status() {
-        let answers = |status, every| Answers {
+    fn every_nth_request_gets_the_status() {
+        let responses = |status, every| ResponseArgs {
             status,
             every,
             delay: None,
         };
-        let got = |answers: Answers| [1, 2, 3, 4].map(|n| answers.to(n).as_u16());
-        assert_eq!(got(Answers::default()), [200; 4]);
-        assert_eq!(got(answers(Some(503), None)), [503; 4]);
-        assert_eq!(got(answers(Some(503), Some(2))), [200, 503, 200, 503]);
+        let statuses =
+            |responses: ResponseArgs| [1, 2, 3, 4].map(|n| responses.status_for(n).as_u16());
+        assert_eq!(statuses(ResponseArgs::default()), [200; 4]);
+        assert_eq!(statuses(responses(Some(503), None)), [503; 4]);
+        assert_eq!(
+            statuses(responses(Some(503), Some(2))),
+            [200, 503, 200, 503]
+        );
     }
 
     #[test]
-    fn lateness_is_told_in_fitting_units() {
-        assert_eq!(late(1_204), "1.20 ms");
-        assert_eq!(late(5_412_345), "5.41 s");
-        assert_eq!(late(75_000_000), "1m15s");
-        assert_eq!(lateness(1_204), "1.20 ms late");
-        let by_hand = "run by hand, 1m15s before it was due";
-        assert_eq!(lateness(-75_000_000), by_hand);
+    fn formats_lateness_in_suitable_units() {
+        assert_eq!(format_micros(1_204), "1.20 ms");
+        assert_eq!(format_micros(5_412_345), "5.41 s");
+        assert_eq!(format_micros(75_000_000), "1m15s");
+        assert_eq!(describe_lateness(1_204), "1.20 ms late");
+        let manual = "run manually, 1m15s before it was due";
+        assert_eq!(describe_lateness(-75_000_000), manual);
     }
 }

@@ -1,53 +1,57 @@
-//! `recover`: a new cluster from one survivor, when a majority of the nodes is lost for good.
+//! `horolog recover`: forms a new cluster from one surviving node after the quorum is permanently
+//! lost.
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use std::path::PathBuf;
 
-use super::log::Stopped;
-use super::output::{line, say};
-use crate::raft::{go_on_alone, standing};
+use super::log::StoppedNode;
+use super::output::{print_line, print_note};
+use crate::raft::{force_single_node, inspect_survivor};
 
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// Data directory of the survivor; the node must be stopped.
+    /// Data directory of the surviving node, which must be stopped.
     dir: PathBuf,
-    /// Do it, and accept that acknowledged data may be lost.
+    /// Perform the recovery, accepting that acknowledged data may be lost.
     #[arg(long)]
     accept_loss: bool,
 }
 
-/// Does what a `recover` line says.
+/// Runs the `recover` command.
 ///
 /// # Errors
-/// The directory cannot be read or written; or nothing was done because the loss is not accepted.
+/// Fails if the directory cannot be read or written, or if `--accept-loss` is missing.
 pub fn run(args: &RecoverArgs) -> Result<()> {
     crate::log::fail_when_disk_is_full();
-    let node = Stopped::open(&args.dir)?;
+    let node = StoppedNode::open(&args.dir)?;
     node.check()?;
-    let log = node.log.context("the log cannot be opened")?;
+    let log = node.log.context("cannot open the log")?;
     let failed = |e: Box<dyn std::error::Error + Send + Sync>| anyhow!(e);
-    let stands = standing(&args.dir, &node.identity, &log).map_err(failed)?;
+    let survivor = inspect_survivor(&args.dir, &node.identity, &log).map_err(failed)?;
     let id = node.identity.node;
-    let others: Vec<String> = stands
+    let others: Vec<String> = survivor
         .members
         .iter()
         .filter(|(other, _)| **other != id)
         .map(|(other, peer)| format!("{other} ({peer})"))
         .collect();
-    line(&format!(
-        "node {id}: log index {}, term {}; the other members: {}",
-        stands.last.index,
-        stands.last.term,
+    print_line(&format!(
+        "node {id}: log index {}, term {}; other members: {}",
+        survivor.last.index,
+        survivor.last.term,
         match others.is_empty() {
             true => "none".into(),
             false => others.join(", "),
         }
     ));
     if others.is_empty() {
-        bail!("node {id} is the only member of its cluster: just start it");
+        bail!(
+            "node {id} is the only member of its cluster, so it needs no recovery: start it \
+             normally"
+        );
     }
-    say(&format!(
+    print_note(&format!(
         "\n\
          !!  Use this only when a majority of the nodes is lost for good. If enough of them can come\n\
          !!  back with their data directories, start them instead: then nothing is lost.\n\
@@ -61,11 +65,11 @@ pub fn run(args: &RecoverArgs) -> Result<()> {
          !!  directories away, and let new nodes join with new ids.\n"
     ));
     if !args.accept_loss {
-        bail!("nothing was changed; say --accept-loss to do it");
+        bail!("nothing was changed; pass --accept-loss to proceed");
     }
-    go_on_alone(&args.dir, &node.identity, &log, &stands).map_err(failed)?;
-    line(&format!(
-        "node {id} is a cluster of its own now: start it, and let new nodes join with --join"
+    force_single_node(&args.dir, &node.identity, &log, &survivor).map_err(failed)?;
+    print_line(&format!(
+        "node {id} is now a single-node cluster: start it, then add new nodes with --join"
     ));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `serve`: one node.
+//! `horolog serve`: runs one node.
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
@@ -12,7 +12,7 @@ use crate::node::settings::Settings;
 use crate::node::settings_load::SettingsError;
 use crate::raft::REMOVED;
 
-/// The settings of a node that have a flag.
+/// The node settings that can be set by flags.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServeArgs {
     /// Id of this node, 1 or more.
@@ -21,79 +21,86 @@ pub struct ServeArgs {
     /// Data directory; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Address for clients, HOST:PORT.
+    /// Listen address for clients, HOST:PORT.
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
     /// Address for the other nodes, HOST:PORT.
     #[arg(long, value_name = "ADDR")]
     pub peer: Option<String>,
-    /// For a new cluster: the peer addresses of all its nodes, the same list on each node.
+    /// For a new cluster: the peer addresses of all nodes. Use the same list on every node.
     #[arg(long, value_name = "1=ADDR,2=ADDR,…", conflicts_with = "join")]
     pub cluster: Option<String>,
-    /// Join the running cluster of the node with this peer address.
+    /// Join a running cluster through the node with this peer address.
     #[arg(long, value_name = "ADDR")]
     pub join: Option<String>,
-    /// File with settings (TOML).
+    /// Settings file (TOML).
     #[arg(long, value_name = "FILE", env = "HOROLOG_CONFIG")]
     pub config: Option<PathBuf>,
-    /// File with the secret that the nodes share.
+    /// File with the secret shared by all nodes.
     #[arg(long, value_name = "FILE")]
     pub cluster_secret_file: Option<PathBuf>,
     /// File with the token that clients must send.
     #[arg(long, value_name = "FILE")]
     pub api_token_file: Option<PathBuf>,
-    /// Stop when standard input ends: for a parent that must not leave this process behind.
+    /// Stop when standard input is closed, so that the node does not outlive its parent process.
     #[arg(long, hide = true)]
     pub stop_with_stdin: bool,
 }
 
-/// Runs a node until it is told to stop, or cannot continue.
+/// Runs a node until it receives a stop signal or hits a fatal error.
 ///
 /// # Errors
-/// Why it did not start, or why it had to stop; the text says what to do.
+/// Fails if the node cannot start or continue. The message says what to do.
 pub fn run(args: &ServeArgs) -> Result<()> {
     let settings = args.settings()?;
     telemetry::init(&settings.telemetry).map_err(|e| anyhow!(e))?;
     let mut config = Config::new(&settings).map_err(|e| anyhow!(e))?;
-    config.check_alone().map_err(|e| anyhow!(e))?;
+    config.check_implicit_bootstrap().map_err(|e| anyhow!(e))?;
     descriptors::provide(&mut config);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers())
+        .worker_threads(worker_threads())
         .enable_all()
         .build()
-        .context("the runtime could not start")?;
-    let removed = i32::from(settings.node.removed_status);
-    runtime.block_on(serve(config, removed, args.stop_with_stdin))
+        .context("cannot start the async runtime")?;
+    let removed_status = i32::from(settings.node.removed_status);
+    runtime.block_on(serve(config, removed_status, args.stop_with_stdin))
 }
 
-/// Threads of the runtime: enough for Raft to continue while some of them wait for the lock of the
-/// state.
-fn workers() -> usize {
+/// Returns the number of runtime threads: enough for Raft to make progress while some threads wait
+/// for the state lock.
+fn worker_threads() -> usize {
     const WORKERS_MIN: usize = 4;
     std::thread::available_parallelism().map_or(WORKERS_MIN, |cores| cores.get().max(WORKERS_MIN))
 }
 
-/// `removed`: the exit status of a node that was removed from its cluster.
-async fn serve(config: Config, removed: i32, stop_with_stdin: bool) -> Result<()> {
+/// Runs the node. `removed_status` is the exit status to use if the node is removed from its
+/// cluster.
+async fn serve(config: Config, removed_status: i32, stop_with_stdin: bool) -> Result<()> {
     let (id, dir) = (config.id, config.dir.display().to_string());
-    let fault: Arc<dyn Fn(String) + Send + Sync> = Arc::new(move |why| {
-        // The files are intact, so a restart helps: exit at once.
-        telemetry::last_words(&why);
-        let status = if why.contains(REMOVED) { removed } else { 1 };
+    let fault: Arc<dyn Fn(String) + Send + Sync> = Arc::new(move |reason| {
+        // The files are intact and a restart can recover, so exit immediately.
+        telemetry::last_words(&reason);
+        let status = if reason.contains(REMOVED) {
+            removed_status
+        } else {
+            1
+        };
         std::process::exit(status);
     });
     let mut hangups = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
-    // Listened for from here on: a node that starts may be ready before this task waits for anything.
+    // Install the handlers before starting: the node may become ready before this task first
+    // yields.
     let listen = |kind| signal(kind).context("cannot listen for signals");
-    let told = [
+    let signals = [
         listen(SignalKind::interrupt())?,
         listen(SignalKind::terminate())?,
     ];
-    let mut stop = Box::pin(told_to_stop(told, stop_with_stdin));
+    let mut stop = Box::pin(shutdown_signal(signals, stop_with_stdin));
     let node = tokio::select! {
         node = Node::start(config, fault) => node?,
         () = &mut stop => return Ok(()),
     };
+    // The test harnesses of the Go and Java clients parse this line for the address.
     tracing::info!(id, %dir, http = %node.http(), "this node takes part");
     loop {
         tokio::select! {
@@ -107,7 +114,7 @@ async fn serve(config: Config, removed: i32, stop_with_stdin: bool) -> Result<()
 }
 
 /// Waits for Ctrl-C, SIGTERM or, if `with_stdin`, the end of standard input.
-async fn told_to_stop([mut interrupt, mut terminate]: [Signal; 2], with_stdin: bool) {
+async fn shutdown_signal([mut interrupt, mut terminate]: [Signal; 2], with_stdin: bool) {
     let stdin_ends = async {
         match with_stdin {
             true => drop(stdin_end().await),
@@ -125,7 +132,7 @@ async fn told_to_stop([mut interrupt, mut terminate]: [Signal; 2], with_stdin: b
 fn stdin_end() -> tokio::sync::oneshot::Receiver<()> {
     let (tx, rx) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
-        // An error is an end as well.
+        // Treat a read error as the end of input.
         let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
         tx.send(())
     });
@@ -133,7 +140,7 @@ fn stdin_end() -> tokio::sync::oneshot::Receiver<()> {
 }
 
 impl ServeArgs {
-    /// All settings: flags override the environment, which overrides the file.
+    /// Loads the settings. Flags override the environment, which overrides the file.
     pub fn settings(&self) -> Result<Settings, SettingsError> {
         Settings::read(self.config.as_deref(), self.flags())
     }
@@ -163,7 +170,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_flag_is_in_the_table() {
+    fn flags_match_settings_table() {
         let args = ServeArgs {
             id: Some(1),
             dir: Some("d".into()),

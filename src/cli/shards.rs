@@ -1,36 +1,38 @@
-//! `shards …`: named shard sets, for consumers that share tasks among themselves.
+//! `horolog shards`: manages named shard sets, which partition tasks among consumers.
 
 use anyhow::Result;
 use clap::Subcommand;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::{Asked, Server, path};
-use super::output::{line, rows, table, text};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{field_text, print_line, print_rows, print_table};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Lists all sets.
+pub enum ShardsCommand {
+    /// Lists the shard sets.
     List,
-    /// Creates a set, or changes its number of shards from its next fill on.
-    Make {
+    /// Creates a set, or resizes it. A new size takes effect with the next fill.
+    #[command(alias = "make")]
+    Create {
         /// Name of the set.
         name: String,
         /// Number of shards.
         total: u16,
     },
-    /// Removes a set. Its tasks stay.
-    Remove {
+    /// Deletes a set. Its tasks are not affected.
+    #[command(alias = "remove")]
+    Delete {
         /// Name of the set.
         name: String,
     },
-    /// Offers the tasks that are due soon to the consumers: from now on `pop` returns each shard
+    /// Makes the tasks that are due soon available to consumers. `pop` then returns each shard
     /// once.
     Fill {
         /// Name of the set.
         name: String,
-        /// Offer tasks that are due within this time; by default 2m.
+        /// Include tasks that are due within this duration. Default: 2m.
         #[arg(long, value_name = "DURATION")]
         window: Option<String>,
     },
@@ -41,15 +43,16 @@ pub enum Verb {
         /// Take this shard, even if it was taken before.
         #[arg(long, value_name = "N")]
         shard: Option<u16>,
-        /// Most tasks to return.
+        /// Maximum number of tasks to return.
         #[arg(long, value_name = "N")]
         limit: Option<u32>,
-        /// Continue where the previous answer ended: its `next`.
+        /// Continue from the `next` cursor of the previous response.
         #[arg(long, requires = "shard")]
         cursor: Option<String>,
     },
     /// Shows which shard of a set a task belongs to.
-    Hit {
+    #[command(alias = "hit")]
+    Locate {
         /// Name of the set.
         name: String,
         /// Application of the task.
@@ -59,82 +62,89 @@ pub enum Verb {
     },
 }
 
-/// How much longer than another request a fill may take.
-const FILL: Span = Span::seconds(30);
+/// Extra request timeout for a fill.
+const FILL_TIMEOUT: Span = Span::seconds(30);
 
-/// Does what a `shards` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let set = |name: &str| path(["shards", name]);
+/// Runs a `shards` subcommand.
+pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let set_path = |name: &str| api_path(["shards", name]);
     match args.verb {
-        Verb::List => {
-            let answer = server.get("/v1/shards").await?;
-            answer.show(|all| sets(all["sets"].as_array().map_or(&[], Vec::as_slice)));
+        ShardsCommand::List => {
+            let response = server.get("/v1/shards").await?;
+            response.print(|all| sets(all["sets"].as_array().map_or(&[], Vec::as_slice)));
         }
-        Verb::Make { name, total } => {
-            let request = server.request(Method::PUT, set(&name));
-            let answer = request.json(&json!({ "total": total })).await?;
-            answer.show(|set| sets(std::slice::from_ref(set)));
+        ShardsCommand::Create { name, total } => {
+            let request = server.request(Method::PUT, set_path(&name));
+            let response = request.json(&json!({ "total": total })).await?;
+            response.print(|set| sets(std::slice::from_ref(set)));
         }
-        Verb::Remove { name } => {
-            let answer = server.request(Method::DELETE, set(&name)).await?;
-            answer.show(|set| line(&format!("{} is removed", text(set, "name"))));
+        ShardsCommand::Delete { name } => {
+            let response = server.request(Method::DELETE, set_path(&name)).await?;
+            response.print(|set| print_line(&format!("deleted {}", field_text(set, "name"))));
         }
-        Verb::Fill { name, window } => {
+        ShardsCommand::Fill { name, window } => {
             let body = window.map_or(json!({}), |window| json!({ "window": window }));
-            let request = server.post(path(["shards", &name, "fill"])).json(&body);
-            let answer = request.wait(FILL).await?;
-            answer.show(|set| sets(std::slice::from_ref(set)));
+            let request = server.post(api_path(["shards", &name, "fill"])).json(&body);
+            let response = request.extend_timeout(FILL_TIMEOUT).await?;
+            response.print(|set| sets(std::slice::from_ref(set)));
         }
-        Verb::Pop {
+        ShardsCommand::Pop {
             name,
             shard,
             limit,
             cursor,
         } => {
             let request = server
-                .post(path(["shards", &name, "pop"]))
-                .with("shard", shard)
-                .with("limit", limit)
-                .with("cursor", cursor);
-            request.await?.show(popped);
+                .post(api_path(["shards", &name, "pop"]))
+                .query("shard", shard)
+                .query("limit", limit)
+                .query("cursor", cursor);
+            request.await?.print(popped);
         }
-        Verb::Hit { name, app, id } => {
-            let request = server.get(set(&name));
-            let answer = request.with("app", Some(app)).with("id", Some(id)).await?;
-            answer.show(|set| line(&place(set)));
+        ShardsCommand::Locate { name, app, id } => {
+            let request = server.get(set_path(&name));
+            let response = request
+                .query("app", Some(app))
+                .query("id", Some(id))
+                .await?;
+            response.print(|set| print_line(&describe_shard(set)));
         }
     }
     Ok(())
 }
 
-fn place(set: &Value) -> String {
-    format!("shard {} of {}", text(set, "shard"), text(set, "total"))
+fn describe_shard(set: &Value) -> String {
+    format!(
+        "shard {} of {}",
+        field_text(set, "shard"),
+        field_text(set, "total")
+    )
 }
 
 fn sets(sets: &[Value]) {
     let row = |set: &Value| {
         let fill = &set["fill"];
         vec![
-            text(set, "name"),
-            text(set, "total"),
-            text(fill, "next"),
-            text(fill, "total"),
-            text(fill, "until"),
+            field_text(set, "name"),
+            field_text(set, "total"),
+            field_text(fill, "next"),
+            field_text(fill, "total"),
+            field_text(fill, "until"),
         ]
     };
     let header = ["name", "shards", "taken", "of", "due until"];
-    table(&header, sets.iter().map(row));
+    print_table(&header, sets.iter().map(row));
 }
 
 fn popped(popped: &Value) {
     match popped["shard"].is_null() {
-        true => line("all shards of the last fill are taken"),
-        false => line(&place(popped)),
+        true => print_line("all shards of the last fill have been taken"),
+        false => print_line(&describe_shard(popped)),
     }
-    rows(&popped["tasks"], &["app", "id", "stage", "due_at"]);
+    print_rows(&popped["tasks"], &["app", "id", "stage", "due_at"]);
     if let Some(next) = popped["next"].as_str() {
-        let shard = text(popped, "shard");
-        line(&format!("there are more: --shard {shard} --cursor {next}"));
+        let shard = field_text(popped, "shard");
+        print_line(&format!("next page: --shard {shard} --cursor {next}"));
     }
 }

@@ -1,23 +1,24 @@
-//! `sign` and `verify`: signed calls by hand, for whoever writes a receiver.
+//! `horolog sign` and `horolog verify`: sign and verify webhook requests manually, for testing
+//! receivers.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use std::path::PathBuf;
 
-use super::WrongUsage;
-use super::input::read;
-use super::output::{data, line};
+use super::UsageError;
+use super::input::read_input;
+use super::output::{print_data, print_line};
 use crate::executor::signing::Secret;
 use crate::model::{Clock as _, Span, Time};
 use crate::node::SystemClock;
 
-/// What the libraries of Standard Webhooks accept between the clocks of sender and receiver.
-const TOLERANCE: Span = Span::minutes(5);
+/// Clock difference between sender and receiver that Standard Webhooks libraries accept.
+const TIMESTAMP_TOLERANCE: Span = Span::minutes(5);
 
-/// A secret that sender and receiver share.
+/// The signing secret shared by sender and receiver.
 #[derive(Debug, Args)]
-struct Shared {
-    /// Secret of the key: `whsec_…`.
+struct SecretArgs {
+    /// Signing secret: `whsec_…`.
     #[arg(
         long,
         value_name = "SECRET",
@@ -30,117 +31,122 @@ struct Shared {
     secret_file: Option<PathBuf>,
 }
 
-impl Shared {
+impl SecretArgs {
     fn read(&self) -> Result<Secret> {
         let text = match (&self.secret, &self.secret_file) {
-            (_, Some(file)) => String::from_utf8(read(file)?)?,
+            (_, Some(file)) => String::from_utf8(read_input(file)?)?,
             (Some(text), None) => text.clone(),
             (None, None) => {
-                let missing = "give the secret: --secret-file, --secret or WEBHOOK_SECRET";
-                return Err(WrongUsage(missing.into()).into());
+                let missing = "no secret given: use --secret-file, --secret or WEBHOOK_SECRET";
+                return Err(UsageError(missing.into()).into());
             }
         };
-        Ok(Secret::parse(&text).map_err(WrongUsage)?)
+        Ok(Secret::parse(&text).map_err(UsageError)?)
     }
 }
 
-/// What to sign.
+/// The request to sign.
 #[derive(Debug, Args)]
 pub struct SignArgs {
     #[command(flatten)]
-    shared: Shared,
+    shared: SecretArgs,
     /// Value of `webhook-id`.
     #[arg(long, default_value = "task_by_hand")]
     id: String,
-    /// Time of the call; now by default. An old one shows whether the receiver refuses it.
+    /// Timestamp of the request. Default: now. Use an old one to test that the receiver rejects it.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     at: Option<Time>,
-    /// Body of the request; `-` for standard input. Without one, an empty body is signed.
+    /// File with the request body; `-` for standard input. Default: an empty body.
     body: Option<PathBuf>,
 }
 
-/// A request that has come, and the secret.
+/// The received request to verify, and the secret.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
     #[command(flatten)]
-    shared: Shared,
-    /// File with the headers of the request, a line each; others than `webhook-…` are ignored.
+    shared: SecretArgs,
+    /// File with the request headers, one per line. Only `webhook-…` headers are used.
     #[arg(long, value_name = "FILE")]
     headers: PathBuf,
-    /// Accept any time, for a request that was recorded.
+    /// Skip the timestamp check, to verify a recorded request.
     #[arg(long)]
     any_time: bool,
-    /// Body of the request, as it came; `-` for standard input. Without one, it had none.
+    /// File with the exact request body; `-` for standard input. Default: an empty body.
     body: Option<PathBuf>,
 }
 
 /// Prints the headers of a signed request.
 ///
 /// # Errors
-/// Secret or body cannot be read.
+/// Fails if the secret or the body cannot be read.
 pub fn sign(args: &SignArgs) -> Result<()> {
-    let (secret, body) = (args.shared.read()?, bytes(args.body.as_ref())?);
+    let (secret, body) = (args.shared.read()?, read_body(args.body.as_ref())?);
     if args.id.contains('.') {
-        return Err(WrongUsage("--id: a dot separates what is signed".into()).into());
+        return Err(UsageError(
+            "--id must not contain a dot, which separates the signed fields".into(),
+        )
+        .into());
     }
     let Time(at) = args.at.unwrap_or_else(|| SystemClock::default().wall());
     let timestamp = (at / 1_000).to_string();
     let signature = secret.sign(&args.id, &timestamp, &body);
-    data(&format!("webhook-id: {}", args.id));
-    data(&format!("webhook-timestamp: {timestamp}"));
-    data(&format!("webhook-signature: {signature}"));
+    print_data(&format!("webhook-id: {}", args.id));
+    print_data(&format!("webhook-timestamp: {timestamp}"));
+    print_data(&format!("webhook-signature: {signature}"));
     Ok(())
 }
 
-/// Says whether a request is signed as a receiver wants it, or what is wrong.
+/// Verifies a request's signature and timestamp as a receiver would.
 ///
 /// # Errors
-/// It is not, or something cannot be read.
+/// Fails if verification fails or an input cannot be read.
 pub fn verify(args: &VerifyArgs) -> Result<()> {
-    let (secret, body) = (args.shared.read()?, bytes(args.body.as_ref())?);
-    let text = read(&args.headers)?;
+    let (secret, body) = (args.shared.read()?, read_body(args.body.as_ref())?);
+    let text = read_input(&args.headers)?;
     let text = String::from_utf8_lossy(&text);
     let header = |name: &str| {
         let lines = text.lines().filter_map(|line| line.split_once(':'));
-        let mut named = lines.filter(|(own, _)| own.trim().eq_ignore_ascii_case(name));
+        let mut named = lines.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name));
         let found = named.next().map(|(_, value)| value.trim());
-        found.ok_or_else(|| anyhow!("there is no header {name}: is the application without keys?"))
+        found.ok_or_else(|| {
+            anyhow!("missing header {name}: does the application have a signing key?")
+        })
     };
     let (id, timestamp) = (header("webhook-id")?, header("webhook-timestamp")?);
     let signatures = header("webhook-signature")?;
-    let fits = |body: &[u8]| secret.has_signed(signatures, id, timestamp, body);
-    if !fits(&body) {
-        let cut = body.strip_suffix(b"\n").unwrap_or(&body);
-        let cut = cut.strip_suffix(b"\r").unwrap_or(cut);
-        if fits(cut) {
-            bail!("the signature is that of the body without the line break at its end");
+    let is_signed = |body: &[u8]| secret.verify(signatures, id, timestamp, body);
+    if !is_signed(&body) {
+        let trimmed = body.strip_suffix(b"\n").unwrap_or(&body);
+        let trimmed = trimmed.strip_suffix(b"\r").unwrap_or(trimmed);
+        if is_signed(trimmed) {
+            bail!("the signature matches the body only without its trailing line break");
         }
         bail!(
-            "none of the signatures is by key {}: the secret is another one, or the body is not byte \
-             for byte as it came",
-            secret.name()
+            "no signature matches key {}: either the secret is wrong, or the body is not byte \
+             for byte as received",
+            secret.fingerprint()
         );
     }
     let sent = timestamp.parse::<u64>();
     let sent = Time(
-        sent.context("webhook-timestamp is no number")?
+        sent.context("webhook-timestamp is not a number")?
             .saturating_mul(1_000),
     );
     let now = SystemClock::default().wall();
-    let off = now.since(sent).max(sent.since(now));
-    if off > TOLERANCE && !args.any_time {
+    let skew = now.since(sent).max(sent.since(now));
+    if skew > TIMESTAMP_TOLERANCE && !args.any_time {
         bail!(
-            "signed by key {}, but at {sent}, and receivers accept {TOLERANCE} around their own time; \
-             for a recorded request, give --any-time",
-            secret.name()
+            "signed by key {}, but at {sent}, and receivers only accept timestamps within \
+             {TIMESTAMP_TOLERANCE} of their clock; use --any-time for a recorded request",
+            secret.fingerprint()
         );
     }
-    line(&format!("signed by key {} at {sent}", secret.name()));
+    print_line(&format!("signed by key {} at {sent}", secret.fingerprint()));
     Ok(())
 }
 
-fn bytes(file: Option<&PathBuf>) -> Result<Vec<u8>> {
-    // Not by `input::read`, which takes a byte order mark off.
+fn read_body(file: Option<&PathBuf>) -> Result<Vec<u8>> {
+    // Avoid `input::read_input`: it strips a byte order mark, which would change the signed bytes.
     let name = |file: &PathBuf| format!("cannot read {}", file.display());
     match file {
         None => Ok(Vec::new()),

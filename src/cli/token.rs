@@ -1,64 +1,67 @@
-//! `token …`: makes, lists and removes tokens of the cluster.
+//! `horolog token`: creates, lists and revokes API tokens.
 
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
 use serde_json::json;
 
-use super::client::{Asked, Server, path};
-use super::output::{line, rows, text};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{field_text, print_line, print_rows};
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Makes a token and prints it. It cannot be shown again.
-    Make {
-        /// Name; the log shows `token:NAME` for whatever is changed with it.
+pub enum TokenCommand {
+    /// Creates a token and prints it. The token is shown only once.
+    #[command(alias = "make")]
+    Create {
+        /// Token name. Changes made with the token are logged as `token:NAME`.
         name: String,
-        /// What it is for.
+        /// Role of the token.
         #[arg(long, value_enum)]
-        role: Role,
-        /// Applications whose tasks and schedules it may change; several with commas. Omit it for an
-        /// unrestricted token.
+        role: RoleArg,
+        /// Applications whose tasks and schedules the token may change, comma-separated. Default:
+        /// all.
         #[arg(long, value_name = "APP", value_delimiter = ',')]
         apps: Vec<String>,
     },
     /// Lists the tokens.
     List,
-    /// Removes a token: whoever has it is refused from now on.
-    Remove {
-        /// Name.
+    /// Revokes a token. Requests that use it are rejected from now on.
+    #[command(alias = "revoke")]
+    #[command(alias = "remove")]
+    Delete {
+        /// Token name.
         name: String,
     },
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Role {
-    /// Reads everything.
+pub enum RoleArg {
+    /// Viewer: can read everything.
     Read,
-    /// Also submits and changes tasks and schedules.
+    /// Editor: can also submit and change tasks and schedules.
     Manage,
-    /// Everything.
+    /// Admin: full access.
     Operate,
 }
 
-/// Does what a `token` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
+/// Runs a `token` subcommand.
+pub async fn run(args: RemoteCommand<TokenCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
     match args.verb {
-        Verb::Make { name, role, apps } => {
+        TokenCommand::Create { name, role, apps } => {
             let role = format!("{role:?}").to_lowercase();
-            let asked = json!({ "name": name, "role": role, "apps": apps });
-            let made = server.post("/v1/tokens").json(&asked).await?;
-            made.show(|made| line(&text(made, "token")));
+            let body = json!({ "name": name, "role": role, "apps": apps });
+            let created = server.post("/v1/tokens").json(&body).await?;
+            created.print(|created| print_line(&field_text(created, "token")));
         }
-        Verb::List => {
-            let answer = server.get("/v1/tokens").await?;
-            let members = ["name", "role", "apps", "made", "by"];
-            answer.show(|answer| rows(&answer["tokens"], &members));
+        TokenCommand::List => {
+            let response = server.get("/v1/tokens").await?;
+            let columns = ["name", "role", "apps", "made", "by"];
+            response.print(|response| print_rows(&response["tokens"], &columns));
         }
-        Verb::Remove { name } => {
-            let removed = server.request(http::Method::DELETE, path(["tokens", &name]));
-            removed.await?.show(|token| {
-                line(&format!("{} is removed", text(token, "name")));
+        TokenCommand::Delete { name } => {
+            let request = server.request(http::Method::DELETE, api_path(["tokens", &name]));
+            request.await?.print(|token| {
+                print_line(&format!("revoked {}", field_text(token, "name")));
             });
         }
     }

@@ -1,25 +1,26 @@
-//! The console: pages under `/ui` for people, in the binary, with nothing from outside.
+//! The web console: server-rendered pages under `/ui`, with all assets embedded in the binary.
 //!
-//! Each page asks the API of this node as any client does, with the credential of whoever looks at it. So
-//! a page shows nothing, and its buttons do nothing, that the API does not allow; and what the API says of
-//! bad input is what people read.
+//! Each page calls this node's API like any other client, using the visitor's credential. A page
+//! therefore cannot show or do anything that the API would not allow, and validation errors come
+//! from the API.
 //!
 //! ```text
-//! ask     whoever looks, and how the API is asked for them
-//! look    the frame of all pages, and what stands on them: tables, instants, buttons
-//! draw    graphics
-//! act     what buttons do             sign    signing in and out
-//! pages   one file each
+//! api_client  the visitor, and API requests on their behalf
+//! layout      the page frame and shared components: tables, times, buttons
+//! charts      SVG and HTML charts
+//! actions     form submissions from buttons
+//! session     sign-in and sign-out
+//! pages       one file per page
 //! ```
 //!
-//! An open page asks again whether it has changed, and less often the longer its answer takes.
+//! An open page polls for changes, and polls less often the longer the page takes to render.
 
-mod act;
-mod ask;
-mod draw;
-mod look;
+mod actions;
+mod api_client;
+mod charts;
+mod layout;
 mod pages;
-mod sign;
+mod session;
 
 use axum::Router;
 use axum::http::{HeaderValue, header};
@@ -28,21 +29,22 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use std::sync::Arc;
 
-use self::ask::Site;
+use self::api_client::ConsoleState;
 use self::pages::{
-    bridges, calendars, cluster, dead, events, overview, preview, queues, schedule, schedules,
-    targets, task, tasks, tokens,
+    bridges, calendars, cluster, cron_preview, dead_letters, events, overview, queues, schedule,
+    schedules, targets, task, tasks, tokens,
 };
 use crate::model::Clock;
 
-/// Nothing from elsewhere, no page around these, no form that leads away.
-const POLICY: &str =
-    "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
+/// Content Security Policy: same-origin resources and forms only, and no framing.
+const CSP: &str = "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
 
-/// The API with the pages beside it. `names`: by which browsers may call this node, besides the one that
-/// they send; `https`: its port speaks nothing else.
-pub fn beside(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, https: bool) -> Router {
-    let site = Arc::new(Site {
+/// Adds the console's routes to the API router.
+///
+/// `names` are the host names that browsers may use for this node, in addition to the request's
+/// `Host`. `https` is true if the port serves only HTTPS.
+pub fn with_console(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, https: bool) -> Router {
+    let site = Arc::new(ConsoleState {
         api: api.clone(),
         clock,
         names,
@@ -52,9 +54,9 @@ pub fn beside(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, https: boo
         .route("/ui", get(overview::show))
         .route("/ui/tasks", get(tasks::show))
         .route("/ui/tasks/{app}/{id}", get(task::show))
-        .route("/ui/dead", get(dead::show))
+        .route("/ui/dead", get(dead_letters::show))
         .route("/ui/schedules", get(schedules::show))
-        .route("/ui/schedules/preview", get(preview::show))
+        .route("/ui/schedules/preview", get(cron_preview::show))
         .route("/ui/schedules/{id}", get(schedule::show))
         .route("/ui/calendars", get(calendars::show))
         .route("/ui/targets", get(targets::show))
@@ -64,28 +66,31 @@ pub fn beside(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, https: boo
         .route("/ui/tokens", get(tokens::show))
         .route("/ui/events", get(events::show))
         .route("/ui/events/stream", get(events::stream))
-        .route("/ui/sign-in", get(sign::sign_in_page).post(sign::sign_in))
-        .route("/ui/sign-out", post(sign::sign_out))
-        .route("/ui/sure", post(act::sure))
-        .route("/ui/do", post(act::carry_out))
-        .route("/ui/assets/{version}/{file}", get(look::asset))
-        .layer(map_response(guard))
+        .route(
+            "/ui/sign-in",
+            get(session::sign_in_page).post(session::sign_in),
+        )
+        .route("/ui/sign-out", post(session::sign_out))
+        .route("/ui/sure", post(actions::confirm))
+        .route("/ui/do", post(actions::execute))
+        .route("/ui/assets/{version}/{file}", get(layout::asset))
+        .layer(map_response(add_security_headers))
         .with_state(site);
     api.merge(pages)
 }
 
-async fn guard(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CSP),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         // With `no-referrer` forms would be sent with `Origin: null`.
         (header::REFERRER_POLICY, "same-origin"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    // What a page shows may be gone the next moment, and is for this visitor only.
-    let kept = HeaderValue::from_static("no-store");
-    headers.entry(header::CACHE_CONTROL).or_insert(kept);
+    // Pages change constantly and are specific to the visitor, so they must not be cached.
+    let no_store = HeaderValue::from_static("no-store");
+    headers.entry(header::CACHE_CONTROL).or_insert(no_store);
     response
 }

@@ -1,41 +1,41 @@
-//! One outcome of an attempt that every live node has carried out.
+//! Merges the per-node results of a broadcast attempt into one outcome event.
 
 use std::sync::Arc;
 
-use super::Id;
-use super::verdict::cut;
+use super::AttemptId;
+use super::classify_response::truncate;
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX};
 use crate::model::{Accepted, AttemptEnd, Done, Event, Failed, NodeId, Span, Time, Verdict};
 
-/// What came of it on one node.
-pub(super) enum Part {
+/// The result of a broadcast attempt on one node.
+pub(super) enum BroadcastPart {
     Ended(Event),
-    /// Nobody knows whether it began there, or it could not begin in time.
+    /// The attempt was lost on that node and may have started, or it could not start in time.
     Failed(String),
 }
 
-/// How it went on one node.
-struct Ended {
+/// A `BroadcastPart` in a uniform shape for merging.
+struct NodeOutcome {
     node: NodeId,
     end: AttemptEnd,
-    /// Why it failed.
+    /// `None` if the attempt succeeded on this node.
     verdict: Option<Verdict>,
     accepted: bool,
 }
 
-fn ended(node: NodeId, part: Part) -> Ended {
-    let failed = |why: &str| AttemptEnd {
-        error: Some(why.into()),
+fn node_outcome(node: NodeId, part: BroadcastPart) -> NodeOutcome {
+    let failed = |reason: &str| AttemptEnd {
+        error: Some(reason.into()),
         ..AttemptEnd::default()
     };
     let (end, verdict, accepted) = match part {
-        Part::Ended(Event::Done(e)) => (e.end, None, false),
-        Part::Ended(Event::Accepted(e)) => (e.end, None, true),
-        Part::Ended(Event::Failed(e)) => (e.end, Some(e.verdict), false),
-        Part::Ended(_) => (failed("it answered something else"), Some(RETRY), false),
-        Part::Failed(why) => (failed(&why), Some(RETRY), false),
+        BroadcastPart::Ended(Event::Done(e)) => (e.end, None, false),
+        BroadcastPart::Ended(Event::Accepted(e)) => (e.end, None, true),
+        BroadcastPart::Ended(Event::Failed(e)) => (e.end, Some(e.verdict), false),
+        BroadcastPart::Ended(_) => (failed("it answered something else"), Some(RETRY), false),
+        BroadcastPart::Failed(reason) => (failed(&reason), Some(RETRY), false),
     };
-    Ended {
+    NodeOutcome {
         node,
         end,
         verdict,
@@ -47,33 +47,41 @@ const RETRY: Verdict = Verdict::Retry {
     not_before: Span::ZERO,
 };
 
-/// Failed if one has failed: for good if all those have failed for good, else to be tried again no
-/// sooner than any of them asked for. Else accepted if one has accepted, else done.
-pub(super) fn together(
-    (seq, fence): Id,
+/// Merges the parts into one event.
+///
+/// If any part failed, the attempt fails: permanently if every failure is permanent, otherwise with
+/// the longest requested retry delay. If none failed, it is accepted if any part was accepted, and
+/// done otherwise.
+pub(super) fn merge_outcomes(
+    (seq, fence): AttemptId,
     node: NodeId,
-    parts: Vec<(NodeId, Part)>,
+    parts: Vec<(NodeId, BroadcastPart)>,
     (started, now): (Time, Time),
 ) -> Event {
-    let parts: Vec<Ended> = parts
+    let parts: Vec<NodeOutcome> = parts
         .into_iter()
-        .map(|(node, part)| ended(node, part))
+        .map(|(node, part)| node_outcome(node, part))
         .collect();
-    let verdict = parts.iter().filter_map(|part| part.verdict).reduce(worse);
-    let odd = parts.iter().find(|part| part.verdict.is_some());
-    let shown = odd.or(parts.first());
+    let verdict = parts
+        .iter()
+        .filter_map(|part| part.verdict)
+        .reduce(merge_verdicts);
+    let first_failure = parts.iter().find(|part| part.verdict.is_some());
+    let representative = first_failure.or(parts.first());
     let end = AttemptEnd {
         started,
         ended: now.max(started),
-        status: shown.map_or(0, |part| part.end.status),
+        status: representative.map_or(0, |part| part.end.status),
         queued: parts
             .iter()
             .map(|part| part.end.queued)
             .max()
             .unwrap_or_default(),
-        error: verdict.map(|_| errors(&parts)),
-        waited_for: shown.map(|part| part.end.waited_for).unwrap_or_default(),
-        answer: Some(answers(&parts)),
+        error: verdict.map(|_| join_errors(&parts)),
+        waited_for: representative
+            .map(|part| part.end.waited_for)
+            .unwrap_or_default(),
+        answer: Some(join_statuses(&parts)),
     };
     match verdict {
         Some(verdict) => Failed {
@@ -101,7 +109,7 @@ pub(super) fn together(
     }
 }
 
-fn worse(one: Verdict, other: Verdict) -> Verdict {
+fn merge_verdicts(one: Verdict, other: Verdict) -> Verdict {
     match (one, other) {
         (Verdict::Retry { not_before: a }, Verdict::Retry { not_before: b }) => Verdict::Retry {
             not_before: a.max(b),
@@ -113,21 +121,21 @@ fn worse(one: Verdict, other: Verdict) -> Verdict {
     }
 }
 
-fn errors(parts: &[Ended]) -> Arc<str> {
+fn join_errors(parts: &[NodeOutcome]) -> Arc<str> {
     let failed = parts.iter().filter(|part| part.verdict.is_some());
-    let each = failed.map(|part| {
-        let why = part.end.error.as_deref().unwrap_or("failed");
-        format!("node {}: {why}", part.node)
+    let lines = failed.map(|part| {
+        let reason = part.end.error.as_deref().unwrap_or("failed");
+        format!("node {}: {reason}", part.node)
     });
-    cut(&each.collect::<Vec<_>>().join("; "), ERROR_BYTES_MAX)
+    truncate(&lines.collect::<Vec<_>>().join("; "), ERROR_BYTES_MAX)
 }
 
-fn answers(parts: &[Ended]) -> Arc<str> {
-    let each = parts.iter().map(|part| match part.end.status {
+fn join_statuses(parts: &[NodeOutcome]) -> Arc<str> {
+    let lines = parts.iter().map(|part| match part.end.status {
         0 => format!("node {}: no answer", part.node),
         status => format!("node {}: HTTP {status}", part.node),
     });
-    cut(&each.collect::<Vec<_>>().join("; "), ANSWER_KEPT_BYTES)
+    truncate(&lines.collect::<Vec<_>>().join("; "), ANSWER_KEPT_BYTES)
 }
 
 #[cfg(test)]
@@ -143,7 +151,7 @@ mod tests {
         }
     }
 
-    fn done(node: NodeId) -> (NodeId, Part) {
+    fn done(node: NodeId) -> (NodeId, BroadcastPart) {
         let (seq, fence, end) = (Seq(1), Fence::default(), end(200, None));
         let done = Done {
             seq,
@@ -151,10 +159,10 @@ mod tests {
             node,
             end,
         };
-        (node, Part::Ended(done.into()))
+        (node, BroadcastPart::Ended(done.into()))
     }
 
-    fn failed(node: NodeId, verdict: Verdict) -> (NodeId, Part) {
+    fn failed(node: NodeId, verdict: Verdict) -> (NodeId, BroadcastPart) {
         let failed = Failed {
             seq: Seq(1),
             fence: Fence::default(),
@@ -162,16 +170,16 @@ mod tests {
             verdict,
             end: end(500, Some("HTTP 500")),
         };
-        (node, Part::Ended(failed.into()))
+        (node, BroadcastPart::Ended(failed.into()))
     }
 
-    fn all(parts: Vec<(NodeId, Part)>) -> Event {
-        together((Seq(1), Fence::default()), 1, parts, (Time(5), Time(9)))
+    fn merge(parts: Vec<(NodeId, BroadcastPart)>) -> Event {
+        merge_outcomes((Seq(1), Fence::default()), 1, parts, (Time(5), Time(9)))
     }
 
     #[test]
-    fn done_when_all_are_and_failed_when_one_is() {
-        let Event::Done(e) = all(vec![done(1), done(2)]) else {
+    fn succeeds_only_if_every_node_succeeds() {
+        let Event::Done(e) = merge(vec![done(1), done(2)]) else {
             panic!("all were done")
         };
         assert_eq!(
@@ -186,19 +194,20 @@ mod tests {
         let later = Verdict::Retry {
             not_before: Span(7),
         };
-        let lost = (3, Part::Failed("it has fallen silent".into()));
-        let Event::Failed(e) = all(vec![done(1), failed(2, later), lost]) else {
+        let lost = (3, BroadcastPart::Failed("it has fallen silent".into()));
+        let Event::Failed(e) = merge(vec![done(1), failed(2, later), lost]) else {
             panic!("two have failed")
         };
         assert_eq!((e.verdict, e.end.status), (later, 500));
-        let said = e.end.error.unwrap();
-        assert_eq!(&*said, "node 2: HTTP 500; node 3: it has fallen silent");
+        let error = e.end.error.unwrap();
+        assert_eq!(&*error, "node 2: HTTP 500; node 3: it has fallen silent");
     }
 
     #[test]
-    fn it_is_given_up_only_when_nobody_would_try_again() {
+    fn final_only_if_every_failure_is_final() {
         for (other, verdict) in [(Verdict::Final, Verdict::Final), (RETRY, RETRY)] {
-            let Event::Failed(e) = all(vec![failed(1, Verdict::Final), done(2), failed(3, other)])
+            let Event::Failed(e) =
+                merge(vec![failed(1, Verdict::Final), done(2), failed(3, other)])
             else {
                 panic!("two have failed")
             };

@@ -1,66 +1,71 @@
-//! The one lock: holding, queues, permits, lease, withdrawals, and the test-and-set between them.
+//! The executor's state under its single lock: timer heap, queues, permits, dispatch lease and
+//! withdrawals, and the test-and-set that starts an attempt.
 //!
-//! Nothing here does I/O, reads a clock or calls out, so that the lock is short and every rule
-//! can be tested by itself.
+//! This module does no I/O, reads no clock and calls nothing outside, so the lock is held briefly
+//! and each rule can be tested in isolation.
 
 mod attempts;
-mod away;
 mod placement;
-mod released;
+mod released_shards;
+mod remote_load;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-use super::Id;
-use super::flows::{Bounds, Feedback, FlowKey, Flows, Grant, Reference};
+use super::AttemptId;
+use super::flow_control::{AttemptRef, DeliveryPermit, FlowKey, FlowLimits, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
-use crate::state::{Open, Release};
-use attempts::{Attempts, Place};
-use away::Away;
-use released::Released;
+use crate::state::{OpenAttempt, ShardRelease};
+use attempts::{AttemptPhase, AttemptTable};
+use released_shards::ReleasedShards;
+use remote_load::OutboundAttempts;
 
-pub(super) use placement::Choice;
+pub(super) use placement::NodeChoice;
 
-/// How often it is looked after what nobody asks for.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval of the periodic check for spilled attempts and for attempts that expired behind an open
+/// circuit breaker.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What [`Core::begin`] decided.
+/// The result of [`Core::try_start`], the test-and-set that starts an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Begin {
-    /// It has begun, now and once.
-    Go,
-    /// Closed, withdrawn or released meanwhile.
+pub(super) enum StartDecision {
+    /// The attempt has started. Returned at most once per start.
+    Started,
+    /// The attempt was closed or withdrawn, or its shard was released.
     Dropped,
-    /// Not now: it waits again.
-    Waits,
+    /// The attempt cannot start yet and was put back.
+    Deferred,
 }
 
-/// All that the executor knows.
+/// All mutable executor state, guarded by one mutex.
 pub(super) struct Core {
     node: NodeId,
     lease: Duration,
     held_max: usize,
     heap: BinaryHeap<Reverse<(Time, Seq, Fence)>>,
-    /// The first place in (at, seq) order that may be open and is not in memory.
-    missing: Option<(Time, Seq)>,
-    /// From where on what was missing is being read.
-    reading: Option<(Time, Seq)>,
-    pub attempts: Attempts,
-    pub targets: Flows,
-    pub away: Away,
-    contact: Option<Duration>,
-    released: Released,
-    /// What is older belongs to an earlier run of this node.
-    since: Option<Epoch>,
+    /// The first position in (at, seq) order that may have an open attempt that is not in memory.
+    first_missing: Option<(Time, Seq)>,
+    /// The start position of the reload in progress.
+    reloading_from: Option<(Time, Seq)>,
+    pub attempts: AttemptTable,
+    pub flows: Flows,
+    pub outbound: OutboundAttempts,
+    /// The last contact with a leader that had a quorum, on the monotonic clock. The dispatch lease
+    /// runs from this time.
+    last_contact: Option<Duration>,
+    released: ReleasedShards,
+    /// The epoch of the first shard assignment since boot. Attempts from older epochs belong to an
+    /// earlier boot of this node.
+    first_epoch: Option<Epoch>,
     pub stopping: bool,
-    /// Asks the holding thread to hand out permits.
-    pub kicked: bool,
-    /// When it was last looked after what nobody else asks for.
-    looked: Duration,
-    /// It has to be looked what waits at open breakers in vain.
-    finds_overdue: bool,
+    /// Asks the timer loop to grant permits.
+    pub dispatch_requested: bool,
+    /// When the periodic check last ran, on the monotonic clock.
+    last_housekeeping: Duration,
+    /// Whether to scan the queues behind open circuit breakers for expired attempts.
+    scan_overdue: bool,
 }
 
 impl Core {
@@ -71,29 +76,29 @@ impl Core {
             lease: settings.lease,
             held_max,
             heap: BinaryHeap::new(),
-            missing: None,
-            reading: None,
-            attempts: Attempts::default(),
-            targets: Flows::new(Bounds {
+            first_missing: None,
+            reloading_from: None,
+            attempts: AttemptTable::default(),
+            flows: Flows::new(FlowLimits {
                 per_target: settings.per_target,
                 total: settings.total,
                 bytes: settings.bytes,
                 queued: held_max,
                 breaker: settings.breaker,
             }),
-            away: Away::default(),
-            contact: None,
-            released: Released::default(),
-            since: None,
+            outbound: OutboundAttempts::default(),
+            last_contact: None,
+            released: ReleasedShards::default(),
+            first_epoch: None,
             stopping: false,
-            kicked: false,
-            looked: Duration::ZERO,
-            finds_overdue: false,
+            dispatch_requested: false,
+            last_housekeeping: Duration::ZERO,
+            scan_overdue: false,
         }
     }
 
-    /// Takes one change of the fold.
-    pub fn change(&mut self, change: &Change, wall: Time) {
+    /// Applies one change reported by the state machine.
+    pub fn apply_change(&mut self, change: &Change, wall: Time) {
         match *change {
             Change::Triggered {
                 seq,
@@ -101,59 +106,63 @@ impl Core {
                 at,
                 owner,
                 hash,
-            } if owner == self.node => self.hold(Open {
+            } if owner == self.node => self.hold(OpenAttempt {
                 at,
                 seq,
                 fence,
                 hash,
             }),
             Change::Assigned { node, epoch, .. } if node == self.node => {
-                self.since.get_or_insert(epoch);
+                self.first_epoch.get_or_insert(epoch);
             }
             Change::Closed { seq, fence } => self.attempts.close((seq, fence)),
             Change::Paused { .. } if bugs::on(Bug::PausedAppCalled) => {}
             Change::Paused { ref apps } => {
-                let (dropped, again) = self.targets.set_paused(apps, wall);
+                let (dropped, reload_from) = self.flows.set_paused(apps, wall);
                 dropped.iter().for_each(|one| self.attempts.remove(one.id));
-                again.into_iter().for_each(|place| self.miss(place));
-                self.kicked = true;
+                reload_from
+                    .into_iter()
+                    .for_each(|position| self.mark_missing(position));
+                self.dispatch_requested = true;
             }
             _ => {}
         }
     }
 
-    /// Holds an attempt, or notes that it did not fit.
-    pub fn hold(&mut self, open: Open) {
+    /// Adds an attempt to the timer heap, or marks its position for reloading if memory is full.
+    pub fn hold(&mut self, open: OpenAttempt) {
         let (at, id) = (open.at, (open.seq, open.fence));
-        let older = self.since.is_some_and(|since| open.fence.epoch < since);
-        if older || self.released.has(id, open.hash) || self.attempts.get(id).is_some() {
+        let older = self
+            .first_epoch
+            .is_some_and(|since| open.fence.epoch < since);
+        if older || self.released.contains(id, open.hash) || self.attempts.get(id).is_some() {
             return;
         }
         if self.waiting() >= self.held_max {
-            self.miss((at, id.0));
+            self.mark_missing((at, id.0));
             return;
         }
         self.attempts.add(open);
         self.heap.push(Reverse((at, id.0, id.1)));
     }
 
-    /// References in memory that have not begun.
+    /// Returns the number of attempts in memory that have not started.
     pub fn waiting(&self) -> usize {
-        self.heap.len() + self.targets.queued()
+        self.heap.len() + self.flows.queued()
     }
 
-    /// References in the heap.
+    /// Returns the number of entries in the timer heap.
     pub fn held(&self) -> usize {
         self.heap.len()
     }
 
-    /// The earliest instant that is waited for.
+    /// Returns the earliest time in the timer heap.
     pub fn next_at(&self) -> Option<Time> {
         self.heap.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Takes what is due out of the hold, at most `max`.
-    pub fn pop_due(&mut self, now: Time, max: usize) -> Vec<Reference> {
+    /// Removes up to `max` due attempts from the timer heap.
+    pub fn pop_due(&mut self, now: Time, max: usize) -> Vec<AttemptRef> {
         let mut due = Vec::new();
         let early = bugs::on(Bug::EarlyDispatch);
         while due.len() < max && self.next_at().is_some_and(|at| at <= now || early) {
@@ -161,262 +170,294 @@ impl Core {
                 break;
             };
             let id = (seq, fence);
-            let held = self.attempts.get(id).filter(|e| e.place == Place::Held);
-            // Its own instant, also where it was held for longer.
+            let held = self
+                .attempts
+                .get(id)
+                .filter(|e| e.phase == AttemptPhase::Held);
+            // Use the original due time, even if the attempt was held until later.
             let Some(at) = held.map(|entry| entry.at) else {
                 continue;
             };
             if self.admit(id) {
-                self.attempts.put(id, Place::Queued);
-                due.push(Reference {
+                self.attempts.set_phase(id, AttemptPhase::Queued);
+                due.push(AttemptRef {
                     id,
                     at,
-                    released: now,
+                    released_at: now,
                     bytes: 0,
-                    until: None,
-                    given_up: false,
-                    moves: false,
+                    deadline: None,
+                    overdue: false,
+                    offloadable: false,
                 });
             }
         }
         due
     }
 
-    /// Whether a waiting attempt may go on; parks what is withdrawn, drops what was let go.
-    pub fn admit(&mut self, id: Id) -> bool {
+    /// Returns whether a waiting attempt may proceed. Parks it if it is withdrawn, and drops it if
+    /// its shard was released.
+    pub fn admit(&mut self, id: AttemptId) -> bool {
         let entry = self.attempts.get(id);
-        if entry.is_some_and(|entry| self.released.has(id, entry.hash)) {
+        if entry.is_some_and(|entry| self.released.contains(id, entry.hash)) {
             self.attempts.remove(id);
             return false;
         }
         if self.attempts.is_withdrawn(id) {
-            self.attempts.put(id, Place::Parked);
+            self.attempts.set_phase(id, AttemptPhase::Parked);
             return false;
         }
         true
     }
 
-    /// Gives a due attempt a permit, or queues it.
-    pub fn route(
+    /// Grants a due attempt a permit if one is available immediately, and queues it otherwise.
+    pub fn acquire_or_enqueue(
         &mut self,
         key: &FlowKey,
-        reference: Reference,
+        reference: AttemptRef,
         steady: Duration,
-    ) -> Option<Grant> {
-        let queued = self.attempts.get(reference.id).map(|entry| entry.place);
-        if queued != Some(Place::Queued) {
+    ) -> Option<DeliveryPermit> {
+        let queued = self.attempts.get(reference.id).map(|entry| entry.phase);
+        if queued != Some(AttemptPhase::Queued) {
             return None;
         }
         let leased = self.may_start(steady);
-        let grant = leased
-            .then(|| self.targets.reserve(key, reference))
+        let permit = leased
+            .then(|| self.flows.try_acquire(key, reference))
             .flatten();
-        if grant.is_none() && !self.targets.push(key, reference) {
+        if permit.is_none() && !self.flows.push(key, reference) {
             self.attempts.remove(reference.id);
         }
-        self.kicked |= leased && self.targets.is_ready();
-        grant
+        self.dispatch_requested |= leased && self.flows.is_ready();
+        permit
     }
 
-    /// The next attempts in turn, each with a permit, at most `max`.
-    pub fn take(&mut self, max: usize, steady: Duration) -> Vec<(FlowKey, Reference, Grant)> {
+    /// Dequeues up to `max` attempts in round-robin order, each with a permit.
+    pub fn dequeue(
+        &mut self,
+        max: usize,
+        steady: Duration,
+    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
         let mut taken = Vec::new();
         while taken.len() < max && self.may_start(steady) {
-            let Some((key, reference, grant)) = self.targets.take(steady) else {
+            let Some((key, reference, permit)) = self.flows.dequeue(steady) else {
                 break;
             };
-            if let Some(place) = self.targets.unspill(&key) {
-                self.miss(place);
+            if let Some(position) = self.flows.unspill(&key) {
+                self.mark_missing(position);
             }
-            let queued = self.attempts.get(reference.id).map(|entry| entry.place);
-            if queued == Some(Place::Queued) && self.admit(reference.id) {
-                taken.push((key, reference, grant));
+            let queued = self.attempts.get(reference.id).map(|entry| entry.phase);
+            if queued == Some(AttemptPhase::Queued) && self.admit(reference.id) {
+                taken.push((key, reference, permit));
             } else {
                 let now = (Time::default(), steady);
-                self.targets.free(&key, grant, Feedback::NONE, now);
+                self.flows
+                    .release_permit(&key, permit, TargetFeedback::NONE, now);
             }
         }
         taken
     }
 
-    /// Whether permits may be handed out: somebody asked for it, a breaker's time has come, or what
-    /// waits at open ones is to be looked after. Once in a while that is looked at, and whether there
-    /// is room again for what did not fit.
-    pub fn wakes(&mut self, steady: Duration) -> bool {
-        if steady >= self.looked.saturating_add(LOOK_EVERY) {
-            self.looked = steady;
-            self.finds_overdue = self.targets.opens_at().is_some();
-            if let Some(place) = self.targets.unspill_all() {
-                self.miss(place);
+    /// Returns whether the timer loop should grant permits: on request, when a circuit breaker
+    /// becomes half-open, or when the scan for expired attempts is due. Also runs the periodic
+    /// check.
+    pub fn should_dispatch(&mut self, steady: Duration) -> bool {
+        if steady >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
+            self.last_housekeeping = steady;
+            self.scan_overdue = self.flows.next_half_open().is_some();
+            if let Some(position) = self.flows.unspill_all() {
+                self.mark_missing(position);
             }
         }
-        let half_open = self.targets.poll(steady);
-        let overdue = self.finds_overdue && self.may_start(steady);
-        std::mem::take(&mut self.kicked) || half_open || overdue
+        let half_open = self.flows.poll_breakers(steady);
+        let overdue = self.scan_overdue && self.may_start(steady);
+        std::mem::take(&mut self.dispatch_requested) || half_open || overdue
     }
 
-    /// What waited at open breakers beyond its time, each with a permit, at most `max`.
-    pub fn overdue(
+    /// Dequeues up to `max` attempts that expired behind an open circuit breaker, each with a
+    /// permit.
+    pub fn dequeue_overdue(
         &mut self,
         max: usize,
         wall: Time,
         steady: Duration,
-    ) -> Vec<(FlowKey, Reference, Grant)> {
-        if !self.finds_overdue || !self.may_start(steady) {
+    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+        if !self.scan_overdue || !self.may_start(steady) {
             return Vec::new();
         }
-        let overdue = self.targets.overdue(wall, max);
-        self.finds_overdue = overdue.len() == max;
+        let overdue = self.flows.dequeue_overdue(wall, max);
+        self.scan_overdue = overdue.len() == max;
         overdue
     }
 
-    /// The test-and-set. The caller holds a permit, which it keeps only on [`Begin::Go`].
-    pub fn begin(
+    /// The test-and-set that starts an attempt. It must be queued, not withdrawn, in a shard that
+    /// is not released, due, covered by the dispatch lease and not paused.
+    ///
+    /// The caller holds a permit, and keeps it only on [`StartDecision::Started`].
+    pub fn try_start(
         &mut self,
         key: &FlowKey,
-        reference: Reference,
+        reference: AttemptRef,
         wall: Time,
         steady: Duration,
-    ) -> Begin {
+    ) -> StartDecision {
         let id = reference.id;
-        let queued = self.attempts.get(id).map(|entry| entry.place) == Some(Place::Queued);
+        let queued = self.attempts.get(id).map(|entry| entry.phase) == Some(AttemptPhase::Queued);
         if !queued || !self.admit(id) {
-            return Begin::Dropped;
+            return StartDecision::Dropped;
         }
         if wall < reference.at && !bugs::on(Bug::EarlyDispatch) {
             self.hold_until(id, reference.at);
-            return Begin::Waits;
+            return StartDecision::Deferred;
         }
-        if !self.may_start(steady) || self.targets.is_paused(&key.app) {
-            if !self.targets.put_back(key, reference) {
+        if !self.may_start(steady) || self.flows.is_paused(&key.app) {
+            if !self.flows.put_back(key, reference) {
                 self.attempts.remove(id);
             }
-            return Begin::Waits;
+            return StartDecision::Deferred;
         }
-        self.attempts.begin(id, wall, steady);
-        Begin::Go
+        self.attempts.mark_started(id, wall, steady);
+        StartDecision::Started
     }
 
-    /// Why an attempt had to wait until now.
-    pub fn waited_for(&self, key: &FlowKey, reference: Reference) -> Wait {
+    /// Returns why an attempt had to wait.
+    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
         let entry = self.attempts.get(reference.id);
-        match entry.is_some_and(|entry| entry.homeless) {
+        match entry.is_some_and(|entry| entry.waited_for_node) {
             true => Wait::Node,
-            false => self.targets.waited_for(key, reference),
+            false => self.flows.wait_reason(key, reference),
         }
     }
 
-    /// Gives a permit back, and notes where to read again when its queue has room.
-    pub fn free(&mut self, key: &FlowKey, grant: Grant, feedback: Feedback, now: (Time, Duration)) {
-        let place = self.targets.unspill(key);
-        self.targets.free(key, grant, feedback, now);
-        if let Some(place) = place {
-            self.miss(place);
+    /// Releases a permit, and schedules a reload if the flow now has capacity for spilled attempts.
+    pub fn release_permit(
+        &mut self,
+        key: &FlowKey,
+        permit: DeliveryPermit,
+        feedback: TargetFeedback,
+        now: (Time, Duration),
+    ) {
+        let position = self.flows.unspill(key);
+        self.flows.release_permit(key, permit, feedback, now);
+        if let Some(position) = position {
+            self.mark_missing(position);
         }
     }
 
-    /// Takes a withdrawal back; what came up meanwhile is due again.
-    pub fn restore(&mut self, id: Id) {
+    /// Undoes one withdrawal. If none remains, a parked attempt returns to the timer heap.
+    pub fn restore(&mut self, id: AttemptId) {
         self.attempts.restore(id);
         if let Some(entry) = self.attempts.get(id)
-            && entry.place == Place::Parked
+            && entry.phase == AttemptPhase::Parked
             && !self.attempts.is_withdrawn(id)
         {
             self.hold_until(id, entry.at);
         }
     }
 
-    /// See [`crate::raft::Rim::release`].
-    pub fn release(&mut self, release: &Release) -> Vec<Id> {
+    /// See [`crate::raft::ExecutorHooks::release_shards`].
+    pub fn release_shards(&mut self, release: &ShardRelease) -> Vec<AttemptId> {
         self.released.add(release);
-        let mut asked = Released::default();
-        asked.add(release);
-        self.attempts.begun(|id, hash| asked.has(id, hash))
+        let mut requested = ReleasedShards::default();
+        requested.add(release);
+        self.attempts
+            .started_unclosed(|id, hash| requested.contains(id, hash))
     }
 
-    /// Takes back what older leaders were promised; what was dropped meanwhile is read again.
+    /// Cancels the shard releases requested in earlier terms, and reloads the attempts dropped
+    /// because of them.
     pub fn new_term(&mut self, term: u64) {
-        if self.released.forget_before(term) {
-            self.miss((Time(0), Seq(0)));
+        if self.released.cancel_before(term) {
+            self.mark_missing((Time(0), Seq(0)));
         }
     }
 
-    /// Notes a contact; true when the lease had run out and now has not.
-    pub fn renew(&mut self, contact: Duration, steady: Duration) -> bool {
-        let before = self.may_start(steady);
-        self.contact = self.contact.max(Some(contact));
-        !before && self.may_start(steady)
+    /// Extends the dispatch lease from a contact with the leader. Returns true if this revived an
+    /// expired lease.
+    pub fn renew_lease(&mut self, contact: Duration, steady: Duration) -> bool {
+        let was_valid = self.may_start(steady);
+        self.last_contact = self.last_contact.max(Some(contact));
+        !was_valid && self.may_start(steady)
     }
 
-    /// When the lease ends, on the steady clock.
-    pub fn leased_until(&self) -> Duration {
-        self.contact
+    /// Returns when the dispatch lease expires, on the monotonic clock.
+    pub fn lease_expiry(&self) -> Duration {
+        self.last_contact
             .map_or(Duration::ZERO, |contact| contact.saturating_add(self.lease))
     }
 
-    /// Holds a known attempt until an instant, and then looks at it again.
-    pub fn hold_until(&mut self, id: Id, until: Time) {
-        self.attempts.put(id, Place::Held);
+    /// Puts a tracked attempt back into the timer heap until `until`.
+    pub fn hold_until(&mut self, id: AttemptId, until: Time) {
+        self.attempts.set_phase(id, AttemptPhase::Held);
         self.heap.push(Reverse((until, id.0, id.1)));
     }
 
+    /// Returns whether attempts may start: the executor is not stopping, and `steady < contact +
+    /// lease`.
     pub fn may_start(&self, steady: Duration) -> bool {
         let leased = |contact: Duration| steady < contact.saturating_add(self.lease);
-        let unasked = bugs::on(Bug::LeaseIgnored)
-            // Nothing was heard yet: it looks like the lease of the run before.
-            || bugs::on(Bug::ReplayFires) && self.contact.is_none();
-        !self.stopping && (unasked || self.contact.is_some_and(leased))
+        let skip_check = bugs::on(Bug::LeaseIgnored)
+            // Seeded bug: having no contact yet is mistaken for the previous boot's lease.
+            || bugs::on(Bug::ReplayFires) && self.last_contact.is_none();
+        !self.stopping && (skip_check || self.last_contact.is_some_and(leased))
     }
 
-    /// Notes a place that is not in memory.
-    pub fn miss(&mut self, place: (Time, Seq)) {
-        self.missing = Some(self.missing.map_or(place, |first| first.min(place)));
+    /// Records that an open attempt at this position is not in memory.
+    pub fn mark_missing(&mut self, position: (Time, Seq)) {
+        self.first_missing = Some(
+            self.first_missing
+                .map_or(position, |first| first.min(position)),
+        );
     }
 
-    /// Whether something is missing, and half of what the queues leave of the memory is free for it.
-    pub fn wants_more(&self) -> bool {
-        let left = self.held_max.saturating_sub(self.targets.queued());
-        self.missing.is_some() && self.held() <= left / 2
+    /// Returns whether to reload: attempts are missing, and the heap uses at most half of the
+    /// capacity that the queues leave.
+    pub fn needs_reload(&self) -> bool {
+        let left = self.held_max.saturating_sub(self.flows.queued());
+        self.first_missing.is_some() && self.held() <= left / 2
     }
 
-    /// Where to read on from, exclusively, and how many. What is missed from now on is noted
-    /// anew, so that reading without the lock loses nothing.
-    pub fn start_reading(&mut self, max: usize) -> Option<((Time, Seq), usize)> {
+    /// Starts a reload, and returns the exclusive start position and the number of attempts to
+    /// read.
+    ///
+    /// Attempts dropped from now on are recorded afresh, so reading without the lock loses none.
+    pub fn start_reload(&mut self, max: usize) -> Option<((Time, Seq), usize)> {
         let limit = max
             .min(self.held_max - self.waiting().min(self.held_max))
             .max(1);
-        self.reading = self.missing.take();
-        self.reading.map(|place| (before(place), limit))
+        self.reloading_from = self.first_missing.take();
+        self.reloading_from
+            .map(|position| (predecessor(position), limit))
     }
 
-    /// Takes what was read; a full piece means that there is more behind it.
-    pub fn finish_reading(&mut self, piece: &[Open], limit: usize) {
-        if piece.len() >= limit
-            && let Some(last) = piece.last()
+    /// Holds the reloaded attempts. A full batch means that more may follow.
+    pub fn finish_reload(&mut self, batch: &[OpenAttempt], limit: usize) {
+        if batch.len() >= limit
+            && let Some(last) = batch.last()
         {
-            self.miss((last.at, Seq(last.seq.0.saturating_add(1))));
+            self.mark_missing((last.at, Seq(last.seq.0.saturating_add(1))));
         }
-        // What was handed out before this run owned anything was an earlier run's.
-        let since = self.since;
-        let own = |open: &&Open| since.is_some_and(|since| open.fence.epoch >= since);
-        piece.iter().filter(own).for_each(|open| self.hold(*open));
-        self.reading = None;
+        // Attempts dispatched before this boot's first assignment belong to an earlier boot, which
+        // may have started them.
+        let since = self.first_epoch;
+        let own = |open: &&OpenAttempt| since.is_some_and(|since| open.fence.epoch >= since);
+        batch.iter().filter(own).for_each(|open| self.hold(*open));
+        self.reloading_from = None;
     }
 
-    /// See [`crate::raft::Rim::knows`]; what was not kept of a flow is not counted here.
-    pub fn knows(&self, open: &Open, steady: Duration) -> bool {
-        let (id, place) = ((open.seq, open.fence), (open.at, open.seq));
-        self.attempts.knows(id, steady)
-            // What was let go of is about to be given away, or comes back with the next term.
-            || self.released.has(id, open.hash)
-            || self.missing.iter().chain(&self.reading).any(|first| *first <= place)
+    /// See [`crate::raft::ExecutorHooks::is_tracked`]. Does not cover attempts spilled by a flow.
+    pub fn is_tracked(&self, open: &OpenAttempt, steady: Duration) -> bool {
+        let (id, position) = ((open.seq, open.fence), (open.at, open.seq));
+        self.attempts.is_tracked(id, steady)
+            // A released shard is about to be reassigned, or is reloaded in the next term.
+            || self.released.contains(id, open.hash)
+            || self.first_missing.iter().chain(&self.reloading_from).any(|first| *first <= position)
     }
 }
 
-/// The place right before another, because reading goes on *after* a place.
-fn before((at, seq): (Time, Seq)) -> (Time, Seq) {
+/// Returns the preceding position, because a reload starts *after* the position it is given.
+fn predecessor((at, seq): (Time, Seq)) -> (Time, Seq) {
     match seq.0.checked_sub(1) {
-        Some(less) => (at, Seq(less)),
+        Some(previous) => (at, Seq(previous)),
         None => (Time(at.0.saturating_sub(1)), Seq(u64::MAX)),
     }
 }

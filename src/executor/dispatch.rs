@@ -1,249 +1,270 @@
-//! Whose turn it is, and who carries it out.
+//! Dispatch: picks the next attempt to start and the node that executes it.
 //!
-//! What is due gets a permit at once or stands in line; a permit that comes free goes to the next. With
-//! it an attempt is placed: here, on another node, on all of them, or nowhere for now. While this node
-//! has too much to do, it gives away what waits in its queues as well.
+//! A due attempt gets a permit immediately or joins its flow's queue, and each released permit goes
+//! to the next in line. With its permit, an attempt is placed: locally, on another node, on all
+//! nodes, or nowhere for now. An overloaded node also offloads queued attempts to other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::core::{Choice, Core};
-use super::flows::{Feedback, Grant, Reference};
-use super::inner::{Inner, LOOK_UP_MAX};
-use super::look_up::Prepared;
-use super::run::Seat;
+use super::attempt_lookup::PreparedAttempt;
+use super::core::{Core, NodeChoice};
+use super::flow_control::{AttemptRef, DeliveryPermit, TargetFeedback};
+use super::run_attempt::AttemptSlot;
+use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::{NodeId, Placement};
-use crate::raft::Picture;
+use crate::raft::LiveNodes;
 
-/// What has waited for so long at its target is given away too, whatever the load.
-const GIVE_AFTER: Duration = Duration::from_secs(1);
-/// It is looked no more often than that what to give away: a look goes over all targets.
-const GIVE_EVERY: Duration = Duration::from_millis(20);
+/// Queueing delay after which attempts are offloaded regardless of this node's load.
+const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
+/// Minimum interval between offload checks, each of which scans all targets.
+const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Inner {
-    /// Looks due attempts up, then starts those that get a permit at once and queues the others.
-    pub fn release_due(self: &Arc<Self>, due: Vec<Reference>) {
+    /// Looks up due attempts, starts those that get a permit immediately and queues the rest.
+    pub fn dispatch_due(self: &Arc<Self>, due: Vec<AttemptRef>) {
         let found = self.prepare(due.into_iter().map(|r| (None, r)).collect());
-        let picture = self.picture_for(found.iter().flatten().map(Box::as_ref));
-        // Outlives the lock, which a seat takes when it is dropped.
+        let view = self.cluster_view_for(found.iter().flatten().map(Box::as_ref));
+        // Must outlive the lock guard, because dropping an `AttemptSlot` takes the lock.
         let mut placed = Vec::new();
         let mut core = self.lock();
         for found in found {
             match found {
                 Ok(prepared) => {
-                    placed.extend(self.place(&mut core, (prepared, None), picture.as_ref()));
+                    placed.extend(self.place_attempt(&mut core, (prepared, None), view.as_ref()));
                 }
                 Err((_, stale)) => core.attempts.remove(stale.id),
             }
         }
         drop(core);
-        // Those that are called from here first.
-        placed.sort_by_key(|(_, seat)| seat.is_away());
-        for (prepared, seat) in placed {
-            self.spawn(prepared, seat);
+        // Start local attempts first.
+        placed.sort_by_key(|(_, slot)| slot.is_remote());
+        for (prepared, slot) in placed {
+            self.spawn(prepared, slot);
         }
     }
 
-    /// Hands out permits until there are none, or nobody wants one.
-    pub fn pump(self: &Arc<Self>) {
+    /// Grants permits to queued attempts until either runs out.
+    pub fn dispatch_queued(self: &Arc<Self>) {
         loop {
             let steady = self.clock.steady();
             let mut core = self.lock();
-            let mut taken = core.overdue(LOOK_UP_MAX, self.clock.wall(), steady);
+            let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), steady);
             if taken.is_empty() {
-                taken = core.take(LOOK_UP_MAX, steady);
+                taken = core.dequeue(LOOKUP_BATCH_SIZE, steady);
             }
-            let wake = core.wants_more();
+            let wake = core.needs_reload();
             drop(core);
             if wake {
-                self.due.ring();
+                self.timer.wake();
             }
             if taken.is_empty() {
                 return;
             }
-            let grants: Vec<Grant> = taken.iter().map(|(_, _, grant)| *grant).collect();
+            let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
             let taken = taken
                 .into_iter()
                 .map(|(key, r, _)| (Some(key), r))
                 .collect();
             let found = self.prepare(taken);
-            // One that moves has got a permit here, and stays; one that is given up is not called.
-            let stays = |r: &Reference| r.moves || r.given_up;
+            // An offloadable attempt that got a local permit runs here. An expired one is not
+            // delivered at all.
+            let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
             let placed = found.iter().flatten().map(Box::as_ref);
-            let placed = placed.filter(|p| !stays(&p.reference));
-            let picture = self.picture_for(placed);
-            for (found, grant) in found.into_iter().zip(grants) {
+            let placed = placed.filter(|p| !runs_locally(&p.reference));
+            let view = self.cluster_view_for(placed);
+            for (found, permit) in found.into_iter().zip(permits) {
                 match found {
                     Ok(prepared) => {
-                        let placed = match stays(&prepared.reference) {
-                            true => Some(self.seated(prepared, Choice::Here, Some(grant))),
+                        let placed = match runs_locally(&prepared.reference) {
+                            true => Some(self.with_slot(prepared, NodeChoice::Local, Some(permit))),
                             false => {
                                 let mut core = self.lock();
-                                self.place(&mut core, (prepared, Some(grant)), picture.as_ref())
+                                self.place_attempt(
+                                    &mut core,
+                                    (prepared, Some(permit)),
+                                    view.as_ref(),
+                                )
                             }
                         };
-                        if let Some((prepared, seat)) = placed {
-                            self.spawn(prepared, seat);
+                        if let Some((prepared, slot)) = placed {
+                            self.spawn(prepared, slot);
                         }
                     }
                     Err((key, stale)) => {
                         let now = (self.clock.wall(), self.clock.steady());
                         let mut core = self.lock();
                         core.attempts.remove(stale.id);
-                        key.iter()
-                            .for_each(|key| core.free(key, grant, Feedback::NONE, now));
+                        key.iter().for_each(|key| {
+                            core.release_permit(key, permit, TargetFeedback::NONE, now)
+                        });
                     }
                 }
             }
         }
     }
 
-    /// Who is there, if any of these attempts may be for another node.
-    fn picture_for<'a>(&self, mut prepared: impl Iterator<Item = &'a Prepared>) -> Option<Picture> {
-        let others = self.others.get()?;
+    /// Returns the cluster view, but only if any of these attempts might run on another node.
+    fn cluster_view_for<'a>(
+        &self,
+        mut prepared: impl Iterator<Item = &'a PreparedAttempt>,
+    ) -> Option<LiveNodes> {
+        let remote_nodes = self.remote_nodes.get()?;
         let load = self.lock().load();
         let placed = prepared.any(|prepared| {
             prepared.handler().is_some() || *self.placement(prepared) != Placement::Owner
         });
-        (placed || load >= self.settings.placement_threshold).then(|| others.picture())
+        (placed || load >= self.settings.placement_threshold).then(|| remote_nodes.cluster_view())
     }
 
-    /// Sees to an attempt that is due, or whose turn it is, by then with its permit. Gives it back when
-    /// it is to be begun now.
-    fn place(
+    /// Places an attempt that is newly due (no permit) or was just dequeued (with its permit).
+    /// Returns it with a slot if it should start now.
+    fn place_attempt(
         self: &Arc<Self>,
         core: &mut Core,
-        (mut prepared, grant): (Box<Prepared>, Option<Grant>),
-        picture: Option<&Picture>,
-    ) -> Option<(Box<Prepared>, Seat)> {
+        (mut prepared, permit): (Box<PreparedAttempt>, Option<DeliveryPermit>),
+        view: Option<&LiveNodes>,
+    ) -> Option<(Box<PreparedAttempt>, AttemptSlot)> {
         let placement = self.placement(&prepared);
-        prepared.reference.moves = *placement == Placement::Owner && prepared.handler().is_none();
+        prepared.reference.offloadable =
+            *placement == Placement::Owner && prepared.handler().is_none();
         let (wall, steady) = (self.clock.wall(), self.clock.steady());
-        let in_turn = |core: &mut Core, prepared: &Prepared, grant: Option<Grant>| {
-            grant.or_else(|| core.route(&prepared.key, prepared.reference, steady))
+        let acquire = |core: &mut Core,
+                       prepared: &PreparedAttempt,
+                       permit: Option<DeliveryPermit>| {
+            permit.or_else(|| core.acquire_or_enqueue(&prepared.key, prepared.reference, steady))
         };
-        let here = |core: &mut Core, prepared: Box<Prepared>, grant: Option<Grant>| {
-            let grant = in_turn(core, &prepared, grant)?;
-            Some(self.seated(prepared, Choice::Here, Some(grant)))
+        let run_locally =
+            |core: &mut Core, prepared: Box<PreparedAttempt>, permit: Option<DeliveryPermit>| {
+                let permit = acquire(core, &prepared, permit)?;
+                Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+            };
+        let empty_view = LiveNodes::default();
+        let view = match view {
+            Some(view) => view,
+            // The other nodes are not known yet.
+            None if !self.can_execute(&prepared) => &empty_view,
+            None => return run_locally(core, prepared, permit),
         };
-        let alone = Picture::default();
-        let picture = match picture {
-            Some(picture) => picture,
-            // As long as nobody else is known.
-            None if !self.has_handler_of(&prepared) => &alone,
-            None => return here(core, prepared, grant),
-        };
-        // What cannot begin waits at its target, and is placed when it can.
-        if !core.may_start(steady) || core.targets.is_paused(&prepared.key.app) {
-            return here(core, prepared, grant);
+        // An attempt that cannot start waits in its flow and is placed later.
+        if !core.may_start(steady) || core.flows.is_paused(&prepared.key.app) {
+            return run_locally(core, prepared, permit);
         }
-        let moves = prepared.reference.moves;
-        let grant = match moves {
-            true => grant,
-            // Chosen once, when its turn has come.
-            false => Some(in_turn(core, &prepared, grant)?),
+        let offloadable = prepared.reference.offloadable;
+        let permit = match offloadable {
+            true => permit,
+            // The node is chosen only once, when the attempt gets its permit.
+            false => Some(acquire(core, &prepared, permit)?),
         };
-        let asked = (
+        let query = (
             self.placement(&prepared),
             prepared.dispatch.key.hash(),
             prepared.handler(),
         );
         let threshold = (self.settings.placement_threshold, false);
-        match core.choose(asked, picture, threshold, steady) {
-            Choice::Here => here(core, prepared, grant),
-            Choice::Nowhere if moves => here(core, prepared, grant),
-            Choice::Nowhere if !self.is_over(prepared.reference) => {
+        match core.choose(query, view, threshold, steady) {
+            NodeChoice::Local => run_locally(core, prepared, permit),
+            NodeChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
+            NodeChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
                 let (id, key) = (prepared.reference.id, &prepared.key);
-                core.attempts.is_homeless(id);
-                core.hold_until(id, self.look_again_at(prepared.reference));
-                grant
-                    .into_iter()
-                    .for_each(|grant| core.free(key, grant, Feedback::NONE, (wall, steady)));
+                core.attempts.mark_waiting_for_node(id);
+                core.hold_until(id, self.placement_retry_at(prepared.reference));
+                permit.into_iter().for_each(|permit| {
+                    core.release_permit(key, permit, TargetFeedback::NONE, (wall, steady))
+                });
                 None
             }
-            choice => Some(self.depart(core, prepared, choice, grant)),
+            choice => Some(self.assign_remote(core, prepared, choice, permit)),
         }
     }
 
-    fn seated(
+    fn with_slot(
         self: &Arc<Self>,
-        prepared: Box<Prepared>,
-        choice: Choice,
-        grant: Option<Grant>,
-    ) -> (Box<Prepared>, Seat) {
-        let seat = Seat::new(self, &prepared, choice, grant);
-        (prepared, seat)
+        prepared: Box<PreparedAttempt>,
+        choice: NodeChoice,
+        permit: Option<DeliveryPermit>,
+    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+        let slot = AttemptSlot::new(self, &prepared, choice, permit);
+        (prepared, slot)
     }
 
-    /// Counts it with those who are to carry it out; somebody else may have its permit.
-    fn depart(
+    /// Counts the attempt against its remote executors and frees its local permit. The attempt
+    /// still counts against the target's concurrency limit.
+    fn assign_remote(
         self: &Arc<Self>,
         core: &mut Core,
-        prepared: Box<Prepared>,
-        choice: Choice,
-        grant: Option<Grant>,
-    ) -> (Box<Prepared>, Seat) {
+        prepared: Box<PreparedAttempt>,
+        choice: NodeChoice,
+        permit: Option<DeliveryPermit>,
+    ) -> (Box<PreparedAttempt>, AttemptSlot) {
         for node in choice.nodes() {
-            core.away.add(*node);
+            core.outbound.add(*node);
         }
-        core.kicked |= grant.is_some();
-        let grant = grant.map(|grant| core.targets.send_away(grant));
-        self.seated(prepared, choice, grant)
+        core.dispatch_requested |= permit.is_some();
+        let permit = permit.map(|permit| core.flows.convert_to_outbound(permit));
+        self.with_slot(prepared, choice, permit)
     }
 
-    /// Gives away what waits at its targets while this node has too much to do and another has not.
-    pub fn give(self: &Arc<Self>) {
-        let Some(others) = self.others.get() else {
+    /// Offloads queued attempts while this node is overloaded and another is not.
+    pub fn offload(self: &Arc<Self>) {
+        let Some(remote_nodes) = self.remote_nodes.get() else {
             return;
         };
         let (threshold, wall) = (self.settings.placement_threshold, self.clock.wall());
         let late = |core: &Core| {
-            let oldest = core.targets.oldest();
-            oldest.is_some_and(|at| wall.since(at).std() >= GIVE_AFTER)
+            let oldest = core.flows.oldest_due();
+            oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER)
         };
         {
             let (mut core, steady) = (self.lock(), self.clock.steady());
-            let waits = core.targets.queued() > 0 && core.may_start(steady);
-            if !waits || steady < core.away.gives_from {
+            let has_backlog = core.flows.queued() > 0 && core.may_start(steady);
+            if !has_backlog || steady < core.outbound.next_offload_at {
                 return;
             }
-            core.away.gives_from = steady + GIVE_EVERY;
+            core.outbound.next_offload_at = steady + OFFLOAD_INTERVAL;
             if core.load() < threshold && !late(&core) {
                 return;
             }
         }
-        let picture = others.picture();
+        let view = remote_nodes.cluster_view();
         let mut placed = Vec::new();
         let mut core = self.lock();
-        let mut given = Vec::new();
-        while given.len() < LOOK_UP_MAX {
+        let mut offloaded = Vec::new();
+        while offloaded.len() < LOOKUP_BATCH_SIZE {
             let (steady, late) = (self.clock.steady(), late(&core));
-            let asked = (&Placement::Owner, 0, None);
-            let choice = core.choose(asked, &picture, (threshold, late), steady);
-            let Choice::There(node) = choice else { break };
-            let Some((key, reference)) = core.give() else {
+            let query = (&Placement::Owner, 0, None);
+            let choice = core.choose(query, &view, (threshold, late), steady);
+            let NodeChoice::Remote(node) = choice else {
                 break;
             };
-            // Counted at once, so that the next one sees it.
-            core.away.add(node);
-            given.push((node, (Some(key), reference)));
+            let Some((key, reference)) = core.dequeue_for_offload() else {
+                break;
+            };
+            // Count the attempt now, so that the next choice sees the added load.
+            core.outbound.add(node);
+            offloaded.push((node, (Some(key), reference)));
         }
         drop(core);
-        let (nodes, wanted): (Vec<NodeId>, Vec<_>) = given.into_iter().unzip();
-        let found = self.prepare(wanted);
+        let (nodes, requests): (Vec<NodeId>, Vec<_>) = offloaded.into_iter().unzip();
+        let found = self.prepare(requests);
         let mut core = self.lock();
-        nodes.iter().for_each(|node| core.away.remove(*node));
+        nodes.iter().for_each(|node| core.outbound.remove(*node));
         for (node, found) in nodes.into_iter().zip(found) {
             match found {
                 Ok(prepared) => {
-                    placed.push(self.depart(&mut core, prepared, Choice::There(node), None));
+                    placed.push(self.assign_remote(
+                        &mut core,
+                        prepared,
+                        NodeChoice::Remote(node),
+                        None,
+                    ));
                 }
                 Err((_, stale)) => core.attempts.remove(stale.id),
             }
         }
         drop(core);
-        for (prepared, seat) in placed {
-            self.spawn(prepared, seat);
+        for (prepared, slot) in placed {
+            self.spawn(prepared, slot);
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Handlers in the program that embeds a node: what an `invoke` target is given to.
+//! In-process handlers: async functions that an embedding program registers for `invoke` targets.
 //!
 //! ```text
-//! "shop.bill('a', 2L)" ─► Invocation { arguments, id, fence, … } ─► the closure of that name ─► outcome
+//! "shop.bill('a', 2L)" ─► Invocation { arguments, id, fence, … } ─► registered closure ─► outcome
 //! ```
 //!
-//! Nodes tell each other the names of their handlers with their load, and an attempt is carried out
-//! only by one that has the handler (`placement.rs`).
+//! Nodes advertise their handler names along with their load, and an attempt runs only on a node
+//! that has its handler (`placement.rs`).
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -16,66 +16,69 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use super::deliver::{Delivered, Failure, FailureKind};
-use super::verdict::cut;
+use super::classify_response::truncate;
+use super::delivery::{DeliveryFailure, DeliveryResult, FailureKind};
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, HANDLER_BYTES_MAX, HANDLERS_MAX};
 use crate::model::{Argument, Fence, Group, Handled, Invoke, Key, NodeId, RunOf, Span, Time};
 use crate::raft::HandlerNames;
 
-/// What a handler is called with.
+/// The arguments and attempt context passed to a handler.
 #[derive(Clone, Debug)]
 pub struct Invocation {
-    /// The name that it is registered under.
+    /// The name under which the handler is registered.
     pub handler: String,
-    /// As they were written: see [`Invocation::argument`].
+    /// The arguments from the target. See [`Invocation::argument`] for typed access.
     pub arguments: Vec<Argument>,
-    /// The JSON object of the task or schedule, as it was written.
+    /// The `params` JSON object of the task or schedule, verbatim.
     pub params: Option<String>,
-    /// The task.
+    /// The task's application.
     pub app: String,
+    /// The task's id.
     pub id: String,
-    /// From 1 on; it rises also when an attempt was handed out again because a node was lost.
+    /// The attempt number, starting at 1. Also increases when an attempt is redispatched after a
+    /// node failure.
     pub attempt: u32,
-    /// Rises with every attempt of a task: what refuses anything below the highest that it has seen
-    /// takes effect once, although a task may be carried out more than once.
+    /// The fencing token, which increases with every attempt of a task. A task may run more than
+    /// once; reject tokens below the highest one seen to keep stale attempts from taking effect.
     pub fence: Fence,
-    /// When it was to begin.
+    /// When the task was due.
     pub due: Time,
-    /// What came of the tasks that it has waited for, if it is a group.
+    /// The results of the tasks that this task waited for, if it is a group.
     pub group: Option<Group>,
-    /// When it began, by the clock of its node.
+    /// When the attempt started, by the executing node's wall clock.
     pub started: Time,
-    /// The occurrence of a schedule that this is a run of.
+    /// The schedule occurrence that created this task, if any.
     pub run_of: Option<RunOf>,
-    /// The node that it runs on.
+    /// The node that runs the handler.
     pub node: NodeId,
-    /// After so long it is dropped, and the attempt has failed.
+    /// Time after which the handler's future is dropped and the attempt fails.
     pub timeout: Span,
 }
 
 impl Invocation {
-    /// An argument by its place, from 0. A `f64` is also taken from `4`, and an `i64` from `4`.
+    /// Returns the argument at a zero-based position. The literal `4` converts to `i64` and `f64`
+    /// as well as `i32`.
     ///
     /// # Errors
-    /// There is none, or it is of another type. To try again would be of no use, so that `?` in a
-    /// handler ends the task.
-    pub fn argument<'a, T: FromArgument<'a>>(&'a self, place: usize) -> Result<T, HandlerError> {
-        let nth = place + 1;
-        let wrong = |what: String| HandlerError::Final(format!("{}: {what}", self.handler));
-        let argument = self.arguments.get(place).ok_or_else(|| {
+    /// Returns `HandlerError::Final` if the argument is missing or has another type. Retrying would
+    /// not help, so `?` in a handler fails the task permanently.
+    pub fn argument<'a, T: FromArgument<'a>>(&'a self, index: usize) -> Result<T, HandlerError> {
+        let nth = index + 1;
+        let invalid = |what: String| HandlerError::Final(format!("{}: {what}", self.handler));
+        let argument = self.arguments.get(index).ok_or_else(|| {
             let given = self.arguments.len();
-            wrong(format!("argument {nth} is missing, {given} were given"))
+            invalid(format!("argument {nth} is missing, {given} were given"))
         })?;
         T::from_argument(argument)
-            .ok_or_else(|| wrong(format!("argument {nth} is {argument}, not {}", T::NAME)))
+            .ok_or_else(|| invalid(format!("argument {nth} is {argument}, not {}", T::NAME)))
     }
 }
 
-/// A type that an argument may have.
+/// A type that a handler argument can be converted to.
 pub trait FromArgument<'a>: Sized {
-    /// For errors, with its article.
+    /// Description of the type for error messages, including its article.
     const NAME: &'static str;
-    /// `None`: it is of another type.
+    /// Converts the argument, or returns `None` if it has another type.
     fn from_argument(argument: &'a Argument) -> Option<Self>;
 }
 
@@ -138,15 +141,16 @@ impl FromArgument<'_> for f64 {
     }
 }
 
-/// Why a handler did not do what it was asked for. Any [`std::error::Error`] becomes
-/// [`HandlerError::Retry`] by `?`, with what caused it.
+/// The error returned by a handler. `?` converts any [`std::error::Error`], with its chain of
+/// causes, into [`HandlerError::Retry`].
 ///
-/// This is no `Error` itself: else that could not be.
+/// This type does not implement `Error` itself, because that would conflict with the blanket
+/// conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandlerError {
-    /// The attempt has failed; the retry policy of the task decides what follows.
+    /// A retryable failure. The task's retry policy decides what happens next.
     Retry(String),
-    /// It is of no use to try again: the task is dead.
+    /// A permanent failure. The task is dead and is not retried.
     Final(String),
 }
 
@@ -170,10 +174,9 @@ impl<E: std::error::Error> From<E> for HandlerError {
     }
 }
 
-/// What a handler may return when it is done: nothing, or a text whose first KiB is kept with the
-/// attempt.
+/// A handler's success value: nothing, or a text whose first KiB is stored with the attempt.
 pub trait Reply {
-    /// The text, if there is one.
+    /// Returns the text to store, if any.
     fn into_text(self) -> Option<String>;
 }
 
@@ -204,26 +207,29 @@ impl<T: Reply> Reply for Option<T> {
 /// Why a handler cannot be registered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegisterError {
-    /// No target could ever name it.
-    #[error("{name:?} names no handler: {what}")]
+    /// The name is invalid, so no target could refer to it.
+    #[error("invalid handler name {name:?}: {what}")]
     Name {
-        /// As it was given.
+        /// The rejected name.
         name: String,
-        /// What is wrong, and what to write.
+        /// What is wrong with the name and how to fix it.
         what: String,
     },
-    /// Two would share a name.
-    #[error("there is a handler {0} already")]
+    /// The name is already registered.
+    #[error("handler {0} is already registered")]
     Twice(String),
-    /// A node tells the others the names of all its handlers, again and again.
-    #[error("more than {HANDLERS_MAX} handlers; give one an argument that says what to do")]
+    /// The handler limit is reached. It exists because every node repeatedly sends all its handler
+    /// names to its peers.
+    #[error(
+        "more than {HANDLERS_MAX} handlers; combine some and select the action with an argument"
+    )]
     TooMany,
 }
 
-type Answer = Result<Option<String>, HandlerError>;
-type Run = dyn Fn(Invocation) -> BoxFuture<'static, Answer> + Send + Sync;
+type HandlerResult = Result<Option<String>, HandlerError>;
+type HandlerFn = dyn Fn(Invocation) -> BoxFuture<'static, HandlerResult> + Send + Sync;
 
-/// Handlers by name. Clones share them.
+/// A registry of handlers by name. Clones share the handlers.
 ///
 /// ```
 /// use horolog::node::{HandlerError, Handlers};
@@ -232,47 +238,51 @@ type Run = dyn Fn(Invocation) -> BoxFuture<'static, Answer> + Send + Sync;
 ///     .handler("report.send", |call| async move {
 ///         let (to, pages): (String, i64) = (call.argument(0)?, call.argument(1)?);
 ///         match pages {
-///             0 => Err(HandlerError::Final("a report has pages".into())),
+///             0 => Err(HandlerError::Final("the report is empty".into())),
 ///             _ => Ok(format!("{pages} pages for {to}, attempt {}", call.attempt)),
 ///         }
 ///     })?
 ///     .handler("cache.clear", |_| async { Ok(()) })?;
 /// assert_eq!(handlers.names().count(), 2);
 ///
-/// let refused = handlers.handler("clear", |_| async { Ok(()) }).unwrap_err();
-/// assert!(refused.to_string().contains("write bean.method"));
+/// let error = handlers.handler("clear", |_| async { Ok(()) }).unwrap_err();
+/// assert!(error.to_string().contains("bean.method"));
 /// # Ok::<(), horolog::node::RegisterError>(())
 /// ```
 #[derive(Clone, Default)]
-pub struct Handlers(BTreeMap<String, Arc<Run>>);
+pub struct Handlers(BTreeMap<String, Arc<HandlerFn>>);
 
 impl Handlers {
-    /// Adds one. `name` is what a target says before its arguments: `bean.method`.
+    /// Registers a handler. `name` is the part of an `invoke` target before the arguments:
+    /// `bean.method`.
     ///
-    /// The closure is called on the runtime that the node was started on, once for each attempt, many
-    /// at a time. What blocks a thread belongs into `tokio::task::spawn_blocking`.
+    /// The closure runs on the node's runtime, once per attempt and concurrently with other
+    /// attempts. Move blocking work to `tokio::task::spawn_blocking`.
     ///
     /// # Errors
-    /// The name is none, or is taken, or there are [`HANDLERS_MAX`] already.
+    /// Fails if the name is invalid or taken, or if [`HANDLERS_MAX`] handlers are already
+    /// registered.
     pub fn handler<F, Fut, R>(mut self, name: &str, run: F) -> Result<Handlers, RegisterError>
     where
         F: Fn(Invocation) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<R, HandlerError>> + Send + 'static,
         R: Reply,
     {
-        let wrong = |what: String| RegisterError::Name {
+        let invalid = |what: String| RegisterError::Name {
             name: name.into(),
             what,
         };
-        let parsed: Invoke = name.parse().map_err(|e| wrong(format!("{e}")))?;
+        let parsed: Invoke = name.parse().map_err(|e| invalid(format!("{e}")))?;
         if parsed.name() != name {
-            return Err(wrong(
+            return Err(invalid(
                 "write bean.method, without arguments or spaces".into(),
             ));
         }
         if name.len() > HANDLER_BYTES_MAX {
             let bytes = name.len();
-            return Err(wrong(format!("{bytes} bytes, at most {HANDLER_BYTES_MAX}")));
+            return Err(invalid(format!(
+                "{bytes} bytes long; the limit is {HANDLER_BYTES_MAX}"
+            )));
         }
         if self.0.contains_key(name) {
             return Err(RegisterError::Twice(name.into()));
@@ -281,16 +291,16 @@ impl Handlers {
             return Err(RegisterError::TooMany);
         }
         let run = Arc::new(run);
-        let boxed = move |call: Invocation| -> BoxFuture<'static, Answer> {
+        let boxed = move |call: Invocation| -> BoxFuture<'static, HandlerResult> {
             let run = run.clone();
-            // Within the future, so that a panic of the closure itself is one of the attempt.
+            // Call the closure inside the future, so that a panic in it fails only the attempt.
             async move { run(call).await.map(R::into_text) }.boxed()
         };
         self.0.insert(name.to_owned(), Arc::new(boxed));
         Ok(self)
     }
 
-    /// The names, in order.
+    /// Returns the registered names in sorted order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
@@ -299,38 +309,41 @@ impl Handlers {
         Arc::new(self.0.keys().cloned().collect())
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(super) fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
-    /// Calls a handler; ends within its time-out. Its outcome is told like an answer to a request:
-    /// 200, 500 for a failure that may pass, 410 for one that will not.
-    pub(super) async fn call(&self, handled: Handled, attempt: Attempt) -> Delivered {
+    /// Calls a handler with a timeout. The result is expressed as an HTTP status: 200 for success,
+    /// 500 for a retryable failure and 410 for a permanent one.
+    pub(super) async fn call(&self, handled: Handled, attempt: AttemptContext) -> DeliveryResult {
         let call = match invocation(handled, attempt) {
             Ok(call) => call,
-            Err(why) => return failed(410, &why),
+            Err(reason) => return failed(410, &reason),
         };
         let Some(run) = self.0.get(&call.handler) else {
             let text = format!("this node has no handler {}", call.handler);
-            return Delivered::failed(FailureKind::Connect, text);
+            return DeliveryResult::failed(FailureKind::Connect, text);
         };
         let timeout = call.timeout;
-        // A task of its own: should it block its thread, the time-out still comes.
-        let mut running = Running(tokio::spawn(run(call)));
+        // Spawn a separate task, so that the timeout fires even if the handler blocks its thread.
+        let mut running = AbortOnDrop(tokio::spawn(run(call)));
         match tokio::time::timeout(timeout.std(), &mut running.0).await {
             Err(_) => {
                 let text = format!("timed out after {timeout}");
-                Delivered::failed(FailureKind::Timeout, text)
+                DeliveryResult::failed(FailureKind::Timeout, text)
             }
-            Ok(Ok(Ok(answer))) => Delivered {
-                answer: answer.map(|text| cut(&text, ANSWER_KEPT_BYTES)),
-                ..Delivered::status(200)
+            Ok(Ok(Ok(reply))) => DeliveryResult {
+                body: reply.map(|text| truncate(&text, ANSWER_KEPT_BYTES)),
+                ..DeliveryResult::status(200)
             },
             Ok(Ok(Err(HandlerError::Retry(text)))) => failed(500, &text),
             Ok(Ok(Err(HandlerError::Final(text)))) => failed(410, &text),
-            Ok(Err(ended)) => match ended.try_into_panic() {
-                Ok(panic) => failed(500, &format!("the handler panicked: {}", said(&*panic))),
-                Err(_) => Delivered::failed(FailureKind::Broken, "its runtime is going down"),
+            Ok(Err(join_error)) => match join_error.try_into_panic() {
+                Ok(panic) => failed(
+                    500,
+                    &format!("the handler panicked: {}", panic_message(&*panic)),
+                ),
+                Err(_) => DeliveryResult::failed(FailureKind::Broken, "its runtime is going down"),
             },
         }
     }
@@ -342,8 +355,8 @@ impl fmt::Debug for Handlers {
     }
 }
 
-/// What an invocation needs to know beside its target.
-pub(super) struct Attempt {
+/// The attempt details needed to build an `Invocation`.
+pub(super) struct AttemptContext {
     pub key: Key,
     pub fence: Fence,
     pub due: Time,
@@ -353,7 +366,7 @@ pub(super) struct Attempt {
     pub timeout: Span,
 }
 
-fn invocation(handled: Handled, attempt: Attempt) -> Result<Invocation, String> {
+fn invocation(handled: Handled, attempt: AttemptContext) -> Result<Invocation, String> {
     let parsed: Invoke = handled
         .invoke
         .parse()
@@ -375,28 +388,28 @@ fn invocation(handled: Handled, attempt: Attempt) -> Result<Invocation, String> 
     })
 }
 
-fn failed(status: u16, text: &str) -> Delivered {
-    Delivered {
+fn failed(status: u16, text: &str) -> DeliveryResult {
+    DeliveryResult {
         status,
-        failure: Some(Failure {
+        failure: Some(DeliveryFailure {
             kind: FailureKind::Handler,
-            text: cut(text, ERROR_BYTES_MAX).to_string(),
+            text: truncate(text, ERROR_BYTES_MAX).to_string(),
         }),
-        ..Delivered::default()
+        ..DeliveryResult::default()
     }
 }
 
-/// The words of a panic.
-fn said(panic: &(dyn Any + Send)) -> &str {
+/// Extracts the message from a panic payload.
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("without a word")
 }
 
-/// Ends with whoever waits for it.
-struct Running(JoinHandle<Answer>);
+/// Aborts the handler's task when dropped.
+struct AbortOnDrop(JoinHandle<HandlerResult>);
 
-impl Drop for Running {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }

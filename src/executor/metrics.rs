@@ -1,4 +1,4 @@
-//! How attempts end on this node, and how late they begin: for metrics.
+//! Executor metrics: attempt results and start delays on this node.
 
 use prometheus_client::metrics::histogram::Histogram;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,17 +9,17 @@ const LATENESS_BOUNDS: [f64; 18] = [
     10.0, 30.0, 60.0,
 ];
 
-/// Declares the results and their names in the metrics in one place, so that they cannot drift apart.
+/// Declares each result together with its metric label, so that the two cannot drift apart.
 macro_rules! results {
     ($($(#[doc = $about:literal])* $result:ident = $name:literal,)*) => {
-        /// What came of an attempt.
+        /// The result of an attempt, as counted in the metrics.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum AttemptResult {
             $($(#[doc = $about])* $result,)*
         }
 
         impl AttemptResult {
-            /// Each with its name in the metrics.
+            /// Every result with its metric label.
             pub const ALL: &[(AttemptResult, &str)] = &[$((AttemptResult::$result, $name),)*];
         }
     };
@@ -28,30 +28,30 @@ macro_rules! results {
 results! {
     Done = "done",
     Accepted = "accepted",
-    /// An answer that is no success, or an error of a handler.
+    /// A non-2xx response, or a handler error.
     FailedStatus = "failed_status",
     Timeout = "timeout",
-    /// No connection.
+    /// The connection could not be established.
     Connect = "connect",
-    /// Refused by the guard.
+    /// Denied by the SSRF guard.
     Denied = "denied",
-    /// The exchange broke, or the task could not be read.
+    /// The exchange was interrupted, or the task's spec could not be decoded.
     Broken = "broken",
-    /// Came up after `expires_at`.
+    /// Not started before `expires_at` or `max_age`.
     Expired = "expired",
-    /// Came up and was no longer current: nothing was called.
+    /// No longer current at lookup, so nothing was delivered.
     Stale = "stale",
-    /// Another node carried it out; how it ended is counted there.
-    Away = "away",
-    /// The node that was to carry it out did not answer: it was handed out again.
+    /// Executed by another node, which counts the actual result.
+    Remote = "away",
+    /// The remote executor did not respond, so the attempt was redispatched.
     Lost = "lost",
-    /// This node was short of descriptors, ports or memory: it waited, and was begun again.
-    Short = "short",
+    /// Deferred because this node was out of file descriptors, ports or memory.
+    ResourceExhausted = "short",
 }
 
 pub(super) struct Metrics {
     results: [AtomicU64; AttemptResult::ALL.len()],
-    /// Start of an attempt less its due instant, in seconds.
+    /// Delay from due time to attempt start, in seconds.
     pub lateness: Histogram,
 }
 
@@ -69,11 +69,11 @@ impl Metrics {
         self.results[result as usize].fetch_add(1, Relaxed);
     }
 
-    pub fn late(&self, us: u64) {
+    pub fn record_lateness(&self, us: u64) {
         self.lateness.observe(us as f64 / 1e6);
     }
 
-    pub fn counted(&self, result: AttemptResult) -> u64 {
+    pub fn result_count(&self, result: AttemptResult) -> u64 {
         self.results[result as usize].load(Relaxed)
     }
 }

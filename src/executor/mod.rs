@@ -1,63 +1,68 @@
-//! The executor: turns "triggered" into an HTTP call or that of a handler, and its end into an event.
+//! The executor: runs triggered attempts (HTTP deliveries or handler calls) and turns their results
+//! into events.
 //!
-//! The fold hands over its changes; those that name this node as owner become attempts here.
+//! The state machine reports its changes to the executor. Each trigger that names this node as
+//! owner becomes an attempt.
 //!
 //! ```text
-//! changed ─► hold (until the wall clock ≥ at) ─► look up, queue per flow ─► begin ─► call ─► outcome
-//!             a thread of its own, a heap          places, breaker, turns     test-and-set
+//! changed ─► hold until wall ≥ at ─► look up, queue per flow ─► start ─► deliver ─► outcome
+//!            timer thread, heap      limits, circuit breaker    test-and-set
 //! ```
 //!
-//! What it promises:
+//! Guarantees:
 //!
-//! * **Never early.** An attempt begins only while `clock.wall() ≥ at`, read again at the last
-//!   moment. Waiting is on a monotonic clock in sleeps of at most a second, so that a wall clock
-//!   that jumps neither fires the future nor freezes the present.
-//! * **Begun or withdrawn, never both.** Beginning and withdrawing are decided under one lock
-//!   (`core.rs`); what was withdrawn stays so until the log tells.
-//! * **Only under the lease.** An owner that has not heard of a leader for `lease` starts nothing;
-//!   what is due waits, and goes on when the lease is renewed unless the log closed it by then.
-//! * **Nothing is lost.** Memory holds references, and no more than `held_max` of them; what does
-//!   not fit is read again from the state, in order of due instants.
-//! * **A slow or failing target delays itself only, a hot application itself.** Each application
-//!   has a queue for each of its targets; targets have places and a breaker; permits are handed
-//!   out in turns (`flows.rs`).
-//! * **Bounded to the end.** A call keeps its permit until the channel of outcomes took its
-//!   event: when the log is slow, fewer calls are started.
+//! * **Never early.** An attempt starts only if `clock.wall() ≥ at`, which is checked again
+//!   immediately before the start. The timer sleeps on a monotonic clock for at most a second, so a
+//!   wall-clock jump neither fires an attempt early nor stalls a due one.
+//! * **Started or withdrawn, never both.** Both are decided under one lock (`core.rs`). A withdrawn
+//!   attempt stays withdrawn until the log closes it or the withdrawal is undone.
+//! * **Only under the dispatch lease.** An attempt starts only if `now < contact + lease` on the
+//!   monotonic clock, where `contact` is the last contact with a leader that had a quorum. Due
+//!   attempts wait for a renewal, unless the log closes them first.
+//! * **Nothing is lost.** Memory holds at most `held_max` attempt references. The rest are reloaded
+//!   from the state in order of due time.
+//! * **Isolation.** A slow or failing target delays only itself, and so does a busy application.
+//!   There is one queue per application and target. Each target has a concurrency limit and a
+//!   circuit breaker, and permits are granted round-robin (`flow_control.rs`).
+//! * **Backpressure.** A delivery keeps its permit until the outcome channel accepts its event, so
+//!   fewer deliveries start when the log is slow.
 //!
-//! Another node may carry an attempt out for its owner (`core/placement.rs`, `away.rs`); the owner begins
-//! it, under its lease and its fence, and reports what came of it.
+//! Another node may execute an attempt for its owner (`core/placement.rs`, `remote_outbound.rs`).
+//! The owner still starts the attempt under its own lease and fencing token, and proposes the
+//! outcome.
 //!
-//! From below: `client.rs` makes requests, `flows.rs` has the queues, `core.rs` decides under the one
-//! lock, `inner.rs` has what all the others share. `run.rs` sees an attempt through, `dispatch.rs` says
-//! which one is next and who carries it out, `hold.rs` waits. Each knows only what is below it, but for
-//! one thing: an attempt that ends hands its permit on.
+//! Layers, from the bottom: `http_client.rs` sends requests, `flow_control.rs` has the queues,
+//! `core.rs` decides under the lock, and `shared_state.rs` ties them together. `run_attempt.rs`
+//! drives one attempt, `dispatch.rs` picks the next attempt and its node, and `timer.rs` waits for
+//! due times. Each uses only lower layers, except that a finished attempt passes its permit on.
 //!
-//! Delivery is at least once. The pause between `begin` and the first byte on the wire cannot be
-//! closed from here; the fence that goes with each request lets the receiver close it.
+//! Delivery is at least once. No lease can cover a process pause between the last check and the
+//! first byte on the wire, so each request carries a fencing token with which the receiver can
+//! reject stale attempts.
 
-mod away;
+mod attempt_lookup;
 mod broadcast;
-mod call;
-mod client;
+mod classify_response;
 mod core;
-mod deliver;
+mod delivery;
 mod dispatch;
-mod flows;
-mod guests;
+mod flow_control;
 mod handlers;
-mod hold;
-mod inner;
-mod look_up;
+mod http_client;
+mod local_delivery;
 mod metrics;
-mod report;
-mod rim;
-mod run;
+mod raft_hooks;
+mod remote_inbound;
+mod remote_outbound;
+mod run_attempt;
+mod shared_state;
 pub mod signing;
 #[cfg(feature = "otlp")]
 pub mod spans;
+mod start_reports;
 #[cfg(test)]
 mod tests;
-mod verdict;
+mod timer;
 
 use prometheus_client::metrics::histogram::Histogram;
 use std::path::PathBuf;
@@ -65,70 +70,71 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::model::{Clock, Event, Fence, NodeId, Placement, Seq, Time};
-use crate::state::Open;
+use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
-pub(crate) use client::{Connector, Trust};
-pub use client::{Guard, HttpDelivery, Proxy, Rule};
-pub use deliver::{Call, Delivered, Delivery, Failure, FailureKind};
-pub use flows::{BreakerSettings, BreakerState, TargetView};
+pub use attempt_lookup::target_of;
+pub use delivery::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
+pub use flow_control::{BreakerSettings, BreakerState, TargetView};
 pub use handlers::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
-pub use inner::Others;
-pub use look_up::target_of;
+pub(crate) use http_client::{Connector, TrustStore};
+pub use http_client::{Guard, HttpDelivery, Proxy, Rule};
 pub use metrics::AttemptResult;
+pub use shared_state::RemoteNodes;
 
-use inner::Inner;
+use shared_state::Inner;
 use signing::Keyring;
 
-/// Who waits for due instants.
+/// Where the timer loop that waits for due times runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Hold {
-    /// A thread of its own: to a tenth of a millisecond.
+pub enum TimerMode {
+    /// On a dedicated thread, accurate to about 0.1 ms.
     #[default]
     Thread,
-    /// A task of the runtime: as fine as its timers.
+    /// As a tokio task, with the resolution of the runtime's timers.
     Task,
 }
 
-/// The executor's part of a node's settings.
+/// Executor configuration.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub node: NodeId,
-    /// Concurrent calls to one target (scheme, host and port).
+    /// Concurrency limit per target (scheme, host and port).
     pub per_target: usize,
-    /// Concurrent calls in all.
+    /// Concurrency limit across all targets.
     pub total: usize,
-    /// Bytes of the tasks that are being called at once.
+    /// Limit on the total size of the tasks in flight, in bytes.
     pub bytes: usize,
     pub breaker: BreakerSettings,
-    /// References to attempts kept in memory; the rest is read again when there is room.
+    /// Maximum number of attempt references in memory. The rest are reloaded from the state when
+    /// capacity frees up.
     pub held_max: usize,
-    /// How long after the last contact with a leader attempts may begin.
+    /// Dispatch lease: how long after the last contact with a leader attempts may still start.
     pub lease: Duration,
-    /// The `user-agent` of callbacks that do not bring their own.
+    /// Default `user-agent` header for deliveries.
     pub user_agent: String,
     pub guard: Guard,
-    /// What calls go through, where they may not go out by themselves.
+    /// Outbound HTTP proxy for deliveries.
     pub proxy: Option<Proxy>,
-    /// Authorities that https receivers are trusted by, beside the public ones and the system's.
+    /// CA certificates to trust for https receivers, in addition to the bundled and system roots.
     pub ca_file: Option<PathBuf>,
-    /// The keys that calls are signed with.
+    /// Keys for signing webhook requests.
     pub keyring: Arc<Keyring>,
-    /// Who is told of attempts.
+    /// OTLP span exporter for attempts.
     #[cfg(feature = "otlp")]
     pub spans: Option<Arc<spans::Spans>>,
-    /// What the embedding program does by name.
+    /// In-process handlers registered by the embedding program.
     pub handlers: Handlers,
-    /// Where attempts are carried out whose task says nothing.
+    /// Default placement, for tasks that specify none.
     pub placement: Placement,
-    /// A node with this load (0…1) gives work away, if another has less to do.
+    /// Load (0 to 1) at which this node offloads attempts to less loaded nodes.
     pub placement_threshold: f64,
-    /// Who waits for due instants.
-    pub hold: Hold,
+    pub timer_mode: TimerMode,
 }
 
 impl Settings {
-    /// The defaults for one node: 256 calls a target, 4,096 and 256 MiB in all, 262,144 references.
+    /// Returns the defaults: 256 concurrent deliveries per target, 4,096 deliveries and 256 MiB in
+    /// total, and 262,144 references in memory.
     pub fn new(node: NodeId, guard: Guard) -> Settings {
         Settings {
             node,
@@ -148,128 +154,138 @@ impl Settings {
             handlers: Handlers::default(),
             placement: Placement::Owner,
             placement_threshold: 0.8,
-            hold: Hold::default(),
+            timer_mode: TimerMode::default(),
         }
     }
 }
 
-/// An attempt's name.
-type Id = (Seq, Fence);
+/// Identifies an attempt: the task's sequence number and the attempt's fencing token.
+type AttemptId = (Seq, Fence);
 
-/// Looks attempts up under one short lock of the state; `None` for one that is not current.
-pub type LookUp = Box<dyn Fn(&[(Seq, Fence)]) -> Vec<Option<crate::state::Dispatch>> + Send + Sync>;
+/// Looks up attempts under one short state lock. Yields `None` for an attempt that is no longer
+/// current.
+pub type LookupFn =
+    Box<dyn Fn(&[(Seq, Fence)]) -> Vec<Option<crate::state::Dispatch>> + Send + Sync>;
 
-/// This node's open attempts after a place, in (at, seq) order, no more than so many.
-pub type OpenAfter = Box<dyn Fn(Option<(Time, Seq)>, usize) -> Vec<Open> + Send + Sync>;
+/// Lists this node's open attempts after a position, in (at, seq) order, up to a limit.
+pub type ListOpenFn = Box<dyn Fn(Option<(Time, Seq)>, usize) -> Vec<OpenAttempt> + Send + Sync>;
 
-/// The executor's view of the state. It is never called while the executor holds its own lock,
-/// because the fold calls `changed` while it may hold the state's.
-pub struct Source {
-    pub dispatch: LookUp,
-    pub open_after: OpenAfter,
+/// The executor's read access to the state.
+///
+/// Never call these functions while holding the executor's lock: the state machine calls `changed`
+/// while it may hold the state lock, so that could deadlock.
+pub struct StateReader {
+    pub dispatch: LookupFn,
+    pub open_after: ListOpenFn,
 }
 
-/// A handle; clones share one executor. Replication tells it and asks it by [`Rim`](crate::raft::Rim).
+/// Handle to the executor; clones share one instance. The Raft layer calls it through
+/// [`ExecutorHooks`](crate::raft::Rim).
 #[derive(Clone)]
 pub struct Executor {
     inner: Arc<Inner>,
 }
 
 impl Executor {
-    /// Starts the holding thread and the tasks that report. Call it inside a tokio runtime; the
-    /// calls run there too. Nothing begins before the first lease.
+    /// Starts the timer and the reporting tasks. Must be called inside a tokio runtime, which also
+    /// runs the deliveries. No attempt starts before the first dispatch lease.
     pub fn start(
         settings: Settings,
         clock: Arc<dyn Clock>,
-        source: Source,
+        source: StateReader,
         delivery: Arc<dyn Delivery>,
         outcomes: tokio::sync::mpsc::Sender<Event>,
     ) -> Executor {
         let inner = Arc::new(Inner::new(settings, clock, source, delivery, outcomes));
-        let holds = inner.clone();
-        match inner.settings.hold {
-            Hold::Thread => {
+        let timer_inner = inner.clone();
+        match inner.settings.timer_mode {
+            TimerMode::Thread => {
                 #[allow(clippy::expect_used)] // A node that cannot have one thread cannot run.
                 let thread = std::thread::Builder::new()
                     .name("horolog-hold".into())
-                    .spawn(guarded_blocking("the executor", move || holds.hold()))
-                    .expect("the holding thread starts");
-                keep(&inner.thread, thread);
+                    .spawn(guarded_blocking("the executor", move || {
+                        timer_inner.run_timer_thread()
+                    }))
+                    .expect("cannot spawn the executor's timer thread");
+                store_handle(&inner.timer_thread, thread);
             }
-            Hold::Task => keep(
-                &inner.holder,
+            TimerMode::Task => store_handle(
+                &inner.timer_task,
                 inner
                     .runtime
-                    .spawn(essential("the executor", holds.hold_as_task())),
+                    .spawn(essential("the executor", timer_inner.run_timer_task())),
             ),
         }
-        let reports = inner.clone();
+        let reporter_inner = inner.clone();
         let reporter = inner
             .runtime
             .spawn(essential("the attempt reporter", async move {
                 tokio::select! {
-                    () = reports.abandon.cancelled() => {}
-                    () = reports.report() => {}
-                    () = reports.sweep() => {}
+                    () = reporter_inner.abandon.cancelled() => {}
+                    () = reporter_inner.run_reporter() => {}
+                    () = reporter_inner.run_sweeper() => {}
                 }
             }));
-        keep(&inner.reporter, reporter);
+        store_handle(&inner.reporter, reporter);
         Executor { inner }
     }
 
-    /// Tells of the other nodes; before that everything is carried out here.
-    pub fn meet(&self, others: Arc<dyn Others>) {
-        // Set once, when the node has become a member.
-        let _ = self.inner.others.set(others);
+    /// Enables remote attempts. Until this is called, all attempts run locally.
+    pub fn set_remote_nodes(&self, remote_nodes: Arc<dyn RemoteNodes>) {
+        // Set once, after the node has joined the cluster.
+        let _ = self.inner.remote_nodes.set(remote_nodes);
     }
 
-    /// Calls that hold a permit: under way, or waiting for their outcome to be taken.
+    /// Returns the number of permits in use: deliveries in flight or waiting for the outcome
+    /// channel.
     pub fn in_flight(&self) -> usize {
-        self.inner.lock().targets.in_flight()
+        self.inner.lock().flows.in_flight()
     }
 
-    /// The targets that this node calls, or has called lately.
+    /// Returns the targets that this node is delivering to or has delivered to recently.
     pub fn targets(&self) -> Vec<TargetView> {
         let steady = self.inner.clock.steady();
-        self.inner.lock().targets.view(steady)
+        self.inner.lock().flows.target_views(steady)
     }
 
-    /// How many attempts came to this since the start.
-    pub fn counted(&self, result: AttemptResult) -> u64 {
-        self.inner.metrics.counted(result)
+    /// Returns how many attempts had this result since the executor started.
+    pub fn result_count(&self, result: AttemptResult) -> u64 {
+        self.inner.metrics.result_count(result)
     }
 
-    /// What became of the spans of attempts, if there is a collector.
+    /// Returns the span export counters, if an OTLP collector is configured.
     #[cfg(feature = "otlp")]
-    pub fn spans(&self) -> Option<[(&'static str, u64); 2]> {
+    pub fn span_counts(&self) -> Option<[(&'static str, u64); 2]> {
         let spans = self.inner.settings.spans.as_ref();
         spans.map(|spans| spans.counted())
     }
 
-    /// How long after their due instants attempts began, in seconds.
+    /// Returns the histogram of delays between due time and attempt start, in seconds.
     pub fn lateness(&self) -> Histogram {
         self.inner.metrics.lateness.clone()
     }
 
-    /// Starts nothing more, waits up to `grace` for what is in flight and for its outcomes to be
-    /// taken, gives up what is left, and joins the thread. What was given up has no outcome; the
-    /// log hands it out again when this node's lease has run out.
+    /// Shuts down gracefully: starts no more attempts, joins the timer, waits up to `grace` for
+    /// deliveries in flight to hand over their outcomes, then abandons the rest.
+    ///
+    /// Abandoned attempts have no outcome. They are redispatched once this node's dispatch lease
+    /// has expired.
     pub async fn stop(&self, grace: Duration) {
         let inner = &self.inner;
         inner.lock().stopping = true;
-        inner.due.ring();
-        if let Some(thread) = taken(&inner.thread) {
-            // A panic of the thread has been reported where it happened.
+        inner.timer.wake();
+        if let Some(thread) = take_handle(&inner.timer_thread) {
+            // A panic in the thread has already been reported.
             let _ = tokio::task::spawn_blocking(move || thread.join()).await;
         }
-        if let Some(holder) = taken(&inner.holder) {
-            let _ = holder.await;
+        if let Some(timer_task) = take_handle(&inner.timer_task) {
+            let _ = timer_task.await;
         }
-        inner.calls.close();
-        let _ = tokio::time::timeout(grace, inner.calls.wait()).await;
+        inner.deliveries.close();
+        let _ = tokio::time::timeout(grace, inner.deliveries.wait()).await;
         inner.abandon.cancel();
-        inner.calls.wait().await;
-        if let Some(reporter) = taken(&inner.reporter) {
+        inner.deliveries.wait().await;
+        if let Some(reporter) = take_handle(&inner.reporter) {
             let _ = reporter.await;
         }
         #[cfg(feature = "otlp")]
@@ -279,10 +295,10 @@ impl Executor {
     }
 }
 
-fn keep<T>(place: &Mutex<Option<T>>, handle: T) {
-    *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(handle);
+fn store_handle<T>(slot: &Mutex<Option<T>>, handle: T) {
+    *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(handle);
 }
 
-fn taken<T>(place: &Mutex<Option<T>>) -> Option<T> {
-    place.lock().unwrap_or_else(PoisonError::into_inner).take()
+fn take_handle<T>(slot: &Mutex<Option<T>>) -> Option<T> {
+    slot.lock().unwrap_or_else(PoisonError::into_inner).take()
 }

@@ -1,22 +1,23 @@
-//! The change feed: everything that the fold has told, in order, for those who follow from outside.
+//! The change feed: an ordered, durable stream of the state machine's events for external
+//! consumers.
 //!
 //! ```text
-//! fold ─► note ─► memory ─► packed blocks ─► files of segments ─► the oldest leave
-//!                    └──────────┴─► read(behind a position)
+//! state machine ─► append ─► memory ─► compressed blocks ─► segment files ─► purged by age or size
+//!                              └───────────┴─► read(after a position)
 //! ```
 //!
-//! What it promises:
+//! The feed guarantees:
 //!
-//! * **The same on every node.** A position is a log entry and a place in it, and only committed
-//!   entries are folded.
-//! * **Never a gap.** A reader gets everything behind its position, or hears that this is [`Gone`].
-//!   Files are only synced when a checkpoint of the state is made: what they lack after a crash is
-//!   folded again, and noted again. If they lack more than that, the feed begins anew.
-//! * **No way to hold up the node.** When it cannot be written it forgets what is old, and says so in
-//!   the log. Readers take what they can from disk, and hold no memory.
+//! * **Identical on every node.** A position is a log index and an offset within that entry, and
+//!   only committed entries are applied.
+//! * **No silent gaps.** A reader gets every event after its position, or a [`FeedGone`] error. The
+//!   files are only synced at a state checkpoint; events lost in a crash are appended again when
+//!   the log is replayed. If the files end before the checkpoint, the feed restarts there.
+//! * **Failures do not block the node.** If the files cannot be written, the feed drops old events
+//!   and logs an error. Slow readers are served from disk and pin no memory.
 //!
-//! `position.rs` has the places, `block.rs` the format on disk, `writer.rs` the way there,
-//! `verify.rs` the offline check.
+//! `position` defines positions, `block` the on-disk format, `writer` the write path and retention,
+//! and `verify` the offline check.
 
 mod block;
 mod position;
@@ -34,124 +35,127 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 use crate::bugs::{self, Bug};
-use crate::log::{Place, Segments};
+use crate::log::{RecordLocation, Segments};
 use crate::model::{News, Span};
 use crate::supervisor::guarded_blocking;
-use block::Head;
-use writer::Writer;
+use block::BlockHeader;
+use writer::FeedWriter;
 
-pub use position::Position;
+pub use position::FeedPosition;
 pub use verify::verify;
 
-/// Events that are read from memory and returned at once.
+/// Maximum number of events per page read from memory.
 const PAGE_MAX: usize = 1_024;
-/// Events that are not on disk yet may take so much memory; then the fold waits.
+/// Maximum memory for events that are not on disk yet, in bytes. Above it, the state machine waits
+/// (backpressure).
 const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
 
-/// How long events are kept.
+/// The retention limits of the feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
-    /// At least so long…
+    /// How long events are kept, unless `bytes` is exceeded first.
     pub age: Span,
-    /// …unless they take more bytes on disk.
+    /// Maximum size on disk, in bytes.
     pub bytes: u64,
 }
 
-/// What a reader asks for is not here any more.
+/// The error for a position whose following events are no longer available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Gone {
-    /// From here on everything is there.
-    pub oldest: Position,
-    /// The end.
-    pub now: Position,
+pub struct FeedGone {
+    /// The oldest position from which the feed can be read.
+    pub oldest: FeedPosition,
+    /// The current end of the feed.
+    pub now: FeedPosition,
 }
 
-/// What follows upon a position.
+/// A page of events that follow a position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Told {
-    pub events: Vec<(Position, News)>,
-    /// Whoever has these has everything up to here.
-    pub upto: Position,
+pub struct FeedChunk {
+    pub events: Vec<(FeedPosition, News)>,
+    /// The position up to which the page is complete. The next read continues from here.
+    pub upto: FeedPosition,
 }
 
-/// See the module. Clones share it.
+/// A handle to a node's change feed. Clones share the feed.
 #[derive(Clone)]
-pub struct Feed(Arc<Inner>);
+pub struct Feed(Arc<FeedInner>);
 
-struct Inner {
-    events: Mutex<Events>,
-    /// Its lock is held while files are written, which may take a while.
-    writer: Mutex<Writer>,
-    /// There is a block to write, or the feed is closed.
-    work: Condvar,
-    /// The end, for those who wait for more.
-    upto: watch::Sender<Position>,
-    /// Memory is full of what has to be written.
+struct FeedInner {
+    events: Mutex<FeedIndex>,
+    /// Locked for the duration of file writes, which can be slow.
+    writer: Mutex<FeedWriter>,
+    /// Signalled when there is a block to write or the feed is closed.
+    work_available: Condvar,
+    /// Publishes the end of the feed to waiting readers.
+    upto: watch::Sender<FeedPosition>,
+    /// Whether the memory limit for unwritten events has been reached.
     full: watch::Sender<bool>,
-    /// Whether [`Feed::begin`] has been called.
+    /// Whether [`Feed::resume_at`] has been called.
     started: AtomicBool,
 }
 
-/// Where the events are. `blocks` have what happened up to `written`, `recent` what happened after
-/// `from`, which lies no later.
+/// The index of the feed's events. `blocks` covers positions up to `written`, and `recent` covers
+/// those after `from`. Invariant: `from <= written <= upto`.
 #[derive(Default)]
-struct Events {
-    blocks: VecDeque<(Head, Place)>,
-    recent: VecDeque<(Position, News)>,
-    from: Position,
-    written: Position,
-    upto: Position,
-    /// Of `recent`.
+struct FeedIndex {
+    blocks: VecDeque<(BlockHeader, RecordLocation)>,
+    recent: VecDeque<(FeedPosition, News)>,
+    from: FeedPosition,
+    written: FeedPosition,
+    upto: FeedPosition,
+    /// The memory used by `recent`, in bytes.
     bytes: usize,
-    /// Of those behind `written`.
-    unwritten: usize,
-    /// Of the files.
+    /// The memory used by events after `written`, in bytes.
+    unwritten_bytes: usize,
+    /// The total size of the segment files, in bytes.
     disk_bytes: u64,
     is_closed: bool,
 }
 
-impl Events {
-    fn oldest(&self) -> Position {
-        self.blocks.front().map_or(self.from, |(head, _)| head.from)
+impl FeedIndex {
+    fn oldest(&self) -> FeedPosition {
+        self.blocks
+            .front()
+            .map_or(self.from, |(header, _)| header.from)
     }
 
-    /// Forgets everything, and goes on from a position.
-    fn begin(&mut self, at: Position) {
-        *self = Events {
+    /// Discards all events and continues from position `at`.
+    fn reset_to(&mut self, at: FeedPosition) {
+        *self = FeedIndex {
             from: at,
             written: at,
             upto: at,
             is_closed: self.is_closed,
-            ..Events::default()
+            ..FeedIndex::default()
         };
     }
 }
 
-/// Where what a reader wants is.
-enum Found {
-    Here(Told),
-    OnDisk(Head, Place),
+/// The result of looking up a position: a page from memory, or a block to read from disk.
+enum FeedLookup {
+    InMemory(FeedChunk),
+    OnDisk(BlockHeader, RecordLocation),
 }
 
 impl Feed {
-    /// Opens the feed of a folder, or begins one, with a thread that writes it.
+    /// Opens or creates the feed in `dir`, and starts its writer thread.
     ///
     /// # Errors
     /// The folder cannot be read or written.
-    pub fn open(dir: &Path, keep: Keep) -> io::Result<Feed> {
-        let (segments, places) = Segments::open(dir, writer::FILE_BYTES)?;
-        let (writer, blocks) = Writer::new(segments, places, keep)?;
+    pub fn open(dir: &Path, retention: Keep) -> io::Result<Feed> {
+        let (segments, locations) = Segments::open(dir, writer::FILE_BYTES)?;
+        let (writer, blocks) = FeedWriter::new(segments, locations, retention)?;
         let end = blocks
             .back()
-            .map_or(Position::default(), |(head, _)| head.upto);
-        let mut events = Events::default();
-        events.begin(end);
+            .map_or(FeedPosition::default(), |(header, _)| header.upto);
+        let mut events = FeedIndex::default();
+        events.reset_to(end);
         events.disk_bytes = writer.bytes();
         events.blocks = blocks;
-        let feed = Feed(Arc::new(Inner {
+        let feed = Feed(Arc::new(FeedInner {
             events: Mutex::new(events),
             writer: Mutex::new(writer),
-            work: Condvar::new(),
+            work_available: Condvar::new(),
             upto: watch::Sender::new(end),
             full: watch::Sender::new(false),
             started: AtomicBool::new(false),
@@ -165,12 +169,12 @@ impl Feed {
         Ok(feed)
     }
 
-    /// The state is that of a log index, and what follows is folded next. What the feed has beyond that
-    /// stays; if it does not reach that far, it begins there.
-    pub fn begin(&self, applied: u64) {
-        let at = Position::behind(applied);
+    /// Aligns the feed with a state that has applied the log up to index `applied`. Events beyond
+    /// that index are kept. If the feed ends before it, the feed restarts there.
+    pub fn resume_at(&self, applied: u64) {
+        let at = FeedPosition::after_entry(applied);
         let is_startup = !self.0.started.swap(true, Ordering::Relaxed);
-        let end = self.now();
+        let end = self.end_position();
         if end < at && !bugs::on(Bug::FeedGapHidden) {
             // Later gaps come from installing a snapshot, which is routine.
             if is_startup && applied > 0 {
@@ -180,138 +184,144 @@ impl Feed {
                      unless the feed was just enabled or the state came from a snapshot or backup"
                 );
             }
-            self.0.begin_again(at);
+            self.0.restart_at(at);
         }
     }
 
-    /// Takes what an entry has done. What the feed has already is not taken twice.
-    pub fn note(&self, index: u64, news: Vec<News>) {
-        let end = Position::behind(index);
+    /// Appends the events of the log entry at `index`. Idempotent: events that the feed already has
+    /// are skipped.
+    pub fn append(&self, index: u64, new_events: Vec<News>) {
+        let end = FeedPosition::after_entry(index);
         let mut events = self.0.events();
         if end <= events.upto {
             return;
         }
-        for (place, news) in (1..).zip(news) {
-            let position = Position::of(index, place);
+        for (offset, event) in (1..).zip(new_events) {
+            let position = FeedPosition::new(index, offset);
             if position > events.upto {
-                let bytes = news.bytes();
+                let bytes = event.bytes();
                 events.bytes += bytes;
-                events.unwritten += bytes;
-                events.recent.push_back((position, news));
+                events.unwritten_bytes += bytes;
+                events.recent.push_back((position, event));
             }
         }
         events.upto = end;
         let (has_block, is_full) = (
-            events.unwritten >= writer::BLOCK_BYTES,
-            events.unwritten >= UNWRITTEN_BYTES_MAX,
+            events.unwritten_bytes >= writer::BLOCK_BYTES,
+            events.unwritten_bytes >= UNWRITTEN_BYTES_MAX,
         );
         drop(events);
         self.0.upto.send_replace(end);
         if has_block {
-            self.0.work.notify_one();
+            self.0.work_available.notify_one();
         }
         if is_full {
             self.0.full.send_replace(true);
         }
     }
 
-    /// Waits while memory is full of what has to be written.
-    pub async fn room(&self) {
+    /// Waits while the memory limit for unwritten events is reached.
+    pub async fn wait_for_capacity(&self) {
         if *self.0.full.borrow() {
-            // An error would mean that the sender is gone, and it is here.
+            // Cannot fail, because `self` owns the sender.
             let _ = self.0.full.subscribe().wait_for(|full| !full).await;
         }
     }
 
-    /// Makes durable what was noted so far: the log that could tell it again is about to go.
-    pub fn keep(&self) {
+    /// Makes all appended events durable. Called before a checkpoint, after which the log cannot
+    /// replay them.
+    pub fn sync(&self) {
         self.0.write(!bugs::on(Bug::FeedGapHidden));
     }
 
-    /// What follows upon a position, as far as it is known at present; `None`: it has to be read from
+    /// Returns the next page after `after` without blocking, or `None` if it must be read from
     /// disk.
     ///
     /// # Errors
-    /// It is not here any more.
-    pub fn recent(&self, after: Position) -> Result<Option<Told>, Gone> {
+    /// The events after this position are no longer available.
+    pub fn read_from_memory(&self, after: FeedPosition) -> Result<Option<FeedChunk>, FeedGone> {
         match self.0.events().find(after)? {
-            Found::Here(page) => Ok(Some(page)),
-            Found::OnDisk(..) => Ok(None),
+            FeedLookup::InMemory(page) => Ok(Some(page)),
+            FeedLookup::OnDisk(..) => Ok(None),
         }
     }
 
-    /// The same, from disk if need be: it may block.
+    /// Returns the next page after `after`. May block on a disk read.
     ///
     /// # Errors
-    /// It is not here any more.
-    pub fn read(&self, after: Position) -> Result<Told, Gone> {
-        let (head, place) = match self.0.events().find(after)? {
-            Found::Here(page) => return Ok(page),
-            Found::OnDisk(head, place) => (head, place),
+    /// The events after this position are no longer available.
+    pub fn read(&self, after: FeedPosition) -> Result<FeedChunk, FeedGone> {
+        let (header, location) = match self.0.events().find(after)? {
+            FeedLookup::InMemory(page) => return Ok(page),
+            FeedLookup::OnDisk(header, location) => (header, location),
         };
-        let read = place.read().map_err(|error| error.to_string());
-        match read.and_then(|bytes| block::unpack(&bytes)) {
-            Ok((head, mut events)) => {
+        let read = location.read().map_err(|error| error.to_string());
+        match read.and_then(|bytes| block::decode_block(&bytes)) {
+            Ok((header, mut events)) => {
                 events.retain(|(position, _)| *position > after);
-                Ok(Told {
+                Ok(FeedChunk {
                     events,
-                    upto: head.upto,
+                    upto: header.upto,
                 })
             }
-            Err(why) => {
-                tracing::error!("events up to {} cannot be read: {why}", head.upto);
-                Err(Gone {
-                    oldest: head.upto,
-                    now: self.now(),
+            Err(reason) => {
+                tracing::error!("events up to {} cannot be read: {reason}", header.upto);
+                Err(FeedGone {
+                    oldest: header.upto,
+                    now: self.end_position(),
                 })
             }
         }
     }
 
-    /// Returns when there may be something behind a position.
-    pub async fn more(&self, after: Position) {
-        // An error would mean that the sender is gone, and it is here.
+    /// Waits until the feed has advanced beyond `after`. There may still be no new events.
+    pub async fn wait_beyond(&self, after: FeedPosition) {
+        // Cannot fail, because `self` owns the sender.
         let _ = self.0.upto.subscribe().wait_for(|upto| *upto > after).await;
     }
 
-    /// The end.
-    pub fn now(&self) -> Position {
+    /// Returns the current end of the feed.
+    pub fn end_position(&self) -> FeedPosition {
         self.0.events().upto
     }
 
-    /// From here on everything is there.
-    pub fn oldest(&self) -> Position {
+    /// Returns the oldest position from which the feed can be read.
+    pub fn oldest(&self) -> FeedPosition {
         self.0.events().oldest()
     }
 
-    /// Bytes that it takes on disk.
+    /// Returns the size of the feed on disk, in bytes.
     pub fn bytes(&self) -> u64 {
         self.0.events().disk_bytes
     }
 
-    /// Ends its thread. What is not on disk is folded again after the next start.
+    /// Stops the writer thread. Events that are not on disk are recreated by log replay at the next
+    /// start.
     pub fn close(&self) {
         self.0.events().is_closed = true;
-        self.0.work.notify_all();
+        self.0.work_available.notify_all();
         self.0.full.send_replace(false);
     }
 }
 
-impl Events {
-    fn find(&self, after: Position) -> Result<Found, Gone> {
-        let after = match bugs::on(Bug::FeedResumeSkips) && after > Position::of(after.index(), 0) {
-            true => Position::behind(after.index()),
-            false => after,
-        };
+impl FeedIndex {
+    fn find(&self, after: FeedPosition) -> Result<FeedLookup, FeedGone> {
+        let after =
+            match bugs::on(Bug::FeedResumeSkips) && after > FeedPosition::new(after.index(), 0) {
+                true => FeedPosition::after_entry(after.index()),
+                false => after,
+            };
         let (oldest, now) = (self.oldest(), self.upto);
         if after < oldest {
-            return Err(Gone { oldest, now });
+            return Err(FeedGone { oldest, now });
         }
         if after < self.from {
-            let block = self.blocks.partition_point(|(head, _)| head.upto <= after);
+            let block = self
+                .blocks
+                .partition_point(|(header, _)| header.upto <= after);
             return match self.blocks.get(block) {
-                Some((head, place)) => Ok(Found::OnDisk(*head, place.clone())),
-                None => Err(Gone { oldest, now }),
+                Some((header, location)) => Ok(FeedLookup::OnDisk(*header, location.clone())),
+                None => Err(FeedGone { oldest, now }),
             };
         }
         let first = self
@@ -320,19 +330,20 @@ impl Events {
         let events: Vec<_> = self.recent.range(first..).take(PAGE_MAX).cloned().collect();
         let upto = match events.last() {
             Some((last, _)) if first + events.len() < self.recent.len() => *last,
-            // Another node, which is ahead of this one, may have told of more.
+            // The reader's position may come from a node that is ahead of this one, so never move
+            // it back.
             _ => self.upto.max(after),
         };
-        Ok(Found::Here(Told { events, upto }))
+        Ok(FeedLookup::InMemory(FeedChunk { events, upto }))
     }
 }
 
-impl Inner {
-    fn events(&self) -> MutexGuard<'_, Events> {
+impl FeedInner {
+    fn events(&self) -> MutexGuard<'_, FeedIndex> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn writer(&self) -> MutexGuard<'_, Writer> {
+    fn writer(&self) -> MutexGuard<'_, FeedWriter> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::block;
-use super::position::Position;
+use super::position::FeedPosition;
 use crate::log::Segments;
 
 /// Reads every block in `dir` and describes each loss of events. Changes nothing.
@@ -19,16 +19,18 @@ pub fn verify(dir: &Path, checkpoint: u64) -> io::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let scan = Segments::scan(dir)?;
-    let mut findings = scan.damage;
-    let mut end = Position::behind(0);
-    for place in &scan.places {
-        let bytes = place.read().map_err(|error| error.to_string());
-        match bytes.and_then(|bytes| block::unpack(&bytes)) {
-            Ok((head, _)) => end = head.upto,
-            Err(why) => findings.push(format!("a block after position {end} is corrupt: {why}")),
+    let mut findings = scan.corruption;
+    let mut end = FeedPosition::after_entry(0);
+    for location in &scan.locations {
+        let bytes = location.read().map_err(|error| error.to_string());
+        match bytes.and_then(|bytes| block::decode_block(&bytes)) {
+            Ok((header, _)) => end = header.upto,
+            Err(reason) => {
+                findings.push(format!("a block after position {end} is corrupt: {reason}"))
+            }
         }
     }
-    if scan.files > 0 && end < Position::behind(checkpoint) {
+    if scan.files > 0 && end < FeedPosition::after_entry(checkpoint) {
         findings.push(format!(
             "it is corrupt or stale: it ends at position {end}, before the checkpoint at log index \
              {checkpoint}"

@@ -1,60 +1,67 @@
-//! From memory into files, and out of them again by age.
+//! Writes change-feed events from memory to segment files, and enforces retention.
 
 use std::collections::VecDeque;
 use std::io;
 
-use super::block::{self, HEAD_BYTES, Head};
-use super::position::Position;
-use super::{Events, Inner, Keep};
-use crate::log::{Place, Segments};
+use super::block::{self, BlockHeader, HEADER_BYTES};
+use super::position::FeedPosition;
+use super::{FeedIndex, FeedInner, Keep};
+use crate::log::{RecordLocation, Segments};
 use crate::model::{News, Time};
 
-/// Events are packed when they take so much memory. Alike ones shrink to a fifth, and a reader
-/// unpacks as many at once.
+/// In-memory size of the events that make up one block, in bytes. Similar events compress to about
+/// a fifth. A reader decompresses a whole block at once.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
-/// The feed is shortened by a file at a time.
+/// Size of a segment file. Retention deletes one file at a time.
 pub(super) const FILE_BYTES: u64 = 8 << 20;
-/// So much stays in memory for readers that are at the end, although it is on disk.
+/// Size of the recent events that stay in memory after they are written, for readers at the end of
+/// the feed.
 const RECENT_BYTES_MAX: usize = 4 << 20;
 
-type Blocks = VecDeque<(Head, Place)>;
+type BlockIndex = VecDeque<(BlockHeader, RecordLocation)>;
 
-/// What writes the files.
-pub(super) struct Writer {
+/// The owner of the feed's segment files.
+pub(super) struct FeedWriter {
     segments: Segments,
-    keep: Keep,
-    /// The last write failed, and that was said.
+    retention: Keep,
+    /// Whether the last write failed. Prevents logging the error repeatedly.
     failed: bool,
 }
 
-impl Writer {
-    /// Takes over the files of a folder, with the blocks in them. Those of another version are
-    /// dropped: they are a copy of what happened, and whoever follows begins with a list again.
+impl FeedWriter {
+    /// Takes over the segment files and builds the index of their blocks. If a block is corrupt or
+    /// has an unknown format, all files are deleted: the feed is derived data, and consumers can
+    /// resynchronise by listing.
     pub(super) fn new(
         segments: Segments,
-        places: Vec<Place>,
-        keep: Keep,
-    ) -> io::Result<(Writer, Blocks)> {
-        let mut writer = Writer {
+        locations: Vec<RecordLocation>,
+        retention: Keep,
+    ) -> io::Result<(FeedWriter, BlockIndex)> {
+        let mut writer = FeedWriter {
             segments,
-            keep,
+            retention,
             failed: false,
         };
-        let mut blocks = Blocks::new();
-        for place in places {
-            let head = place.begin::<HEAD_BYTES>().map_err(|e| e.to_string());
-            let head = head.and_then(|head| block::read_head(&head));
-            // The head is read without its checksum, and a wrong position would make readers skip events.
-            let head = head.and_then(|head| match blocks.back() {
-                Some((last, _)) if last.upto != head.from => {
+        let mut blocks = BlockIndex::new();
+        for location in locations {
+            let header = location
+                .read_prefix::<HEADER_BYTES>()
+                .map_err(|e| e.to_string());
+            let header = header.and_then(|header| block::decode_header(&header));
+            // The header is read without verifying the checksum, so check continuity: a wrong
+            // position would make readers skip events.
+            let header = header.and_then(|header| match blocks.back() {
+                Some((last, _)) if last.upto != header.from => {
                     Err(format!("it is corrupt at position {}", last.upto))
                 }
-                _ => Ok(head),
+                _ => Ok(header),
             });
-            match head {
-                Ok(head) => blocks.push_back((head, place)),
-                Err(why) => {
-                    tracing::warn!("the change feed begins anew: {why}");
+            match header {
+                Ok(header) => blocks.push_back((header, location)),
+                Err(reason) => {
+                    tracing::warn!(
+                        "restarting the change feed, because a block is unreadable: {reason}"
+                    );
                     blocks.clear();
                     writer.segments.remove_all()?;
                     break;
@@ -68,35 +75,36 @@ impl Writer {
         self.segments.bytes()
     }
 
-    /// How many blocks leave with the oldest file, if it is to go at `now`.
-    fn surplus(&self, blocks: &Blocks, now: Time) -> Option<usize> {
-        let records = self.segments.oldest()?;
+    /// Returns the number of blocks in the oldest file, if that file exceeds the retention limits
+    /// at `now`.
+    fn expired_block_count(&self, blocks: &BlockIndex, now: Time) -> Option<usize> {
+        let records = self.segments.oldest_record_count()?;
         let last = records.checked_sub(1).and_then(|last| blocks.get(last));
-        let is_old = last.is_none_or(|(head, _)| head.at.plus(self.keep.age) < now);
-        (is_old || self.segments.bytes() > self.keep.bytes).then_some(records)
+        let is_old = last.is_none_or(|(header, _)| header.at.plus(self.retention.age) < now);
+        (is_old || self.segments.bytes() > self.retention.bytes).then_some(records)
     }
 }
 
-/// What is written next.
-struct Batch {
-    head: Head,
-    events: Vec<(Position, News)>,
+/// The events for the next block to write.
+struct PendingBlock {
+    header: BlockHeader,
+    events: Vec<(FeedPosition, News)>,
     bytes: usize,
 }
 
-impl Events {
-    /// The next events that are not on disk: a block's worth, or what there is if `all` are wanted.
-    fn batch(&self, all: bool) -> Option<Batch> {
-        if self.written == self.upto || !all && self.unwritten < BLOCK_BYTES {
+impl FeedIndex {
+    /// Returns the next block of unwritten events. Returns a partial block only if `all` is set.
+    fn next_block(&self, all: bool) -> Option<PendingBlock> {
+        if self.written == self.upto || !all && self.unwritten_bytes < BLOCK_BYTES {
             return None;
         }
         let first = self
             .recent
             .partition_point(|(position, _)| *position <= self.written);
         let mut bytes = 0;
-        let fits = |(_, news): &&(Position, News)| {
+        let fits = |(_, event): &&(FeedPosition, News)| {
             let fits = bytes < BLOCK_BYTES;
-            bytes += if fits { news.bytes() } else { 0 };
+            bytes += if fits { event.bytes() } else { 0 };
             fits
         };
         let events: Vec<_> = self
@@ -109,37 +117,38 @@ impl Events {
             Some((last, _)) if first + events.len() < self.recent.len() => *last,
             _ => self.upto,
         };
-        let before = self.blocks.back().map_or(Time(0), |(head, _)| head.at);
-        let head = Head {
+        let before = self.blocks.back().map_or(Time(0), |(header, _)| header.at);
+        let header = BlockHeader {
             from: self.written,
             upto,
-            at: events.last().map_or(before, |(_, news)| news.at()),
+            at: events.last().map_or(before, |(_, event)| event.at()),
         };
-        Some(Batch {
-            head,
+        Some(PendingBlock {
+            header,
             events,
             bytes,
         })
     }
 
-    /// Forgets the oldest in memory, down to so many bytes.
-    fn shorten(&mut self, bytes: usize) {
+    /// Evicts the oldest events from memory until at most `bytes` remain.
+    fn evict_to(&mut self, bytes: usize) {
         while self.bytes > bytes
-            && let Some((position, news)) = self.recent.pop_front()
+            && let Some((position, event)) = self.recent.pop_front()
         {
-            self.bytes -= news.bytes();
+            self.bytes -= event.bytes();
             self.from = position;
         }
     }
 }
 
-impl Inner {
-    /// The thread's loop.
+impl FeedInner {
+    /// Runs the writer thread's loop.
     pub(super) fn write_until_closed(&self) {
         loop {
             let events = self.events();
-            let idle = |events: &mut Events| !events.is_closed && events.unwritten < BLOCK_BYTES;
-            let woken = self.work.wait_while(events, idle);
+            let idle =
+                |events: &mut FeedIndex| !events.is_closed && events.unwritten_bytes < BLOCK_BYTES;
+            let woken = self.work_available.wait_while(events, idle);
             let is_closed = woken.map_or(true, |events| events.is_closed);
             if is_closed {
                 return;
@@ -148,11 +157,11 @@ impl Inner {
         }
     }
 
-    /// Writes what is there, and syncs it if it is to be `kept`.
-    pub(super) fn write(&self, kept: bool) {
+    /// Writes all full blocks. If `sync` is set, also writes the remaining events and fsyncs.
+    pub(super) fn write(&self, sync: bool) {
         let mut writer = self.writer();
-        let written = self.write_blocks(&mut writer, kept);
-        let synced = written.and_then(|()| match kept {
+        let written = self.write_blocks(&mut writer, sync);
+        let synced = written.and_then(|()| match sync {
             true => writer.segments.sync(),
             false => Ok(()),
         });
@@ -160,42 +169,40 @@ impl Inner {
             Ok(()) => writer.failed = false,
             Err(error) => {
                 if !std::mem::replace(&mut writer.failed, true) {
-                    tracing::error!(
-                        "the change feed cannot be written, and forgets what is old: {error}"
-                    );
+                    tracing::error!("cannot write the change feed; dropping old events: {error}");
                 }
-                self.fall_back(&mut writer);
+                self.recover_from_write_failure(&mut writer);
             }
         }
         self.full.send_replace(false);
     }
 
-    fn write_blocks(&self, writer: &mut Writer, all: bool) -> io::Result<()> {
+    fn write_blocks(&self, writer: &mut FeedWriter, all: bool) -> io::Result<()> {
         loop {
-            let Some(batch) = self.events().batch(all) else {
+            let Some(pending) = self.events().next_block(all) else {
                 return Ok(());
             };
-            let place = writer
+            let location = writer
                 .segments
-                .append(&block::pack(batch.head, &batch.events))?;
+                .append(&block::encode_block(pending.header, &pending.events))?;
             {
                 let mut events = self.events();
-                events.blocks.push_back((batch.head, place));
-                events.written = batch.head.upto;
-                events.unwritten -= batch.bytes;
-                let unwritten = events.unwritten;
-                events.shorten(RECENT_BYTES_MAX.max(unwritten));
+                events.blocks.push_back((pending.header, location));
+                events.written = pending.header.upto;
+                events.unwritten_bytes -= pending.bytes;
+                let unwritten = events.unwritten_bytes;
+                events.evict_to(RECENT_BYTES_MAX.max(unwritten));
             }
-            self.drop_surplus(writer, batch.head.at)?;
+            self.enforce_retention(writer, pending.header.at)?;
             self.events().disk_bytes = writer.segments.bytes();
         }
     }
 
-    fn drop_surplus(&self, writer: &mut Writer, now: Time) -> io::Result<()> {
+    fn enforce_retention(&self, writer: &mut FeedWriter, now: Time) -> io::Result<()> {
         loop {
             {
                 let mut events = self.events();
-                let Some(records) = writer.surplus(&events.blocks, now) else {
+                let Some(records) = writer.expired_block_count(&events.blocks, now) else {
                     return Ok(());
                 };
                 events.blocks.drain(..records);
@@ -204,23 +211,24 @@ impl Inner {
         }
     }
 
-    /// Keeps what is in memory, within its bound, and drops the files: room for the next try.
-    fn fall_back(&self, writer: &mut Writer) {
+    /// Recovers from a write failure: keeps only the newest events in memory, and deletes the files
+    /// to free space for the next attempt.
+    fn recover_from_write_failure(&self, writer: &mut FeedWriter) {
         let mut events = self.events();
         events.blocks.clear();
-        events.shorten(RECENT_BYTES_MAX);
+        events.evict_to(RECENT_BYTES_MAX);
         events.written = events.from;
-        events.unwritten = events.bytes;
+        events.unwritten_bytes = events.bytes;
         events.disk_bytes = 0;
         drop(events);
-        // What cannot be removed is found not to fit at the next start.
+        // Ignore errors: leftover files are detected and discarded at the next start.
         let _ = writer.segments.remove_all();
     }
 
-    /// Forgets everything: the log goes on behind what is known.
-    pub(super) fn begin_again(&self, at: Position) {
+    /// Discards all events and restarts the feed at `at`, because the log has moved beyond its end.
+    pub(super) fn restart_at(&self, at: FeedPosition) {
         let mut writer = self.writer();
-        self.events().begin(at);
+        self.events().reset_to(at);
         let _ = writer.segments.remove_all();
         self.upto.send_replace(at);
     }

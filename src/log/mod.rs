@@ -1,62 +1,68 @@
-//! The embedded log: entries, vote and committed place of one node, kept on its disk.
+//! The durable Raft log of one node: its entries, its vote and its committed position.
 //!
-//! It knows nothing of what entries mean and nothing of Raft. What it promises:
+//! This module does not interpret entries and does not depend on openraft. It guarantees:
 //!
-//! * **Order.** Every change goes through one queue to one writer thread, which writes once, syncs
-//!   once and calls back in order. A change is readable at once and reported when durable.
-//! * **Nothing acknowledged is lost** in a crash. With the default `append` engine and with `redb`
-//!   that includes power cuts; [`LogStore::status`] shows what each engine guarantees.
-//! * **Nothing damaged is served.** Every row carries a CRC-32C that is checked on every read from
-//!   disk, a head row knows what must be there, so that a missing row is found as well, and
-//!   two witness files outside the engine record how far the log had come.
-//! * **Damage is looked for.** [`LogScrub`] reads everything again, slowly, beside the rest: rows
-//!   and, past all caches, blocks of the file ([`Blocks`]).
-//! * **A full disk is waited for.** What it does not take is held until it does; nothing of it is
-//!   acknowledged before.
-//! * **A failed write is final.** After a failed commit or sync nobody knows what the disk holds:
-//!   the log stops, says so once through [`LogStore::on_fault`], and refuses everything after.
+//! * **Ordering.** All changes pass through one queue to one writer thread, which writes a batch,
+//!   syncs once (group commit) and runs the callbacks in order. A change is readable immediately
+//!   and is acknowledged once it is durable.
+//! * **Durability.** No acknowledged write is lost in a crash. The default `append` engine and the
+//!   `redb` engine are also safe against power loss. The `sled` engine fsyncs every write, but its
+//!   recovery from power loss is not proven. [`LogStore::status`] reports the guarantee of the
+//!   engine in use.
+//! * **Integrity.** Corrupt data is never returned. Every row has a CRC-32C that is verified on
+//!   each read from disk. A head row records which rows must exist, so missing rows are detected
+//!   too. Two high-water mark files outside the engine detect a log that has lost its end.
+//! * **Scrubbing.** [`LogScrub`] slowly re-reads all rows in the background, and then the file's
+//!   blocks, bypassing all caches ([`BlockChecker`]).
+//! * **Waiting on a full disk.** Writes that do not fit are buffered until there is free space, and
+//!   are not acknowledged before then.
+//! * **Fail-stop.** After a failed commit or sync, the contents of the disk are unknown. The log
+//!   stops, reports the fault once through [`LogStore::on_fault`] and rejects all further requests.
 //!
-//! A request's way: [`LogStore`] checks it and changes what is readable;
-//! the [`Writer`] turns the queue into one [`Frame`] of rows and a head; an [`Engine`]
-//! makes it durable. [`Identity`] says whose directory it is.
+//! On the write path, [`LogStore`] validates a request and updates the in-memory state. The
+//! [`LogWriter`] turns the queued requests into one [`Frame`] of row operations and a head, and an
+//! [`Engine`] makes the frame durable. [`Identity`] records which node owns the data directory.
 //!
-//! Its modules, each of which uses only those before it: the fault, `rows` (what is stored), `disk`
-//! (files and blocks), `engine`, `tail`, `state`, `shared`, `read`, `writer`, `store`, `directory`,
-//! `salvage`, `scrub`. Beside them `segments` keeps records of any kind in files that are appended to.
+//! Each submodule depends only on earlier ones in this list: `error`, `format`, `disk`, `engine`,
+//! `tail_cache`, `memory_state`, `shared_state`, `read`, `writer`, `store`, `data_dir`, `salvage`,
+//! `scrub`. The independent `segments` module stores arbitrary records in append-only files.
 
-mod directory;
+mod data_dir;
 mod disk;
 mod engine;
-mod fault;
+mod error;
+mod format;
+mod memory_state;
 mod read;
-mod rows;
 mod salvage;
 mod scrub;
 mod segments;
-mod shared;
-mod state;
+mod shared_state;
 mod store;
-mod tail;
+mod tail_cache;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub use directory::{EngineKind, check_directory};
+pub use data_dir::{EngineKind, check_directory};
+pub(crate) use disk::atomic_files::{remove_if_exists, rename_durably};
 pub(crate) use disk::fail_when_disk_is_full;
-pub(crate) use disk::files::{publish, remove_if_there};
 pub use disk::{
-    BLOCK_BYTES, Blocks, DirLock, Held, Identity, Watched, caught, quiet_hook, sim_disk,
+    BLOCK_BYTES, BlockChecker, ChecksummedFile, DirLock, GuardedDatabase, Identity,
+    catch_engine_panic, install_engine_panic_hook, sim_disk,
 };
 #[cfg(feature = "sled")]
 pub use engine::SledEngine;
-pub use engine::{AppendEngine, Engine, Frame, Op, RedbEngine, SWEEP_ROWS, page_bytes};
-pub use fault::LogFault;
-pub(crate) use fault::REBUILD;
-pub use rows::{Bounds, Entry, HEADER_BYTES, Head, Kind, PAYLOAD_BYTES_MAX, Position};
+pub use engine::{AppendEngine, Engine, Frame, RedbEngine, RowOp, SWEEP_ROWS, page_bytes};
+pub use error::LogFault;
+pub(crate) use error::RECOVERY_ADVICE;
+pub use format::{
+    Entry, HEADER_BYTES, LogBounds, LogEntryKind, LogHead, LogPosition, PAYLOAD_BYTES_MAX,
+};
+pub use memory_state::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
 pub(crate) use salvage::SalvagedLog;
-pub use scrub::{LogScrub, Slice};
-pub use segments::{Place, Scan, Segments};
-pub use state::{Done, QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX};
+pub use scrub::{LogScrub, LogScrubStep};
+pub use segments::{RecordLocation, SegmentScan, Segments};
 pub use store::{LogStatus, LogStore};
-pub use tail::TAIL_BYTES_MAX;
-pub use writer::{Step, Writer};
+pub use tail_cache::TAIL_BYTES_MAX;
+pub use writer::{LogWriter, WriterStep};

@@ -1,26 +1,28 @@
-//! Reading: from the tail where it reaches, from the disk below it, with every row checked.
+//! The read path and startup recovery. Recent entries come from the tail cache, and older ones from
+//! disk with checksum verification.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::engine::Engine;
-use super::fault::LogFault;
-use super::rows::{Entry, Head, Position};
-use super::shared::Shared;
-use super::state::State;
-use super::tail::Room;
+use super::error::LogFault;
+use super::format::{Entry, LogHead, LogPosition};
+use super::memory_state::LogState;
+use super::shared_state::SharedLogState;
+use super::tail_cache::ReadBudget;
 
-/// What an engine holds when the log is opened: the head, and the index of the first live entry.
+/// Reads and validates the head when the log is opened. Returns the head and the index of the first
+/// live entry.
 ///
 /// # Errors
-/// When head and rows disagree.
-pub(crate) fn recover(engine: &dyn Engine) -> Result<(Head, u64), LogFault> {
-    let ends = engine.ends()?;
+/// The head and the rows are inconsistent.
+pub(crate) fn recover(engine: &dyn Engine) -> Result<(LogHead, u64), LogFault> {
+    let ends = engine.index_range()?;
     let head = match engine.head()? {
-        Some(head) => Head::decode(&head)?,
-        None if ends.is_none() => Head::default(),
+        Some(head) => LogHead::decode(&head)?,
+        None if ends.is_none() => LogHead::default(),
         None => {
-            return Err(LogFault::damaged(
+            return Err(LogFault::corrupt(
                 "the log's head",
                 "there are entries but no head",
             ));
@@ -34,42 +36,43 @@ pub(crate) fn recover(engine: &dyn Engine) -> Result<(Head, u64), LogFault> {
     if let Some((lowest, highest)) = ends
         && (lowest < head.swept || highest >= end)
     {
-        let why = format!("it holds entries {lowest} to {highest}, its head says otherwise");
-        return Err(LogFault::damaged("the log", why));
+        let reason =
+            format!("it contains entries {lowest} to {highest}, which contradicts its head");
+        return Err(LogFault::corrupt("the log", reason));
     }
     if !head.bounds.is_empty() {
-        entry_at(engine, first)?;
-        entry_at(engine, end - 1)?;
+        read_entry(engine, first)?;
+        read_entry(engine, end - 1)?;
     }
     Ok((head, first))
 }
 
-/// One entry from the disk, checked.
-pub(super) fn entry_at(engine: &dyn Engine, index: u64) -> Result<Entry, LogFault> {
+/// Reads and verifies one entry from disk.
+pub(super) fn read_entry(engine: &dyn Engine, index: u64) -> Result<Entry, LogFault> {
     let mut rows = engine.read(index..index + 1, 0)?.into_iter();
     let (_, bytes) = rows.next().ok_or(LogFault::Missing { index })?;
-    checked(index, &bytes)
+    decode_row(index, &bytes)
 }
 
-/// The entry a row holds, if it is the one that belongs under this index.
-pub(crate) fn checked(index: u64, bytes: &bytes::Bytes) -> Result<Entry, LogFault> {
+/// Decodes a row, and verifies its checksum and that it holds entry `index`.
+pub(crate) fn decode_row(index: u64, bytes: &bytes::Bytes) -> Result<Entry, LogFault> {
     let relabel = |fault| match fault {
-        LogFault::Damaged { why, .. } => LogFault::damaged(format!("entry {index}"), why),
+        LogFault::Corrupt { reason, .. } => LogFault::corrupt(format!("entry {index}"), reason),
         other => other,
     };
-    let entry = Entry::from_frame(bytes).map_err(relabel)?;
+    let entry = Entry::decode(bytes).map_err(relabel)?;
     if entry.at.index != index {
-        let why = format!("in its place lies entry {}", entry.at.index);
-        return Err(LogFault::damaged(format!("entry {index}"), why));
+        let reason = format!("its row contains entry {}", entry.at.index);
+        return Err(LogFault::corrupt(format!("entry {index}"), reason));
     }
     Ok(entry)
 }
 
-/// The place at which the log ends if nothing behind `last_kept` is kept.
-pub(crate) fn position_of(
-    state: &State,
+/// Returns the log's last position after a truncation that keeps entries up to `last_kept`.
+pub(crate) fn last_position_after_truncation(
+    state: &LogState,
     last_kept: Option<u64>,
-) -> Result<Option<Position>, LogFault> {
+) -> Result<Option<LogPosition>, LogFault> {
     let Some(index) = last_kept else {
         return Ok(None);
     };
@@ -81,53 +84,54 @@ pub(crate) fn position_of(
     }
     match state.tail.get(index) {
         Some(entry) => Ok(Some(entry.at)),
-        None => Ok(Some(entry_at(&**state.working()?, index)?.at)),
+        None => Ok(Some(read_entry(&**state.active_engine()?, index)?.at)),
     }
 }
 
-/// See [`LogStore::read`](super::LogStore::read).
+/// Implements [`LogStore::read`](super::LogStore::read).
 pub(crate) fn read(
-    shared: &Shared,
+    shared: &SharedLogState,
     range: Range<u64>,
     max_bytes: usize,
 ) -> Result<Vec<Entry>, LogFault> {
     loop {
         let mut out = Vec::new();
-        let mut room = Room::new(max_bytes);
-        let (engine, below, cuts) = {
+        let mut budget = ReadBudget::new(max_bytes);
+        let (engine, disk_range, removal_count) = {
             let state = shared.lock();
-            let engine = state.working()?;
-            let range = present(&state, &range);
-            let below = range.start..state.tail.start().unwrap_or(u64::MAX).min(range.end);
-            if below.is_empty() {
-                state.tail.read_into(range, &mut room, &mut out);
+            let engine = state.active_engine()?;
+            let range = clamp_to_live(&state, &range);
+            let disk_range = range.start..state.tail.start().unwrap_or(u64::MAX).min(range.end);
+            if disk_range.is_empty() {
+                state.tail.read_into(range, &mut budget, &mut out);
                 return Ok(out);
             }
-            (Arc::clone(engine), below, state.cuts)
+            (Arc::clone(engine), disk_range, state.removal_count)
         };
-        read_disk(&*engine, below.clone(), &mut room, &mut out).or_else(|fault| {
-            if shared.lock().cuts == cuts {
+        read_disk(&*engine, disk_range.clone(), &mut budget, &mut out).or_else(|fault| {
+            if shared.lock().removal_count == removal_count {
                 Err(fault)
             } else {
                 Ok(())
             }
         })?;
         let state = shared.lock();
-        if state.cuts != cuts {
-            // Entries went away underneath: what was read may be of two logs.
+        if state.removal_count != removal_count {
+            // A concurrent truncation or purge may have made the result inconsistent, so read
+            // again.
             continue;
         }
-        let next = below.start + out.len() as u64;
-        if next == below.end {
-            let rest = next..present(&state, &range).end;
-            state.tail.read_into(rest, &mut room, &mut out);
+        let next = disk_range.start + out.len() as u64;
+        if next == disk_range.end {
+            let rest = next..clamp_to_live(&state, &range).end;
+            state.tail.read_into(rest, &mut budget, &mut out);
         }
         return Ok(out);
     }
 }
 
-/// The part of a range that is in the log.
-fn present(state: &State, range: &Range<u64>) -> Range<u64> {
+/// Clamps `range` to the live entries.
+fn clamp_to_live(state: &LogState, range: &Range<u64>) -> Range<u64> {
     let end = match state.bounds.next_index() {
         Some(next) if !state.bounds.is_empty() => next.min(range.end),
         _ => range.start,
@@ -135,27 +139,28 @@ fn present(state: &State, range: &Range<u64>) -> Range<u64> {
     range.start.max(state.first)..end
 }
 
-/// Reads from the disk as much of the range as there is room for. A gap is an error.
+/// Reads entries of `range` from disk until the byte budget is used up. A gap is an error.
 fn read_disk(
     engine: &dyn Engine,
     range: Range<u64>,
-    room: &mut Room,
+    budget: &mut ReadBudget,
     out: &mut Vec<Entry>,
 ) -> Result<(), LogFault> {
-    let all = room.left == usize::MAX;
+    let is_unlimited = budget.remaining == usize::MAX;
     let mut index = range.start;
-    for (key, bytes) in engine.read(range.clone(), room.left)? {
+    for (key, bytes) in engine.read(range.clone(), budget.remaining)? {
         if key != index {
             return Err(LogFault::Missing { index });
         }
-        if !room.take(bytes.len()) {
+        if !budget.try_consume(bytes.len()) {
             return Ok(());
         }
-        out.push(checked(index, &bytes)?);
+        out.push(decode_row(index, &bytes)?);
         index += 1;
     }
-    // A gap at the end of a bounded read looks like a full one; the next read begins with it.
-    if index < range.end && (all || index == range.start) {
+    // A size-limited read cannot tell a gap at its end from reaching the limit. The next read
+    // starts at the gap and reports it.
+    if index < range.end && (is_unlimited || index == range.start) {
         return Err(LogFault::Missing { index });
     }
     Ok(())

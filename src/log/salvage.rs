@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use super::directory::{EngineKind, open_engine};
+use super::data_dir::{EngineKind, open_engine};
 use super::engine::{AppendEngine, Engine};
-use super::fault::LogFault;
-use super::read::entry_at;
-use super::rows::Entry;
+use super::error::LogFault;
+use super::format::Entry;
+use super::read::read_entry;
 
 /// A log opened without its consistency checks. Each entry is still verified by its checksum.
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl SalvagedLog {
             Some(EngineKind::Append) => AppendEngine::salvage(copy, first)
                 .map(|(engine, last)| (Box::new(engine) as Box<dyn Engine>, last)),
             Some(kind) => open_engine(copy, kind).and_then(|engine| {
-                let last = engine.ends()?.map(|(_, last)| last);
+                let last = engine.index_range()?.map(|(_, last)| last);
                 Ok((engine, last))
             }),
         };
@@ -41,21 +41,22 @@ impl SalvagedLog {
         }
     }
 
-    /// The highest index found, which may lie beyond a corrupt entry.
+    /// Returns the highest index found, which may lie beyond a corrupt entry.
     pub fn last_index(&self) -> Option<u64> {
         self.last_index
     }
 
-    /// Consecutive entries from index `from`, until one is unreadable or `max_bytes` is reached.
+    /// Reads consecutive entries from index `from`, until one is unreadable or `max_bytes` is
+    /// reached.
     ///
     /// # Errors
     /// The disk fails.
     pub fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<Entry>, LogFault> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(engine) = self.engine.as_deref().filter(|_| bytes < max_bytes) {
-            match entry_at(engine, from + entries.len() as u64) {
+            match read_entry(engine, from + entries.len() as u64) {
                 Ok(entry) => {
-                    bytes += entry.frame_len();
+                    bytes += entry.encoded_len();
                     entries.push(entry);
                 }
                 Err(fault) if is_corruption(&fault) => break,
@@ -69,6 +70,6 @@ impl SalvagedLog {
 fn is_corruption(fault: &LogFault) -> bool {
     matches!(
         fault,
-        LogFault::Damaged { .. } | LogFault::Missing { .. } | LogFault::Engine { .. }
+        LogFault::Corrupt { .. } | LogFault::Missing { .. } | LogFault::Engine { .. }
     )
 }

@@ -1,140 +1,143 @@
-//! A walk over the whole log as it lies on the disk: the head, every entry's checksum and place,
-//! and then the file, block by block. In slices, beside all other work; it holds no lock while it
-//! reads.
+//! Incremental verification of the log on disk: the head, each entry's checksum and index, and then
+//! every block of the file. The scrub runs in small steps alongside normal work, and holds no lock
+//! while it reads.
 //!
-//! Unlike [`LogStore::read`] it never answers from memory. Entries come and go while it walks: what
-//! is purged behind it is passed over, and the end is held against the head only where nothing was
-//! written between reading the two.
+//! Unlike [`LogStore::read`], it never uses the tail cache. The log may change during a scrub, so
+//! entries that are purged meanwhile are skipped, and the last row is compared with the head only
+//! if nothing was written between the two reads.
 
 use std::sync::Arc;
 
 use super::disk::BLOCK_BYTES;
 use super::engine::Engine;
-use super::fault::LogFault;
-use super::read::checked;
-use super::rows::Head;
+use super::error::LogFault;
+use super::format::LogHead;
+use super::read::decode_row;
 use super::store::LogStore;
 
-/// What one step of a scrub did.
+/// The result of one scrub step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Slice {
-    /// Read from the disk, about.
+pub struct LogScrubStep {
+    /// The approximate number of bytes read from disk.
     pub bytes: u64,
-    /// That was the last one.
+    /// Whether the scrub has finished.
     pub done: bool,
 }
 
-/// A walk on its way.
+/// A scrub of the log that is in progress.
 pub struct LogScrub {
     engine: Arc<dyn Engine>,
-    phase: Phase,
-    /// Entries that were read and found sound.
+    phase: ScrubPhase,
+    /// The number of entries verified so far.
     pub entries: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    /// The next index.
+enum ScrubPhase {
+    /// Verifying entries, starting at this index.
     Entries(u64),
-    /// The next block.
+    /// Verifying file blocks, starting at this block number.
     Blocks(u64),
     Done,
 }
 
 impl LogStore {
-    /// Begins a walk over what is on the disk.
+    /// Starts a scrub of the log on disk.
     ///
     /// # Errors
-    /// The log is closed, or stopped by a fault.
+    /// The log is closed, or was stopped by a fault.
     pub fn scrub(&self) -> Result<LogScrub, LogFault> {
         let state = self.shared().lock();
-        let engine = state.working()?.clone();
+        let engine = state.active_engine()?.clone();
         Ok(LogScrub {
             engine,
-            phase: Phase::Entries(0),
+            phase: ScrubPhase::Entries(0),
             entries: 0,
         })
     }
 }
 
 impl LogScrub {
-    /// Where it is, in words.
-    pub fn place(&self) -> String {
+    /// Describes the scrub's current position, for status output.
+    pub fn describe_position(&self) -> String {
         match self.phase {
-            Phase::Entries(next) => format!("log, entry {next}"),
-            Phase::Blocks(next) => format!("log, byte {} of its file", next * BLOCK_BYTES as u64),
-            Phase::Done => "log, done".to_owned(),
+            ScrubPhase::Entries(next) => format!("log, entry {next}"),
+            ScrubPhase::Blocks(next) => {
+                format!("log, byte {} of its file", next * BLOCK_BYTES as u64)
+            }
+            ScrubPhase::Done => "log, done".to_owned(),
         }
     }
 
-    /// Reads and checks the next so many bytes.
+    /// Reads and verifies about `bytes` more bytes.
     ///
     /// # Errors
-    /// What is damaged, and where.
-    pub fn step(&mut self, bytes: usize) -> Result<Slice, LogFault> {
-        let read = match self.phase {
-            Phase::Entries(next) => self.entries(next, bytes)?,
-            Phase::Blocks(next) => self.blocks(next, bytes)?,
-            Phase::Done => 0,
+    /// Corruption was found, or the disk fails. The error names the location.
+    pub fn step(&mut self, bytes: usize) -> Result<LogScrubStep, LogFault> {
+        let bytes_read = match self.phase {
+            ScrubPhase::Entries(next) => self.verify_entries(next, bytes)?,
+            ScrubPhase::Blocks(next) => self.verify_blocks(next, bytes)?,
+            ScrubPhase::Done => 0,
         };
-        Ok(Slice {
-            bytes: read,
-            done: self.phase == Phase::Done,
+        Ok(LogScrubStep {
+            bytes: bytes_read,
+            done: self.phase == ScrubPhase::Done,
         })
     }
 
-    fn head(&self) -> Result<Head, LogFault> {
+    fn head(&self) -> Result<LogHead, LogFault> {
         let head = self.engine.head()?;
-        head.map_or(Ok(Head::default()), |head| Head::decode(&head))
+        head.map_or(Ok(LogHead::default()), |head| LogHead::decode(&head))
     }
 
-    fn entries(&mut self, from: u64, bytes: usize) -> Result<u64, LogFault> {
-        let begin = |head: &Head| {
+    fn verify_entries(&mut self, from: u64, bytes: usize) -> Result<u64, LogFault> {
+        let start_index = |head: &LogHead| {
             let purged = head.bounds.purged.map_or(0, |purged| purged.index + 1);
             from.max(purged).max(head.swept)
         };
         let before = self.head()?;
-        let rows = self.engine.read(begin(&before)..u64::MAX, bytes)?;
+        let rows = self.engine.read(start_index(&before)..u64::MAX, bytes)?;
         let after = self.head()?;
-        let live = begin(&after);
-        let read = rows.iter().map(|(_, row)| row.len() as u64).sum();
+        let first_live = start_index(&after);
+        let bytes_read = rows.iter().map(|(_, row)| row.len() as u64).sum();
         let last = rows.last().map(|(index, _)| *index);
-        let rows = rows.iter().filter(|(index, _)| *index >= live);
-        for (expected, (index, row)) in (live..).zip(rows) {
+        let rows = rows.iter().filter(|(index, _)| *index >= first_live);
+        for (expected, (index, row)) in (first_live..).zip(rows) {
             if *index != expected {
                 return Err(LogFault::Missing { index: expected });
             }
-            checked(*index, row)?;
+            decode_row(*index, row)?;
             self.entries += 1;
         }
-        // Nothing more: then this is the end, if it holds still to be compared.
+        // No rows are left. Compare this end with the head, unless a concurrent write changed the
+        // head.
         if last.is_none() {
             let end = after.bounds.next_index().unwrap_or(0);
-            if before.frame == after.frame && live < end && !after.bounds.is_empty() {
-                return Err(LogFault::Missing { index: live });
+            if before.frame == after.frame && first_live < end && !after.bounds.is_empty() {
+                return Err(LogFault::Missing { index: first_live });
             }
         }
         self.phase = match last {
-            Some(last) => Phase::Entries(last + 1),
-            None if self.engine.blocks().is_some() => Phase::Blocks(0),
-            None => Phase::Done,
+            Some(last) => ScrubPhase::Entries(last + 1),
+            None if self.engine.block_checker().is_some() => ScrubPhase::Blocks(0),
+            None => ScrubPhase::Done,
         };
-        Ok(read)
+        Ok(bytes_read)
     }
 
-    fn blocks(&mut self, first: u64, bytes: usize) -> Result<u64, LogFault> {
+    fn verify_blocks(&mut self, first: u64, bytes: usize) -> Result<u64, LogFault> {
         let count = (bytes / BLOCK_BYTES).max(1);
-        let checked = match self.engine.blocks() {
+        let checked = match self.engine.block_checker() {
             Some(blocks) => blocks.check(first, count),
             None => Ok(0),
         };
         let checked = checked.map_err(|e| match e.kind() {
-            std::io::ErrorKind::InvalidData => LogFault::damaged("the log's file", e.to_string()),
+            std::io::ErrorKind::InvalidData => LogFault::corrupt("the log's file", e.to_string()),
             _ => LogFault::io("reading the log's file", e),
         })?;
         self.phase = match checked < count {
-            true => Phase::Done,
-            false => Phase::Blocks(first + checked as u64),
+            true => ScrubPhase::Done,
+            false => ScrubPhase::Blocks(first + checked as u64),
         };
         Ok((checked * BLOCK_BYTES) as u64)
     }

@@ -1,17 +1,18 @@
-//! Records in files of one size: appended at the end, dropped from the front, a file at a time.
+//! An append-only record store made of fixed-size segment files. Old records are dropped one file
+//! at a time.
 //!
-//! It knows nothing of what records mean, nor by what they are found: whoever appends them keeps the
-//! [`Place`] of each. A file that is dropped is written over by the next one, so that its blocks stay
-//! allocated and a sync has little to do.
+//! The store does not interpret or index records: the caller keeps the [`RecordLocation`] of each
+//! one. A dropped file is recycled as the next segment, so its blocks stay allocated and fsync is
+//! cheap.
 //!
 //! ```text
-//! file     "hlsg" | format u8 = 1 | 0 u24 | number u64 | sum before u32 | sum u32    24 bytes
-//! record   sum u32 | sum of its bytes u32 | length u32 | its bytes
+//! file     "hlsg" | format u8 = 1 | 0 u24 | number u64 | previous checksum u32 | checksum u32    24 bytes
+//! record   chained checksum u32 | payload checksum u32 | length u32 | payload
 //! ```
 //!
-//! All is little-endian, and sums are CRC-32C. The sum of a record covers its head and the sum before
-//! it, from file to file. So what a file held before it was written over never follows what was written
-//! since, and a missing file or end is noticed.
+//! Integers are little-endian and checksums are CRC-32C. A record's chained checksum covers its
+//! header and the previous checksum, across files. Stale records in a recycled file therefore never
+//! continue the chain, and a missing or truncated file is detected.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -20,47 +21,47 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::disk::files::{make_folder, remove_if_there, sync_folder};
+use super::disk::atomic_files::{create_folder, remove_if_exists, sync_folder};
 
 const MAGIC: [u8; 8] = *b"hlsg\x01\0\0\0";
-const FILE_HEAD: usize = 24;
-const RECORD_HEAD: usize = 12;
-const ENDING: &str = "segment";
-const WIPED_AT_ONCE: usize = 64 << 10;
-/// What was dropped, and is written over next.
-const SPARE: &str = "spare";
+const FILE_HEADER_BYTES: usize = 24;
+const RECORD_HEADER_BYTES: usize = 12;
+const FILE_EXTENSION: &str = "segment";
+const ZERO_CHUNK_BYTES: usize = 64 << 10;
+/// Name of a dropped file that is kept for recycling.
+const SPARE_FILE: &str = "spare";
 
-/// Where a record lies. The file stays readable for as long as somebody has a place in it.
+/// The location of a record. Keeps the record's file readable, even after the segment is dropped.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct RecordLocation {
     file: Arc<File>,
     offset: u64,
     length: u32,
-    sum: u32,
+    checksum: u32,
 }
 
-impl Place {
-    /// Reads the record.
+impl RecordLocation {
+    /// Reads the record and verifies its checksum.
     ///
     /// # Errors
-    /// The disk does not give back what was written.
+    /// The read fails or the checksum does not match.
     pub fn read(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.length as usize];
         self.file.read_exact_at(&mut bytes, self.offset)?;
-        match crc32c::crc32c(&bytes) == self.sum {
+        match crc32c::crc32c(&bytes) == self.checksum {
             true => Ok(bytes),
             false => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "a record is not what was written",
+                "a record does not match its checksum",
             )),
         }
     }
 
-    /// The first bytes of the record, unchecked.
+    /// Reads the first `N` bytes of the record without verifying them.
     ///
     /// # Errors
-    /// They cannot be read.
-    pub fn begin<const N: usize>(&self) -> io::Result<[u8; N]> {
+    /// The read fails.
+    pub fn read_prefix<const N: usize>(&self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.file.read_exact_at(&mut bytes, self.offset)?;
         Ok(bytes)
@@ -74,112 +75,114 @@ struct Segment {
     records: usize,
 }
 
-/// The files of a folder. One owner writes; places can be read from anywhere.
+/// The segment files in one folder. There is a single writer, but any thread can read through a
+/// `RecordLocation`.
 pub struct Segments {
     dir: PathBuf,
     file_bytes: u64,
     files: VecDeque<Segment>,
-    /// The end of the last one.
+    /// The write offset in the last file.
     end: u64,
-    /// The sum before the next record.
-    sum: u32,
-    /// Of the next file.
-    number: u64,
+    /// The checksum that the next record chains from.
+    checksum: u32,
+    /// The number of the next file to create.
+    next_number: u64,
 }
 
 /// The result of reading a folder without changing it.
 #[derive(Default)]
-pub struct Scan {
+pub struct SegmentScan {
     /// The records after the last gap, in order.
-    pub places: Vec<Place>,
+    pub locations: Vec<RecordLocation>,
     /// Corruption that a torn write cannot explain.
-    pub damage: Vec<String>,
+    pub corruption: Vec<String>,
     /// The number of files, usable or not.
     pub files: usize,
 }
 
 impl Segments {
-    /// Opens the files of a folder, and returns where their records lie, in order.
+    /// Opens the segment files in `dir`, and returns the locations of their records in order.
     ///
-    /// A record that was cut off at the end is given up, and so is all before a gap: what is returned
-    /// is whole, and ends where the folder ends. Only its owner knows whether that is far enough.
+    /// A torn last record is discarded, and so are all records before a gap. The result is
+    /// therefore a contiguous run that ends at the last intact record. Only the caller can tell
+    /// whether records are missing after it.
     ///
     /// # Errors
     /// The folder cannot be read or written.
-    pub fn open(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Vec<Place>)> {
-        make_folder(dir)?;
+    pub fn open(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Vec<RecordLocation>)> {
+        create_folder(dir)?;
         let (segments, scan) = Segments::load(dir, file_bytes)?;
-        for damage in &scan.damage {
-            tracing::warn!("{damage}; discarding the records up to there");
+        for finding in &scan.corruption {
+            tracing::warn!("{finding}; discarding the records up to there");
         }
-        for number in segments.numbers()? {
+        for number in segments.file_numbers()? {
             if segments
                 .files
                 .binary_search_by_key(&number, |file| file.number)
                 .is_err()
             {
-                remove_if_there(&segments.path(number))?;
+                remove_if_exists(&segments.path(number))?;
             }
         }
-        segments.wipe_rest()?;
-        Ok((segments, scan.places))
+        segments.zero_after_last_record()?;
+        Ok((segments, scan.locations))
     }
 
     /// Reports what [`Segments::open`] would find, and changes nothing.
     ///
     /// # Errors
     /// The files cannot be opened or read.
-    pub fn scan(dir: &Path) -> io::Result<Scan> {
+    pub fn scan(dir: &Path) -> io::Result<SegmentScan> {
         Segments::load(dir, 0).map(|(_, scan)| scan)
     }
 
-    fn load(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Scan)> {
+    fn load(dir: &Path, file_bytes: u64) -> io::Result<(Segments, SegmentScan)> {
         let mut segments = Segments {
             dir: dir.to_owned(),
             file_bytes,
             files: VecDeque::new(),
             end: 0,
-            sum: 0,
-            number: 1,
+            checksum: 0,
+            next_number: 1,
         };
-        let mut numbers = segments.numbers()?;
+        let mut numbers = segments.file_numbers()?;
         numbers.sort_unstable();
-        let mut scan = Scan {
+        let mut scan = SegmentScan {
             files: numbers.len(),
-            ..Scan::default()
+            ..SegmentScan::default()
         };
         for number in &numbers {
-            segments.number = number + 1;
+            segments.next_number = number + 1;
             let (path, is_last) = (segments.path(*number), Some(number) == numbers.last());
             let file = File::options().read(true).write(true).open(&path)?;
-            let Some(before) = read_head(&file, *number)? else {
+            let Some(previous_checksum) = read_file_header(&file, *number)? else {
                 // A crash can leave the last file without a header.
                 if !is_last {
-                    scan.damage
+                    scan.corruption
                         .push(format!("{} has a corrupt header", path.display()));
                 }
                 continue;
             };
-            if !segments.files.is_empty() && before != segments.sum {
-                scan.damage.push(format!(
+            if !segments.files.is_empty() && previous_checksum != segments.checksum {
+                scan.corruption.push(format!(
                     "records before {} are missing or corrupt",
                     path.display()
                 ));
-                scan.places.clear();
+                scan.locations.clear();
                 segments.files.clear();
             }
-            segments.sum = head(*number, before).1;
-            segments.take(*number, file, is_last, &mut scan.places)?;
+            segments.checksum = encode_file_header(*number, previous_checksum).1;
+            segments.load_segment(*number, file, is_last, &mut scan.locations)?;
         }
         Ok((segments, scan))
     }
 
-    fn numbers(&self) -> io::Result<Vec<u64>> {
+    fn file_numbers(&self) -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name();
             let name = name.to_str().and_then(|name| name.split_once('.'));
-            if let Some((number, ENDING)) = name {
+            if let Some((number, FILE_EXTENSION)) = name {
                 numbers.extend(number.parse::<u64>());
             }
         }
@@ -187,44 +190,45 @@ impl Segments {
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.dir.join(format!("{number:020}.{ENDING}"))
+        self.dir.join(format!("{number:020}.{FILE_EXTENSION}"))
     }
 
-    fn spare(&self) -> PathBuf {
-        self.dir.join(SPARE)
+    fn spare_path(&self) -> PathBuf {
+        self.dir.join(SPARE_FILE)
     }
 
-    /// Walks over the records of a file; of the last one the bytes are read as well, because the end of
-    /// a process may have cut a write off there.
-    fn take(
+    /// Scans a file's record headers and adds the file as a segment. In the last file, payloads are
+    /// verified too, because a crash may have torn a write there.
+    fn load_segment(
         &mut self,
         number: u64,
         file: File,
         is_last: bool,
-        places: &mut Vec<Place>,
+        locations: &mut Vec<RecordLocation>,
     ) -> io::Result<()> {
         let bytes = file.metadata()?.len();
         let file = Arc::new(file);
-        let (mut end, mut records) = (FILE_HEAD as u64, 0);
-        while end + RECORD_HEAD as u64 <= bytes {
-            let mut head = [0; RECORD_HEAD];
-            file.read_exact_at(&mut head, end)?;
-            let [sum, of_bytes, length] = [0, 4, 8].map(|at| word(&head, at));
-            let place = Place {
+        let (mut end, mut records) = (FILE_HEADER_BYTES as u64, 0);
+        while end + RECORD_HEADER_BYTES as u64 <= bytes {
+            let mut header = [0; RECORD_HEADER_BYTES];
+            file.read_exact_at(&mut header, end)?;
+            let [checksum, payload_checksum, length] = [0, 4, 8].map(|at| read_u32(&header, at));
+            let location = RecordLocation {
                 file: file.clone(),
-                offset: end + RECORD_HEAD as u64,
+                offset: end + RECORD_HEADER_BYTES as u64,
                 length,
-                sum: of_bytes,
+                checksum: payload_checksum,
             };
-            let next = place.offset + u64::from(length);
-            if sum != record_sum(self.sum, of_bytes, length) || next > bytes {
+            let next = location.offset + u64::from(length);
+            if checksum != chained_checksum(self.checksum, payload_checksum, length) || next > bytes
+            {
                 break;
             }
-            if is_last && place.read().is_err() {
+            if is_last && location.read().is_err() {
                 break;
             }
-            (end, records, self.sum) = (next, records + 1, sum);
-            places.push(place);
+            (end, records, self.checksum) = (next, records + 1, checksum);
+            locations.push(location);
         }
         self.end = end;
         self.files.push_back(Segment {
@@ -236,174 +240,178 @@ impl Segments {
         Ok(())
     }
 
-    /// Clears what lies behind the last record: of a write that was cut off, whole records may be left
-    /// there, which must not follow upon the same one written again.
-    fn wipe_rest(&self) -> io::Result<()> {
+    /// Zeroes the last file after its last record. A torn write can leave intact records there,
+    /// which would rejoin the checksum chain if the torn record were written again.
+    fn zero_after_last_record(&self) -> io::Result<()> {
         let Some(last) = self.files.back() else {
             return Ok(());
         };
-        let mut piece = vec![0; WIPED_AT_ONCE];
+        let mut chunk = vec![0; ZERO_CHUNK_BYTES];
         let mut at = self.end;
         while at < last.bytes {
-            piece.truncate((last.bytes - at) as usize);
-            last.file.read_exact_at(&mut piece, at)?;
-            if piece.iter().any(|byte| *byte != 0) {
-                piece.fill(0);
-                last.file.write_all_at(&piece, at)?;
+            chunk.truncate((last.bytes - at) as usize);
+            last.file.read_exact_at(&mut chunk, at)?;
+            if chunk.iter().any(|byte| *byte != 0) {
+                chunk.fill(0);
+                last.file.write_all_at(&chunk, at)?;
             }
-            at += piece.len() as u64;
+            at += chunk.len() as u64;
         }
         Ok(())
     }
 
-    /// Appends a record. It survives the end of the process, and a power cut after [`Segments::sync`].
+    /// Appends a record. It survives a process crash immediately, and power loss after
+    /// [`Segments::sync`].
     ///
     /// # Errors
-    /// It could not be written. Nothing has changed, and it may be tried again.
-    pub fn append(&mut self, record: &[u8]) -> io::Result<Place> {
+    /// The write failed. The store is unchanged and the call can be retried.
+    pub fn append(&mut self, record: &[u8]) -> io::Result<RecordLocation> {
         let length = u32::try_from(record.len()).map_err(io::Error::other)?;
-        let needed = (RECORD_HEAD + record.len()) as u64;
+        let needed = (RECORD_HEADER_BYTES + record.len()) as u64;
         let fits = |last: &Segment| self.end + needed <= last.bytes;
         if !self.files.back().is_some_and(fits) {
-            self.begin_file(FILE_HEAD as u64 + needed)?;
+            self.start_segment(FILE_HEADER_BYTES as u64 + needed)?;
         }
         let Some(last) = self.files.back_mut() else {
             return Err(io::Error::other("there is no file to write to"));
         };
-        let of_bytes = crc32c::crc32c(record);
-        let sum = record_sum(self.sum, of_bytes, length);
-        let head = [sum, of_bytes, length].map(u32::to_le_bytes);
+        let payload_checksum = crc32c::crc32c(record);
+        let checksum = chained_checksum(self.checksum, payload_checksum, length);
+        let header = [checksum, payload_checksum, length].map(u32::to_le_bytes);
         last.file
-            .write_all_at(&[head.as_flattened(), record].concat(), self.end)?;
+            .write_all_at(&[header.as_flattened(), record].concat(), self.end)?;
         last.records += 1;
-        let place = Place {
+        let location = RecordLocation {
             file: last.file.clone(),
-            offset: self.end + RECORD_HEAD as u64,
+            offset: self.end + RECORD_HEADER_BYTES as u64,
             length,
-            sum: of_bytes,
+            checksum: payload_checksum,
         };
-        (self.end, self.sum) = (self.end + needed, sum);
-        Ok(place)
+        (self.end, self.checksum) = (self.end + needed, checksum);
+        Ok(location)
     }
 
-    /// Begins a file, on the blocks of one that was dropped if there is one. The one before is whole on
-    /// the disk by then: only the last can be cut off.
-    fn begin_file(&mut self, least: u64) -> io::Result<()> {
+    /// Starts a new segment file, recycling the spare file if there is one. Syncs the previous file
+    /// first, so that only the last file can be torn.
+    fn start_segment(&mut self, min_bytes: u64) -> io::Result<()> {
         self.sync()?;
-        let path = self.path(self.number);
-        if self.spare().exists() {
-            fs::rename(self.spare(), &path)?;
+        let path = self.path(self.next_number);
+        if self.spare_path().exists() {
+            fs::rename(self.spare_path(), &path)?;
         }
         let mut options = File::options();
         let options = options.read(true).write(true).create(true).truncate(false);
         let file = options.open(&path)?;
-        let (head, sum) = head(self.number, self.sum);
-        file.write_all_at(&head, 0)?;
+        let (header, checksum) = encode_file_header(self.next_number, self.checksum);
+        file.write_all_at(&header, 0)?;
         let mut bytes = file.metadata()?.len();
-        if bytes < self.file_bytes.max(least) {
-            bytes = self.file_bytes.max(least);
-            allocate(&file, bytes)?;
+        if bytes < self.file_bytes.max(min_bytes) {
+            bytes = self.file_bytes.max(min_bytes);
+            preallocate(&file, bytes)?;
         }
         sync_folder(&self.dir)?;
         self.files.push_back(Segment {
-            number: self.number,
+            number: self.next_number,
             file: Arc::new(file),
             bytes,
             records: 0,
         });
-        self.number += 1;
-        (self.end, self.sum) = (FILE_HEAD as u64, sum);
+        self.next_number += 1;
+        (self.end, self.checksum) = (FILE_HEADER_BYTES as u64, checksum);
         Ok(())
     }
 
-    /// Makes everything durable that was appended.
+    /// Makes all appended records durable.
     ///
     /// # Errors
-    /// As of [`Segments::append`].
+    /// The fsync fails.
     pub fn sync(&self) -> io::Result<()> {
         self.files
             .back()
             .map_or(Ok(()), |last| last.file.sync_data())
     }
 
-    /// Bytes that the files take.
+    /// Returns the total size of the segment files, in bytes.
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// How many records leave with the oldest file; `None`: it is the one that is written to.
-    pub fn oldest(&self) -> Option<usize> {
+    /// Returns the number of records in the oldest file, or `None` unless there is a newer file to
+    /// write to.
+    pub fn oldest_record_count(&self) -> Option<usize> {
         (self.files.len() > 1).then(|| self.files.front().map_or(0, |file| file.records))
     }
 
-    /// Drops the oldest file. If nobody has a place in it any more, it is written over next.
+    /// Drops the oldest file. It is kept for recycling unless a `RecordLocation` still refers to
+    /// it.
     ///
     /// # Errors
-    /// It cannot be removed.
+    /// The file cannot be removed or renamed.
     pub fn drop_oldest(&mut self) -> io::Result<()> {
         let Some(oldest) = self.files.pop_front() else {
             return Ok(());
         };
         let path = self.path(oldest.number);
-        let is_read = Arc::strong_count(&oldest.file) > 1;
-        if is_read || oldest.bytes != self.file_bytes || self.spare().exists() {
-            return Ok(remove_if_there(&path)?);
+        let has_readers = Arc::strong_count(&oldest.file) > 1;
+        if has_readers || oldest.bytes != self.file_bytes || self.spare_path().exists() {
+            return Ok(remove_if_exists(&path)?);
         }
-        fs::rename(path, self.spare())
+        fs::rename(path, self.spare_path())
     }
 
-    /// Drops everything.
+    /// Deletes all segment files.
     ///
     /// # Errors
     /// A file cannot be removed.
     pub fn remove_all(&mut self) -> io::Result<()> {
-        remove_if_there(&self.spare())?;
+        remove_if_exists(&self.spare_path())?;
         while let Some(file) = self.files.pop_front() {
-            remove_if_there(&self.path(file.number))?;
+            remove_if_exists(&self.path(file.number))?;
         }
         // A full disk may have left the next file half created.
-        Ok(remove_if_there(&self.path(self.number))?)
+        Ok(remove_if_exists(&self.path(self.next_number))?)
     }
 }
 
-/// The head of a file, and its sum.
-fn head(number: u64, before: u32) -> ([u8; FILE_HEAD], u32) {
-    let mut head = [0; FILE_HEAD];
-    head[..8].copy_from_slice(&MAGIC);
-    head[8..16].copy_from_slice(&number.to_le_bytes());
-    head[16..20].copy_from_slice(&before.to_le_bytes());
-    let sum = crc32c::crc32c(&head[..20]);
-    head[20..].copy_from_slice(&sum.to_le_bytes());
-    (head, sum)
+/// Encodes a file header. Returns the header and its checksum.
+fn encode_file_header(number: u64, previous_checksum: u32) -> ([u8; FILE_HEADER_BYTES], u32) {
+    let mut header = [0; FILE_HEADER_BYTES];
+    header[..8].copy_from_slice(&MAGIC);
+    header[8..16].copy_from_slice(&number.to_le_bytes());
+    header[16..20].copy_from_slice(&previous_checksum.to_le_bytes());
+    let checksum = crc32c::crc32c(&header[..20]);
+    header[20..].copy_from_slice(&checksum.to_le_bytes());
+    (header, checksum)
 }
 
-/// The sum before a file, if it has a whole head of its own.
-fn read_head(mut file: &File, number: u64) -> io::Result<Option<u32>> {
-    let mut read = Vec::with_capacity(FILE_HEAD);
+/// Returns the previous checksum from a file's header, or `None` unless the header is intact and
+/// has this file number.
+fn read_file_header(mut file: &File, number: u64) -> io::Result<Option<u32>> {
+    let mut read = Vec::with_capacity(FILE_HEADER_BYTES);
     io::Seek::rewind(&mut file)?;
-    file.take(FILE_HEAD as u64).read_to_end(&mut read)?;
-    if read.len() < FILE_HEAD {
+    file.take(FILE_HEADER_BYTES as u64).read_to_end(&mut read)?;
+    if read.len() < FILE_HEADER_BYTES {
         return Ok(None);
     }
-    let before = word(&read, 16);
-    Ok((read == head(number, before).0).then_some(before))
+    let previous_checksum = read_u32(&read, 16);
+    Ok((read == encode_file_header(number, previous_checksum).0).then_some(previous_checksum))
 }
 
-fn record_sum(before: u32, of_bytes: u32, length: u32) -> u32 {
-    let head = [of_bytes, length].map(u32::to_le_bytes);
-    crc32c::crc32c_append(before, head.as_flattened())
+fn chained_checksum(previous_checksum: u32, payload_checksum: u32, length: u32) -> u32 {
+    let header = [payload_checksum, length].map(u32::to_le_bytes);
+    crc32c::crc32c_append(previous_checksum, header.as_flattened())
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
     let word = bytes.get(at..at + 4).and_then(|word| word.try_into().ok());
     u32::from_le_bytes(word.unwrap_or_default())
 }
 
-/// Takes blocks for a file now, so that a full disk says so before anything is written there.
-fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+/// Preallocates a file, so that a full disk is detected before any record is written to it.
+fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
-        // Not every file system can.
+        // The file system does not support `fallocate`.
         Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::INVAL) => file.set_len(bytes),
         allocated => Ok(allocated?),
     }

@@ -1,4 +1,4 @@
-//! The log as the rest of the process sees it.
+//! `LogStore`, the handle through which the rest of the node uses the log.
 
 use std::io;
 use std::ops::Range;
@@ -7,64 +7,66 @@ use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 
-use super::disk::Witness;
+use super::disk::HighWaterMark;
 use super::engine::Engine;
-use super::fault::LogFault;
+use super::error::LogFault;
+use super::format::{Entry, LogBounds, LogHead, LogPosition, PAYLOAD_BYTES_MAX, clamp_committed};
+use super::memory_state::{FaultHook, LogState, WriteCallback, encoded_size};
 use super::read;
-use super::rows::{Bounds, Entry, Head, PAYLOAD_BYTES_MAX, Position, committed_within};
-use super::shared::Shared;
-use super::state::{Done, FaultHook, State, bytes_of};
-use super::writer::Writer;
+use super::shared_state::SharedLogState;
+use super::writer::LogWriter;
 use crate::supervisor::guarded_blocking;
 
-/// What an operator may want to know about the log.
+/// The status of the log, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogStatus {
     pub engine: &'static str,
-    /// What an acknowledged write survives.
+    /// The engine's durability guarantee, as text.
     pub durability: &'static str,
-    /// Live entries.
+    /// The number of live entries.
     pub entries: u64,
-    /// Bytes on disk, free pages included.
+    /// The size on disk in bytes, including free pages.
     pub bytes: u64,
-    /// Frames made durable since opening.
+    /// The number of frames made durable since the log was opened.
     pub syncs: u64,
-    /// Requests that wait for the writer.
+    /// The number of requests waiting for the writer.
     pub queued: usize,
-    /// Why the log stopped, if it did.
+    /// The reason why the log stopped, if it has.
     pub fault: Option<String>,
 }
 
-/// The log: entries, vote and committed place of one node. Clones share it; the last one to go
-/// closes it.
+/// A handle to a node's log: its entries, vote and committed position. Clones share the log, and
+/// dropping the last one closes it.
 ///
-/// Every change goes through one ordered queue to one writer thread. It can be read as soon as the
-/// call returns, and `done` is called from the writer's thread, in order, once it is durable. A
-/// change that cannot be accepted at all gets its error at once, from the caller's thread.
+/// All changes pass through one ordered queue to one writer thread. A change is readable as soon as
+/// the call returns. Its `done` callback runs on the writer thread, in order, once the change is
+/// durable. If a change is rejected, `done` receives the error immediately, on the caller's thread.
 #[derive(Clone)]
 pub struct LogStore {
-    handle: Arc<Handle>,
+    handle: Arc<LogHandle>,
 }
 
-struct Handle {
-    shared: Arc<Shared>,
+struct LogHandle {
+    shared: Arc<SharedLogState>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    /// A log that is stepped by hand must not wait for room that only its own caller can make.
-    waits: bool,
+    /// Whether callers block while the queue is full. False for a manually stepped log, where
+    /// blocking would deadlock because only the caller drains the queue.
+    blocks_when_full: bool,
 }
 
 impl LogStore {
-    /// Opens a log on an engine of the caller's, with a writer thread.
+    /// Opens a log on the given engine and starts its writer thread.
     pub fn with_engine(engine: Box<dyn Engine>) -> Result<LogStore, LogFault> {
-        LogStore::threaded(engine, |_| Ok(None))
+        LogStore::open_threaded(engine, |_| Ok(None))
     }
 
-    /// `witness` checks the recovered head before anything is written.
-    pub(super) fn threaded(
+    /// Opens a log and starts its writer thread. `high_water_mark` checks the recovered head before
+    /// anything is written.
+    pub(super) fn open_threaded(
         engine: Box<dyn Engine>,
-        witness: impl FnOnce(&Head) -> Result<Option<Witness>, LogFault>,
+        high_water_mark: impl FnOnce(&LogHead) -> Result<Option<HighWaterMark>, LogFault>,
     ) -> Result<LogStore, LogFault> {
-        let (store, writer) = LogStore::build(engine, witness, true)?;
+        let (store, writer) = LogStore::build(engine, high_water_mark, true)?;
         let thread = thread::Builder::new()
             .name("log-writer".to_owned())
             .spawn(guarded_blocking("the log writer", move || writer.run()))
@@ -77,25 +79,30 @@ impl LogStore {
         Ok(store)
     }
 
-    /// Opens a log without a thread: the caller steps the writer. Appends never wait for room.
-    pub fn stepped(engine: Box<dyn Engine>) -> Result<(LogStore, Writer), LogFault> {
+    /// Opens a log without a writer thread. The caller must step the returned writer. Appends never
+    /// block.
+    pub fn stepped(engine: Box<dyn Engine>) -> Result<(LogStore, LogWriter), LogFault> {
         LogStore::build(engine, |_| Ok(None), false)
     }
 
     fn build(
         engine: Box<dyn Engine>,
-        witness: impl FnOnce(&Head) -> Result<Option<Witness>, LogFault>,
-        waits: bool,
-    ) -> Result<(LogStore, Writer), LogFault> {
+        high_water_mark: impl FnOnce(&LogHead) -> Result<Option<HighWaterMark>, LogFault>,
+        blocks_when_full: bool,
+    ) -> Result<(LogStore, LogWriter), LogFault> {
         let engine: Arc<dyn Engine> = engine.into();
         let (head, first) = read::recover(&*engine)?;
-        let witness = witness(&head)?;
-        let shared = Arc::new(Shared::new(State::new(engine.clone(), &head, first)));
-        let writer = Writer::new(shared.clone(), engine, witness, head);
-        let handle = Handle {
+        let high_water_mark = high_water_mark(&head)?;
+        let shared = Arc::new(SharedLogState::new(LogState::new(
+            engine.clone(),
+            &head,
+            first,
+        )));
+        let writer = LogWriter::new(shared.clone(), engine, high_water_mark, head);
+        let handle = LogHandle {
             shared,
             thread: Mutex::new(None),
-            waits,
+            blocks_when_full,
         };
         Ok((
             LogStore {
@@ -105,43 +112,44 @@ impl LogStore {
         ))
     }
 
-    /// Sets what to call, once and for all, whenever there is work for the writer of a log that
-    /// is stepped. It may be called under a lock of the caller's: it must only take note.
-    pub fn on_work(&self, stepper: impl Fn() + Send + Sync + 'static) {
-        // The first one stays.
-        let _ = self.shared().stepper.set(Box::new(stepper));
+    /// Registers a callback that runs whenever a manually stepped writer has work. The callback may
+    /// run while the caller holds its own locks, so it must only signal.
+    pub fn on_work(&self, callback: impl Fn() + Send + Sync + 'static) {
+        // Only the first registration takes effect.
+        let _ = self.shared().work_callback.set(Box::new(callback));
     }
 
-    /// Where the log begins and ends, with everything accepted so far.
-    pub fn bounds(&self) -> Bounds {
+    /// Returns the log's bounds, including changes that are not durable yet.
+    pub fn bounds(&self) -> LogBounds {
         self.shared().lock().bounds
     }
 
-    /// The same as of the last sync: what a crash leaves.
-    pub fn synced(&self) -> Bounds {
+    /// Returns the bounds as of the last sync. These survive a crash.
+    pub fn synced(&self) -> LogBounds {
         self.shared().lock().synced
     }
 
-    /// How many changes were accepted since opening, and how many of them are durable.
+    /// Returns the number of changes accepted since the log was opened, and how many of them are
+    /// durable.
     pub fn write_counts(&self) -> (u64, u64) {
         let state = self.shared().lock();
         (state.last_number, state.durable_number)
     }
 
-    /// The number of the last durable frame; 0 if the log was never written to.
+    /// Returns the number of the last durable frame, or 0 if the log has never been written to.
     pub fn frame(&self) -> u64 {
         self.shared().lock().frame
     }
 
-    /// Appends entries that continue the log. They are readable when this returns.
+    /// Appends entries at the end of the log. They are readable when this returns.
     ///
-    /// When the writer is behind by [`QUEUE_BYTES_MAX`](super::QUEUE_BYTES_MAX) or
-    /// [`QUEUE_REQUESTS_MAX`](super::QUEUE_REQUESTS_MAX) the call blocks until it has caught
-    /// up: a disk that cannot follow must be felt, not hidden in memory.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) {
-        let bytes = bytes_of(&entries);
-        self.change(bytes, done, |state, done| {
-            if let Err(fault) = check(state.bounds.next_index(), &entries) {
+    /// Blocks while the write queue is at [`QUEUE_BYTES_MAX`](super::QUEUE_BYTES_MAX) or
+    /// [`QUEUE_REQUESTS_MAX`](super::QUEUE_REQUESTS_MAX), so that a slow disk causes backpressure
+    /// instead of unbounded memory use.
+    pub fn append(&self, entries: Vec<Entry>, done: WriteCallback) {
+        let bytes = encoded_size(&entries);
+        self.submit_change(bytes, done, |state, done| {
+            if let Err(fault) = validate_append(state.bounds.next_index(), &entries) {
                 return Some((done, fault));
             }
             if entries.is_empty() {
@@ -154,70 +162,73 @@ impl LogStore {
         });
     }
 
-    /// Removes every entry behind `last_kept`, or all of them.
-    pub fn truncate_after(&self, last_kept: Option<u64>, done: Done) {
-        self.change(0, done, |state, done| {
-            match read::position_of(state, last_kept) {
+    /// Removes all entries after `last_kept`, or all entries if it is `None`.
+    pub fn truncate_after(&self, last_kept: Option<u64>, done: WriteCallback) {
+        self.submit_change(
+            0,
+            done,
+            |state, done| match read::last_position_after_truncation(state, last_kept) {
                 Ok(last) => {
                     state.truncate(last, done);
                     None
                 }
                 Err(fault) => Some((done, fault)),
-            }
-        });
+            },
+        );
     }
 
-    /// Gives up every entry up to `upto`, which may lie beyond the log's end: after an installed
-    /// snapshot the log goes on behind it.
-    pub fn purge(&self, upto: Position, done: Done) {
-        self.change(0, done, |state, done| {
+    /// Purges all entries up to and including `upto`. After a snapshot is installed, `upto` may be
+    /// beyond the end of the log, which then continues from there.
+    pub fn purge(&self, upto: LogPosition, done: WriteCallback) {
+        self.submit_change(0, done, |state, done| {
             state.purge(upto, done);
             None
         });
     }
 
-    /// Saves a vote, in order with the entries.
-    pub fn save_vote(&self, vote: Bytes, done: Done) {
-        self.change(vote.len(), done, |state, done| {
+    /// Saves a vote, ordered with respect to other changes.
+    pub fn save_vote(&self, vote: Bytes, done: WriteCallback) {
+        self.submit_change(vote.len(), done, |state, done| {
             state.save_vote(vote, done);
             None
         });
     }
 
-    /// The vote last accepted by [`LogStore::save_vote`].
+    /// Returns the last vote accepted by [`LogStore::save_vote`].
     pub fn vote(&self) -> Option<Bytes> {
         self.shared().lock().vote.clone()
     }
 
-    /// Notes what is committed, in memory. It is written with the next frame, whatever that is
-    /// for, and when the log is closed.
-    pub fn note_committed(&self, at: Option<Position>) {
+    /// Records the committed position in memory. It is persisted with the next frame, or when the
+    /// log is closed.
+    pub fn set_committed(&self, at: Option<LogPosition>) {
         self.shared().lock().committed = at;
     }
 
-    /// What was noted, but never beyond the last entry.
-    pub fn committed(&self) -> Option<Position> {
+    /// Returns the committed position, clamped to the last entry.
+    pub fn committed(&self) -> Option<LogPosition> {
         let state = self.shared().lock();
-        committed_within(state.committed, state.bounds.last)
+        clamp_committed(state.committed, state.bounds.last)
     }
 
-    /// The entries of the range that are in the log, consecutive, at least one if there is any,
-    /// and no more than `max_bytes` of frames after the first. `usize::MAX` means all.
+    /// Reads consecutive entries from the part of `range` that is in the log. Returns at least one
+    /// entry if there is any, and further ones while the encoded size is within `max_bytes`. Pass
+    /// `usize::MAX` to read all.
     ///
     /// # Errors
-    /// [`LogFault::Damaged`] and [`LogFault::Missing`] when the disk does not give back what was
-    /// written; nothing of such a read is returned.
+    /// [`LogFault::Corrupt`] or [`LogFault::Missing`] if the data on disk is not what was written.
+    /// No partial result is returned.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogFault> {
         read::read(self.shared(), range, max_bytes)
     }
 
-    /// Sets what to call, once, when a write fails and the log stops for good. Called at once if
-    /// that has happened already.
+    /// Registers a callback that runs once, when a write fails and the log stops. Runs it
+    /// immediately if the log has already stopped.
     pub fn on_fault(&self, hook: FaultHook) {
         let fault = {
             let mut state = self.shared().lock();
             match state.poisoned.clone() {
-                Some(why) => LogFault::Poisoned { why },
+                Some(reason) => LogFault::Poisoned { reason },
                 None => {
                     state.hook = Some(hook);
                     return;
@@ -232,7 +243,7 @@ impl LogStore {
         let engine = state.engine.as_deref();
         LogStatus {
             engine: engine.map_or("closed", |engine| engine.name()),
-            durability: engine.map_or("closed", |engine| engine.promise()),
+            durability: engine.map_or("closed", |engine| engine.durability()),
             entries: state.entry_count(),
             bytes: engine.map_or(0, |engine| engine.bytes_on_disk()),
             syncs: state.syncs,
@@ -241,75 +252,80 @@ impl LogStore {
         }
     }
 
-    /// Bytes of the log's file that hold nothing, and are written next. Reads the whole log.
+    /// Returns the number of unused bytes in the log's file that are available for new writes. May
+    /// scan the whole log.
     ///
     /// # Errors
-    /// The log is closed or stopped, or cannot be read.
+    /// The log is closed, stopped or unreadable.
     pub fn bytes_free(&self) -> Result<u64, LogFault> {
-        let engine = self.shared().lock().working()?.clone();
+        let engine = self.shared().lock().active_engine()?.clone();
         engine.bytes_free()
     }
 
-    /// Makes everything accepted durable, stops the writer and releases the files. Later calls
+    /// Makes all accepted changes durable, stops the writer and releases the files. Later calls
     /// fail with [`LogFault::Closed`].
     pub fn close(&self) {
         self.handle.close();
     }
 
-    pub(super) fn shared(&self) -> &Arc<Shared> {
+    pub(super) fn shared(&self) -> &Arc<SharedLogState> {
         &self.handle.shared
     }
 
-    /// Applies a change under the lock and wakes the writer, or answers with the fault that
-    /// `apply` hands back together with `done`.
-    fn change(
+    /// Runs `apply` under the lock and wakes the writer. If `apply` rejects the change by returning
+    /// `done` with a fault, calls `done` with that fault.
+    fn submit_change(
         &self,
         bytes: usize,
-        done: Done,
-        apply: impl FnOnce(&mut State, Done) -> Option<(Done, LogFault)>,
+        done: WriteCallback,
+        apply: impl FnOnce(&mut LogState, WriteCallback) -> Option<(WriteCallback, LogFault)>,
     ) {
-        let refused = {
+        let rejection = {
             let mut state = self.shared().lock();
-            while self.handle.waits && state.working().is_ok() && state.is_full(bytes) {
+            while self.handle.blocks_when_full
+                && state.active_engine().is_ok()
+                && state.is_full(bytes)
+            {
                 state = self
                     .shared()
-                    .room
+                    .queue_space_available
                     .wait(state)
                     .unwrap_or_else(|poison| poison.into_inner());
             }
-            match state.working().map(|_| ()) {
+            match state.active_engine().map(|_| ()) {
                 Ok(()) => apply(&mut state, done),
                 Err(fault) => Some((done, fault)),
             }
         };
-        match refused {
-            None => self.shared().ring(),
+        match rejection {
+            None => self.shared().wake_writer(),
             Some((done, fault)) => done(Err(io::Error::from(fault))),
         }
     }
 }
 
-impl Handle {
+impl LogHandle {
     fn close(&self) {
         let engine = {
             let mut state = self.shared.lock();
             state.closing = true;
             state.engine.clone()
         };
-        // The writer may be waiting for a full disk.
-        if let Some(blocks) = engine.as_ref().and_then(|engine| engine.blocks()) {
-            blocks.wait_no_more();
+        // Unblock the writer, which may be waiting for free disk space.
+        if let Some(blocks) = engine.as_ref().and_then(|engine| engine.block_checker()) {
+            blocks.stop_waiting_for_space();
         }
         drop(engine);
-        self.shared.ring();
-        self.shared.room.notify_all();
+        self.shared.wake_writer();
+        self.shared.queue_space_available.notify_all();
         let thread = self
             .thread
             .lock()
             .unwrap_or_else(|poison| poison.into_inner())
             .take();
         if let Some(thread) = thread {
-            // The last handle may go away inside a callback, on the writer's own thread.
+            // Do not join the current thread: the last handle may be dropped inside a callback on
+            // the writer thread.
             if thread.thread().id() != thread::current().id() && thread.join().is_err() {
                 let mut state = self.shared.lock();
                 state
@@ -322,14 +338,14 @@ impl Handle {
     }
 }
 
-impl Drop for Handle {
+impl Drop for LogHandle {
     fn drop(&mut self) {
         self.close();
     }
 }
 
-/// Whether the entries continue a log whose next index is `next`.
-fn check(next: Option<u64>, entries: &[Entry]) -> Result<(), LogFault> {
+/// Checks that `entries` are consecutive, start at index `next` and are within the size limit.
+fn validate_append(next: Option<u64>, entries: &[Entry]) -> Result<(), LogFault> {
     let start = match (next, entries.first()) {
         (Some(next), _) => next,
         (None, Some(first)) => first.at.index,

@@ -1,93 +1,104 @@
-//! The writer: drains the queue, writes once, syncs once, calls back in order.
+//! The log writer, which implements group commit: it drains the queue, writes one frame, syncs once
+//! and runs the callbacks in order.
 //!
-//! There is no lingering: while one frame is being synced the next one gathers, so the batch grows
-//! by itself with the load. A simulation calls [`Writer::step`] itself; in a process the thread
-//! below does nothing else.
+//! There is no linger time. Requests accumulate while the previous frame is being synced, so
+//! batches grow with the load. Simulations call [`LogWriter::step`] directly; in production a
+//! dedicated thread calls it in a loop.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use super::disk::Witness;
-use super::engine::{Engine, Frame, Op};
-use super::fault::LogFault;
-use super::rows::{Head, Position};
-use super::shared::Shared;
-use super::state::{Change, Done, Request};
-use super::tail::TAIL_BYTES_MAX;
+use super::disk::HighWaterMark;
+use super::engine::{Engine, Frame, RowOp};
+use super::error::LogFault;
+use super::format::{LogHead, LogPosition};
+use super::memory_state::{LogMutation, LogWriteRequest, WriteCallback};
+use super::shared_state::SharedLogState;
+use super::tail_cache::TAIL_BYTES_MAX;
 
-/// What a step found to do.
+/// The result of one writer step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum WriterStep {
     /// A frame was written.
     Wrote,
     /// There was nothing to write.
     Idle,
-    /// The log is closed or stopped by a fault; there will be nothing more to write.
-    Over,
+    /// The log is closed or was stopped by a fault. Nothing more will be written.
+    Stopped,
 }
 
-/// Makes the queue durable. There is one of them for a log.
-pub struct Writer {
-    shared: Arc<Shared>,
+/// Makes queued changes durable. Each log has exactly one writer.
+pub struct LogWriter {
+    shared: Arc<SharedLogState>,
     engine: Arc<dyn Engine>,
-    /// Only where the log lies in a directory of its own.
-    witness: Option<Witness>,
-    /// As of the last frame written.
-    head: Head,
-    /// Rows below this index belong to purged entries, or are none.
+    /// `None` unless the log was opened in a data directory.
+    high_water_mark: Option<HighWaterMark>,
+    /// The head of the last frame written.
+    head: LogHead,
+    /// Rows below this index belong to purged entries and can be deleted.
     sweep_to: u64,
 }
 
-impl Writer {
+impl LogWriter {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<SharedLogState>,
         engine: Arc<dyn Engine>,
-        witness: Option<Witness>,
-        head: Head,
-    ) -> Writer {
+        high_water_mark: Option<HighWaterMark>,
+        head: LogHead,
+    ) -> LogWriter {
         let sweep_to = match head.bounds.purged {
             Some(purged) => (purged.index + 1).max(head.swept),
             None => head.swept,
         };
-        Writer {
+        LogWriter {
             shared,
             engine,
-            witness,
+            high_water_mark,
             head,
             sweep_to,
         }
     }
 
-    /// Writes everything that is queued as one frame, and calls back. Returns at
-    /// once when there is nothing to do.
-    pub fn step(&mut self) -> Step {
+    /// Writes all queued requests as one frame and runs their callbacks. Returns immediately if
+    /// there is nothing to do.
+    pub fn step(&mut self) -> WriterStep {
         let (requests, committed, closing) = {
             let mut state = self.shared.lock();
             if state.poisoned.is_some() {
-                return Step::Over;
+                return WriterStep::Stopped;
             }
             (state.take_queue(), state.committed, state.closing)
         };
-        // A committed place alone is worth a frame only when it is the last chance.
-        let noted = closing && committed != self.head.committed;
+        // A new committed position gets a frame of its own only on close.
+        let flush_committed = closing && committed != self.head.committed;
         let sweeping = !closing && self.head.swept < self.sweep_to;
-        if requests.is_empty() && !noted && !sweeping {
-            return if closing { Step::Over } else { Step::Idle };
+        if requests.is_empty() && !flush_committed && !sweeping {
+            return if closing {
+                WriterStep::Stopped
+            } else {
+                WriterStep::Idle
+            };
         }
-        self.shared.room.notify_all();
+        self.shared.queue_space_available.notify_all();
         self.write(requests, committed)
     }
 
-    fn write(&mut self, requests: VecDeque<Request>, committed: Option<Position>) -> Step {
+    fn write(
+        &mut self,
+        requests: VecDeque<LogWriteRequest>,
+        committed: Option<LogPosition>,
+    ) -> WriterStep {
         let mut ops = Vec::new();
-        let mut waiting = Vec::with_capacity(requests.len());
+        let mut callbacks = Vec::with_capacity(requests.len());
         let mut durable = 0;
-        let has_vote = requests.iter().any(|r| matches!(r.change, Change::Vote(_)));
+        let has_vote = requests
+            .iter()
+            .any(|r| matches!(r.change, LogMutation::Vote(_)));
         for request in requests {
             durable = request.number;
-            self.plan(request.change, &mut ops);
-            waiting.push(request.done);
+            self.stage_change(request.change, &mut ops);
+            callbacks.push(request.done);
         }
         self.head.committed = committed;
         self.head.frame += 1;
@@ -101,36 +112,37 @@ impl Writer {
                     state.synced = self.head.bounds;
                     state.tail.trim(durable, TAIL_BYTES_MAX);
                 }
-                waiting.into_iter().for_each(|done| done(Ok(())));
-                Step::Wrote
+                callbacks.into_iter().for_each(|done| done(Ok(())));
+                WriterStep::Wrote
             }
             Err(error) => {
-                self.fail(error, waiting);
-                Step::Over
+                self.fail(error, callbacks);
+                WriterStep::Stopped
             }
         }
     }
 
-    fn write_frame(&mut self, mut ops: Vec<Op>, has_vote: bool) -> io::Result<()> {
-        self.plan_sweep(&mut ops)?;
+    fn write_frame(&mut self, mut ops: Vec<RowOp>, has_vote: bool) -> io::Result<()> {
+        self.stage_sweep(&mut ops)?;
         self.engine.write(&Frame {
             ops,
             head: self.head.encode(),
         })?;
-        if let Some(witness) = &self.witness {
-            witness.note(&self.head)?;
-            // Peers notice lost entries, but not a lost vote.
+        if let Some(high_water_mark) = &self.high_water_mark {
+            high_water_mark.record(&self.head)?;
+            // Peers can detect lost entries but not a lost vote, so sync the high-water mark for
+            // votes.
             if has_vote {
-                witness.sync()?;
+                high_water_mark.sync()?;
             }
         }
         Ok(())
     }
 
-    /// Turns one request into rows, and keeps the head in step.
-    fn plan(&mut self, change: Change, ops: &mut Vec<Op>) {
+    /// Converts a request into row operations and updates the head.
+    fn stage_change(&mut self, change: LogMutation, ops: &mut Vec<RowOp>) {
         match change {
-            Change::Append(entries) => {
+            LogMutation::Append(entries) => {
                 if let Some(last) = entries.last() {
                     if self.head.bounds.last.is_none() {
                         self.head.swept = entries[0].at.index;
@@ -138,77 +150,81 @@ impl Writer {
                     }
                     self.head.bounds.append(last.at);
                 }
-                ops.extend(entries.into_iter().map(Op::Put));
+                ops.extend(entries.into_iter().map(RowOp::Put));
             }
-            Change::Truncate(last) => {
+            LogMutation::Truncate(last) => {
                 let end = self.head.bounds.next_index();
                 self.head.bounds.truncate(last);
                 let from = self.head.bounds.next_index().unwrap_or(0);
                 if let Some(end) = end.filter(|end| from < *end) {
-                    ops.push(Op::Remove(from..end));
+                    ops.push(RowOp::Remove(from..end));
                 }
             }
-            Change::Purge(upto) => {
+            LogMutation::Purge(upto) => {
                 self.head.bounds.purge(upto);
                 let purged = self.head.bounds.purged_index().map_or(0, |index| index + 1);
                 self.sweep_to = self.sweep_to.max(purged);
             }
-            Change::Vote(vote) => self.head.vote = Some(vote),
+            LogMutation::Vote(vote) => self.head.vote = Some(vote),
         }
     }
 
-    /// Takes out another slice of what is purged. Entries are gone for readers as soon as the head
-    /// says so; their rows follow at leisure, also after a restart.
-    fn plan_sweep(&mut self, ops: &mut Vec<Op>) -> io::Result<()> {
+    /// Adds an operation that deletes the next batch of purged rows. Purged entries are invisible
+    /// to readers as soon as the head is updated; their rows are deleted incrementally, and this
+    /// resumes after a restart.
+    fn stage_sweep(&mut self, ops: &mut Vec<RowOp>) -> io::Result<()> {
         if self.head.swept >= self.sweep_to {
             return Ok(());
         }
-        // After an installed snapshot the purged end may lie far beyond any row.
-        let stored = self.engine.ends()?.map(|(first, _)| first);
-        let coming = ops.iter().filter_map(|op| match op {
-            Op::Put(entry) => Some(entry.at.index),
-            Op::Remove(_) => None,
+        // After a snapshot is installed, the purge point may be far beyond the last row.
+        let stored = self.engine.index_range()?.map(|(first, _)| first);
+        let pending_indexes = ops.iter().filter_map(|op| match op {
+            RowOp::Put(entry) => Some(entry.at.index),
+            RowOp::Remove(_) => None,
         });
         let first_row = stored
             .into_iter()
-            .chain(coming)
+            .chain(pending_indexes)
             .min()
             .unwrap_or(self.sweep_to);
         let from = first_row.clamp(self.head.swept, self.sweep_to);
         let to = from
-            .saturating_add(self.engine.sweeps_at_once())
+            .saturating_add(self.engine.sweep_batch_size())
             .min(self.sweep_to);
-        ops.push(Op::Remove(from..to));
+        ops.push(RowOp::Remove(from..to));
         self.head.swept = to;
         Ok(())
     }
 
-    /// Stops the log for good and tells everybody.
-    fn fail(&self, error: io::Error, waiting: Vec<Done>) {
-        let why = error.to_string();
+    /// Poisons the log, calls the fault hook and fails all pending requests.
+    fn fail(&self, error: io::Error, callbacks: Vec<WriteCallback>) {
+        let reason = error.to_string();
         let (hook, queued) = {
             let mut state = self.shared.lock();
-            state.poisoned = Some(why.clone());
+            state.poisoned = Some(reason.clone());
             (state.hook.take(), state.take_queue())
         };
-        self.shared.room.notify_all();
+        self.shared.queue_space_available.notify_all();
         let fault = LogFault::io("writing the log", error);
         if let Some(hook) = hook {
             hook(&fault);
         }
         let queued = queued.into_iter().map(|request| request.done);
-        for done in waiting.into_iter().chain(queued) {
-            done(Err(LogFault::Poisoned { why: why.clone() }.into()));
+        for done in callbacks.into_iter().chain(queued) {
+            done(Err(LogFault::Poisoned {
+                reason: reason.clone(),
+            }
+            .into()));
         }
     }
 
-    /// The thread's loop.
+    /// Runs the writer thread's loop until the log closes or fails.
     pub(crate) fn run(mut self) {
         loop {
             match self.step() {
-                Step::Wrote => {}
-                Step::Idle => self.shared.wait_for_work(),
-                Step::Over => return,
+                WriterStep::Wrote => {}
+                WriterStep::Idle => self.shared.wait_for_work(),
+                WriterStep::Stopped => return,
             }
         }
     }

@@ -1,139 +1,143 @@
-//! What the fold answers.
+//! Results that the state machine returns for events, including rejections.
 
 use bincode::{Decode, Encode};
 
 use crate::model::base::ids::{Fence, NodeId, Seq};
 use crate::model::base::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
 use crate::model::schedules::schedule::Schedule;
-use crate::model::tasks::app::Paused;
-use crate::model::tasks::sets::ShardSet;
+use crate::model::tasks::app_pause::Paused;
+use crate::model::tasks::shard_set::ShardSet;
 use crate::model::tasks::stage::Stage;
 use crate::model::tasks::task::Task;
 
-/// The answer to one event.
+/// The result of applying one event.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// A caller's event took effect (or already had): the task as it is after it.
+    /// A client's task event took effect, now or earlier. Holds the resulting task.
     Task {
-        /// This event created it.
+        /// Whether this event created the task.
         new: bool,
         task: Box<Task>,
     },
-    /// A completion came before its submit, and a mark was kept.
+    /// A completion arrived before the task was submitted, so a completion marker was stored.
     Marked,
-    /// An inner event took effect.
+    /// An internal event was applied.
     Folded,
-    /// So many tasks were triggered, retired or redispatched.
+    /// `count` tasks were triggered, purged or redispatched.
     Counted {
         count: u32,
-        /// The bound was reached; the same again will do more.
+        /// Whether the batch limit was reached, so that repeating the event would process more
+        /// tasks.
         more: bool,
     },
-    /// The attempt's result came too late: another attempt holds the task, or nobody does.
+    /// The attempt's result arrived too late: the attempt was superseded or has already ended.
     Stale { held: Fence },
-    /// Nothing changed; the caller must act.
+    /// The event was rejected and changed nothing.
     Refused(Refusal),
-    /// A shard set as it is after the event, and the shard that this one handed out.
+    /// The shard set after the event, and the shard that the event popped, if any.
     Set {
         set: Box<ShardSet>,
         popped: Option<u16>,
     },
-    /// Whether the application is paused after the event.
+    /// The application's pause after the event, or `None` if it is not paused.
     App(Option<Box<Paused>>),
-    /// A caller's event about a schedule took effect (or already had).
+    /// A client's schedule event took effect, now or earlier.
     Schedule {
-        /// This event created it, made a version, or began a run.
+        /// Whether this event created the schedule, added a version or started a run.
         new: bool,
-        /// As it is after it, with the lines of the ledger that the event wrote, if it asked for
-        /// runs.
+        /// The schedule after the event. For a run request, includes the run history entries that
+        /// the event wrote.
         schedule: Box<Schedule>,
     },
 }
 
-/// Why an event had no effect. Every replica decides alike.
+/// The reason why the state machine rejected an event. The decision is deterministic, so all
+/// replicas agree.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
-    #[error("there is no such task")]
+    #[error("task not found")]
     Unknown,
     #[error(
-        "a task with this id exists and its content differs; change it while it waits, or choose \
-         another id"
+        "a task with this id already exists with different content; update it while it is \
+         waiting, or use another id"
     )]
     Content,
-    #[error("the task is {stage}; this is possible only earlier, or after a final outcome")]
+    #[error(
+        "the task is {stage}; this operation is only allowed at an earlier stage or after the \
+         task has finished"
+    )]
     Stage { stage: Stage },
-    #[error("the task is done; say again: true to run it once more")]
+    #[error("the task is done; set again: true to run it again")]
     AlreadyDone,
-    #[error("the task has changed since; read it again")]
+    #[error("the task was modified since it was read; read it again")]
     Changed,
-    #[error("the fence is stale: {held} holds the task")]
+    #[error("stale fencing token: the task's current token is {held}")]
     StaleFence { held: u64 },
-    /// Asks the proposer to have the owner withdraw the attempt; callers never see it.
-    #[error("the attempt is with node {owner}")]
+    /// Tells the proposer to ask the owner to withdraw the attempt. Never returned to clients.
+    #[error("the attempt is held by node {owner}")]
     Withdraw {
         seq: Seq,
         fence: Fence,
         owner: NodeId,
     },
-    /// The attempt that the owner was asked about holds the task no more; callers see it only when
-    /// their patience is over.
-    #[error("the task has moved on meanwhile; ask again")]
+    /// The attempt that the owner was asked to withdraw is no longer the task's current attempt.
+    /// Returned to clients only after the retry deadline.
+    #[error("the task changed while the request was being processed; retry the request")]
     Moved,
     #[error("no task {group} waits for others: submit it first, and its parts before it runs")]
     NoGroup { group: String },
-    #[error("there is no such shard set; make it first")]
+    #[error("shard set not found; create it first")]
     NoSet,
-    #[error("the shard set was never filled; fill it first")]
+    #[error("the shard set has never been filled; fill it first")]
     NotFilled,
-    #[error("there may be no more shard sets, or not with this number of shards; remove one")]
+    #[error("shard set limit reached or shard count not allowed; delete an unused shard set")]
     TooManySets,
     #[error(
-        "the shard set `default` places work, and has {held} shards for as long as this cluster \
-         lives; make another set, which is a view over the same tasks"
+        "the shard set `default` determines task placement and is fixed at {held} shards for the \
+         lifetime of the cluster; create another set to get a different view of the same tasks"
     )]
     DefaultSet { held: u16 },
-    #[error("so many applications are paused already that no more can be: resume some first")]
+    #[error("too many applications are paused; resume some first")]
     TooManyPaused,
-    #[error("there is no such schedule")]
+    #[error("schedule not found")]
     NoSchedule,
     #[error(
-        "a schedule with this id exists and its definition differs; change it, or choose another id"
+        "a schedule with this id already exists with a different definition; update it, or use \
+         another id"
     )]
     ScheduleExists,
-    #[error("the schedule has changed since: its version is {version}; read it again")]
+    #[error("the schedule was modified since it was read: its version is {version}; read it again")]
     ScheduleChanged { version: u32 },
-    #[error("a run of the schedule is not over, and its overlap policy is skip")]
+    #[error("a run of this schedule is still in progress and its overlap policy is skip")]
     ScheduleRuns,
-    #[error("{most} {what} are the most there may be; delete schedules, or make them smaller")]
+    #[error("limit of {most} {what} reached; delete schedules or make them smaller")]
     SchedulesFull { most: u64, what: ScheduleBound },
-    #[error(
-        "the planner has not got past the last changes of this schedule; try again in a moment"
-    )]
+    #[error("the planner is still processing earlier changes to this schedule; try again shortly")]
     ScheduleBusy,
-    /// As [`Refusal::Content`], of a task that has ended.
+    /// Like [`Refusal::Content`], but the existing task has finished.
     #[error(
-        "the task with this id is {stage}, and its content differs; submit with \"replace\": \"final\" \
-         to take its place, or choose another id"
+        "the task with this id is {stage} and has different content; submit with \"replace\": \
+         \"final\" to replace it, or use another id"
     )]
     Ended { stage: Stage },
-    /// Somebody else has written it since.
-    #[error("this has changed since it was read; read it again")]
+    /// Compare-and-swap failed: the metadata entry was written after the caller read it.
+    #[error("the resource was modified since it was read; read it again")]
     MemoChanged,
     #[error(
-        "{} memos of {} bytes are the most there may be",
+        "metadata limit reached: at most {} entries of {} bytes each; delete unused entries",
         MEMOS_MAX,
         MEMO_BYTES_MAX
     )]
     MemosFull,
 }
 
-/// What there may not be more of.
+/// The schedule limit that was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum ScheduleBound {
     Schedules,
-    /// Of all their definitions and former versions.
+    /// Total size of all definitions, including earlier versions.
     Bytes,
-    /// Of occurrences that wait for a run to end.
+    /// Number of occurrences queued behind a run in progress.
     Waiting,
 }
 
@@ -141,8 +145,8 @@ impl std::fmt::Display for ScheduleBound {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             ScheduleBound::Schedules => "schedules",
-            ScheduleBound::Bytes => "bytes of definitions, former versions included,",
-            ScheduleBound::Waiting => "occurrences that wait for a run to end",
+            ScheduleBound::Bytes => "bytes of definitions (including earlier versions)",
+            ScheduleBound::Waiting => "queued occurrences",
         })
     }
 }

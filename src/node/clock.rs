@@ -1,4 +1,4 @@
-//! The real clock: the only place that reads it.
+//! The system clock, with protection against wall-clock jumps. No other code reads the real clock.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -6,30 +6,30 @@ use std::time::{Duration, SystemTime};
 use crate::bugs::{self, Bug};
 use crate::model::{Clock, Time};
 
-/// A wall clock that moves by more than this against the steady one has jumped.
-const JUMP_US: u64 = 500_000;
-/// A jump is believed after so long. Until then time goes on as if nothing had happened, and the
-/// other nodes have the chance to say that this clock is wrong.
-const BELIEVED_AFTER: Duration = Duration::from_secs(3);
+/// A wall-clock change of more than this, relative to the monotonic clock, counts as a jump.
+const JUMP_THRESHOLD_US: u64 = 500_000;
+/// How long a jump must persist before it is accepted. Until then wall time is extrapolated from
+/// the monotonic clock, which gives other nodes time to detect the skew.
+const ACCEPT_JUMP_AFTER: Duration = Duration::from_secs(3);
 
-/// The machine's clocks.
+/// The system's wall and monotonic clocks.
 ///
-/// The wall clock is read anew each time, but a jump is not believed at once: a clock that is
-/// suddenly an hour ahead must not fire the future. A node that is alone believes it in the end,
-/// because nobody can tell it otherwise.
+/// A wall-clock jump is accepted only after a delay, so that a clock that is suddenly an hour ahead
+/// does not fire tasks early. A single node accepts it eventually, because it has no peers to
+/// compare with.
 pub struct SystemClock {
-    read: Reader,
-    jump: Mutex<Guard>,
+    read: ClockSource,
+    jump: Mutex<JumpFilter>,
 }
 
-/// What a machine's clocks say: the wall clock in microseconds since 1970, and the steady one.
-type Reader = Box<dyn Fn() -> (u64, Duration) + Send + Sync>;
+/// Reads the raw clocks: wall time in microseconds since the Unix epoch, and monotonic time.
+type ClockSource = Box<dyn Fn() -> (u64, Duration) + Send + Sync>;
 
-/// Wall and steady as they last agreed.
-struct Guard {
+/// The last consistent pair of wall and monotonic readings, and when the current jump began.
+struct JumpFilter {
     wall_us: u64,
     steady: Duration,
-    jumped: Option<Duration>,
+    jumped_at: Option<Duration>,
 }
 
 impl Default for SystemClock {
@@ -39,40 +39,40 @@ impl Default for SystemClock {
 }
 
 impl SystemClock {
-    /// The clock of a machine that is simulated.
+    /// Creates a clock from a custom source of wall time (µs) and monotonic time, for simulation.
     pub fn of(read: impl Fn() -> (u64, Duration) + Send + Sync + 'static) -> SystemClock {
         let (wall_us, steady) = read();
-        let guard = Guard {
+        let filter = JumpFilter {
             wall_us,
             steady,
-            jumped: None,
+            jumped_at: None,
         };
         SystemClock {
             read: Box::new(read),
-            jump: Mutex::new(guard),
+            jump: Mutex::new(filter),
         }
     }
 }
 
-impl Guard {
-    /// The instant to go by, given what both clocks say.
+impl JumpFilter {
+    /// Returns the wall time to use, given the raw readings of both clocks.
     fn read(&mut self, wall_us: u64, steady: Duration) -> u64 {
         let elapsed = steady.saturating_sub(self.steady).as_micros() as u64;
         let expected = self.wall_us + elapsed;
-        if wall_us.abs_diff(expected) > JUMP_US {
-            let since = *self.jumped.get_or_insert(steady);
-            if steady.saturating_sub(since) < BELIEVED_AFTER && !bugs::on(Bug::ClockBelieved) {
+        if wall_us.abs_diff(expected) > JUMP_THRESHOLD_US {
+            let since = *self.jumped_at.get_or_insert(steady);
+            if steady.saturating_sub(since) < ACCEPT_JUMP_AFTER && !bugs::on(Bug::ClockBelieved) {
                 return expected;
             }
             tracing::warn!(
-                "the wall clock jumped by {} ms; going by it from now on",
+                "the wall clock jumped by {} ms; accepting the new time",
                 (wall_us as i64 - expected as i64) / 1_000
             );
         }
-        *self = Guard {
+        *self = JumpFilter {
             wall_us,
             steady,
-            jumped: None,
+            jumped_at: None,
         };
         wall_us
     }
@@ -84,9 +84,9 @@ impl Clock for SystemClock {
     }
 
     fn wall_us(&self) -> u64 {
-        let mut guard = self.jump.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut filter = self.jump.lock().unwrap_or_else(PoisonError::into_inner);
         let (wall_us, steady) = (self.read)();
-        guard.read(wall_us, steady)
+        filter.read(wall_us, steady)
     }
 
     fn raw_us(&self) -> u64 {
@@ -105,15 +105,16 @@ fn wall_us() -> u64 {
 }
 
 fn steady() -> Duration {
-    let now = rustix::time::clock_gettime(STEADY);
+    let now = rustix::time::clock_gettime(MONOTONIC_CLOCK);
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
-/// Counts the time a machine is suspended, where the system has such a clock.
+/// A monotonic clock that keeps running during suspend, where the system has one. The dispatch
+/// lease relies on that.
 #[cfg(target_os = "linux")]
-const STEADY: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+const MONOTONIC_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
-const STEADY: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+const MONOTONIC_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
 #[cfg(test)]
 mod tests {
@@ -121,11 +122,11 @@ mod tests {
 
     const HOUR_US: u64 = 3_600_000_000;
 
-    fn guard() -> Guard {
-        Guard {
+    fn filter() -> JumpFilter {
+        JumpFilter {
             wall_us: 10 * HOUR_US,
             steady: Duration::from_secs(100),
-            jumped: None,
+            jumped_at: None,
         }
     }
 
@@ -134,39 +135,39 @@ mod tests {
     }
 
     #[test]
-    fn small_steps_are_followed() {
-        let mut guard = guard();
+    fn follows_small_adjustments() {
+        let mut filter = filter();
         assert_eq!(
-            guard.read(10 * HOUR_US + 1_200_000, at(1)),
+            filter.read(10 * HOUR_US + 1_200_000, at(1)),
             10 * HOUR_US + 1_200_000
         );
         assert_eq!(
-            guard.read(10 * HOUR_US + 1_800_000, at(2)),
+            filter.read(10 * HOUR_US + 1_800_000, at(2)),
             10 * HOUR_US + 1_800_000
         );
     }
 
     #[test]
-    fn a_jump_is_not_believed_at_once_but_in_the_end() {
+    fn accepts_jump_only_after_delay() {
         for jumped in [11 * HOUR_US, 9 * HOUR_US] {
-            let mut guard = guard();
-            assert_eq!(guard.read(jumped, at(1)), 10 * HOUR_US + 1_000_000);
+            let mut filter = filter();
+            assert_eq!(filter.read(jumped, at(1)), 10 * HOUR_US + 1_000_000);
             assert_eq!(
-                guard.read(jumped + 2_900_000, at(3)),
+                filter.read(jumped + 2_900_000, at(3)),
                 10 * HOUR_US + 3_000_000
             );
-            assert_eq!(guard.read(jumped + 3_000_000, at(4)), jumped + 3_000_000);
+            assert_eq!(filter.read(jumped + 3_000_000, at(4)), jumped + 3_000_000);
         }
     }
 
     #[test]
-    fn a_jump_that_is_taken_back_leaves_no_trace() {
-        let mut guard = guard();
-        guard.read(11 * HOUR_US, at(1));
+    fn ignores_reverted_jump() {
+        let mut filter = filter();
+        filter.read(11 * HOUR_US, at(1));
         assert_eq!(
-            guard.read(10 * HOUR_US + 2_000_000, at(2)),
+            filter.read(10 * HOUR_US + 2_000_000, at(2)),
             10 * HOUR_US + 2_000_000
         );
-        assert!(guard.jumped.is_none());
+        assert!(filter.jumped_at.is_none());
     }
 }

@@ -1,11 +1,11 @@
-//! From settings to what a node is told at its start.
+//! Builds a node's startup `Config` from its settings.
 
 use std::path::PathBuf;
 
 use super::Config;
-use super::private::ACCESS;
+use super::permissions::ACCESS_LOG_DIR;
 use super::secrets::SecretFiles;
-use super::settings::check::addresses;
+use super::settings::validate::listen_addresses;
 use super::settings::{Keep, Settings};
 use crate::api::AccessRotation;
 use crate::executor::{Guard, Handlers, Rule};
@@ -13,14 +13,14 @@ use crate::log::check_directory;
 use crate::raft::{Cadence, Origin, Retention};
 
 impl Config {
-    /// Turns checked settings into a node's start, and says in the log what is doubtful in them.
+    /// Builds the configuration from validated settings, and logs their warnings.
     ///
     /// # Errors
-    /// Names the setting that cannot be used.
+    /// The error names the invalid setting.
     pub fn new(settings: &Settings) -> Result<Config, String> {
         let id = settings.node.id()?;
-        for doubt in &settings.doubts {
-            tracing::warn!("{doubt}");
+        for warning in &settings.doubts {
+            tracing::warn!("{warning}");
         }
         let origin = match (&settings.cluster.join, settings.cluster.nodes.is_empty()) {
             (Some(address), _) => Origin::Join(address.clone()),
@@ -30,8 +30,8 @@ impl Config {
         Ok(Config {
             id,
             dir: settings.node.dir()?.to_owned(),
-            http: addresses("http", &settings.http)?[0],
-            peer: addresses("peer", &settings.peer)?[0],
+            http: listen_addresses("http", &settings.http)?[0],
+            peer: listen_addresses("peer", &settings.peer)?[0],
             http_advertised: Some(settings.http.clone()).filter(|text| !text.ends_with(":0")),
             peer_advertised: settings.cluster.nodes.get(&id).cloned(),
             origin,
@@ -104,20 +104,22 @@ impl Config {
 }
 
 impl Config {
-    /// Refuses a node other than the first that would found a cluster of its own without being told
-    /// to: its volume is missing, or its `--cluster`. A program with a node inside may do so.
-    pub(crate) fn check_alone(&self) -> Result<(), String> {
-        // Whatever else is wrong with the directory is said when it is opened.
-        let known = check_directory(&self.dir);
-        let new = known.is_ok_and(|known| known.is_none_or(|identity| identity.cluster == 0));
+    /// Rejects starting a node other than node 1 if it would implicitly bootstrap its own cluster.
+    /// That usually means a missing volume or a missing `--cluster`. Embedded nodes skip this
+    /// check.
+    pub(crate) fn check_implicit_bootstrap(&self) -> Result<(), String> {
+        // Other problems with the directory are reported when it is opened.
+        let existing = check_directory(&self.dir);
+        let new =
+            existing.is_ok_and(|existing| existing.is_none_or(|identity| identity.cluster == 0));
         let Config { id, peer, .. } = self;
         match (&self.origin, id) {
             (Origin::Alone, 2..) if new => Err(format!(
-                "{} is empty, and no setting says which cluster node {id} belongs to. If there should \
-                 be data, its volume is not mounted. To join a running cluster, give --join ADDRESS \
-                 (the peer address of any of its nodes). To start a new cluster, give --cluster \
-                 1=ADDRESS,2=ADDRESS,… on each of its nodes. To start a cluster of node {id} alone, \
-                 give --cluster {id}={peer}",
+                "{} is empty, and no setting says which cluster node {id} belongs to. If it \
+                 should contain data, check that its volume is mounted. To join a running \
+                 cluster, pass --join ADDRESS (the peer address of any of its nodes). To start a \
+                 new cluster, pass --cluster 1=ADDRESS,2=ADDRESS,… on each of its nodes. To run \
+                 node {id} as a single-node cluster, pass --cluster {id}={peer}",
                 self.dir.display()
             )),
             _ => Ok(()),
@@ -125,18 +127,19 @@ impl Config {
     }
 }
 
-/// Beside the data, unless another place is named; nowhere when it is `off`.
+/// Returns the access log configuration. The log goes into the data directory by default, and `off`
+/// disables it.
 fn access_log(settings: &Settings) -> Option<(PathBuf, usize, AccessRotation)> {
     let log = &settings.access_log;
     let dir = match &log.dir {
         Some(dir) if dir.as_os_str() == "off" => return None,
         Some(dir) => dir.clone(),
-        None => settings.node.dir.as_ref()?.join(ACCESS),
+        None => settings.node.dir.as_ref()?.join(ACCESS_LOG_DIR),
     };
     Some((dir, log.keep_days as usize, log.rotation))
 }
 
-/// Where calls may go.
+/// Builds the SSRF guard for deliveries.
 fn guard(settings: &Settings) -> Result<Guard, String> {
     let rules = |key: &str, texts: &[String]| -> Result<Vec<Rule>, String> {
         texts

@@ -1,11 +1,11 @@
-//! One node, assembled: directory, log, replication, executor, API.
+//! Assembles a complete node: data directory, log, replication, executor and API.
 //!
 //! ```text
-//! start:  lock and identity ─► log ─► listeners ─► API (only /livez so far) ─► replication ─► API
-//! stop:   API stops accepting ─► the lead is handed over ─► attempts end and report ─► Raft, log
+//! start:  lock and identity ─► log ─► listeners ─► API (only /livez) ─► replication ─► full API
+//! stop:   stop accepting requests ─► transfer leadership ─► finish attempts ─► stop Raft and log
 //! ```
 //!
-//! A program may have one inside, and be called by name ([`Handlers`]):
+//! A program can embed a node and register [`Handlers`] that tasks invoke by name:
 //!
 //! ```no_run
 //! use horolog::node::{Config, Handlers, Node, settings::Settings};
@@ -17,9 +17,9 @@
 //!     let pages: i64 = call.argument(0)?;
 //!     Ok(format!("{pages} pages"))
 //! })?;
-//! // When the node cannot go on, the process must end, and be started again.
-//! let node = Node::start(config, Arc::new(|why| {
-//!     eprintln!("{why}");
+//! // After a fatal fault the process must exit and be restarted.
+//! let node = Node::start(config, Arc::new(|fault| {
+//!     eprintln!("{fault}");
 //!     std::process::exit(1)
 //! }))
 //! .await?;
@@ -31,19 +31,19 @@
 
 pub(crate) mod backups;
 mod clock;
+mod cluster_member;
 mod config;
 pub mod descriptors;
-mod numbers;
-mod outcomes;
-mod part;
-mod private;
-mod process;
-mod repeats;
-mod rim;
+mod executor_adapters;
+mod log_rate_limit;
+mod metrics;
+mod outcome_proposer;
+mod peer_network;
+mod permissions;
+mod process_stats;
 mod secrets;
 pub mod settings;
 pub mod telemetry;
-mod wires;
 
 use anyhow::Context as _;
 use prometheus_client::registry::Registry;
@@ -74,112 +74,114 @@ use crate::supervisor::{Supervisor, essential};
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
 pub use clock::SystemClock;
-pub use part::Part;
+pub use cluster_member::Part;
+use peer_network::PeerNetwork;
 pub use secrets::SecretFiles;
 pub use settings::{keys as settings_keys, load as settings_load};
-use wires::Wires;
 
-/// Everything a node is told at its start.
+/// A node's startup configuration, normally built from the settings by `Config::new`.
 pub struct Config {
     pub id: NodeId,
     pub dir: PathBuf,
     pub http: SocketAddr,
     pub peer: SocketAddr,
-    /// How others reach the listeners, where that is not where they listen.
+    /// The advertised API address, if it differs from the listen address. `peer_advertised` is the
+    /// same for peers.
     pub http_advertised: Option<String>,
     pub peer_advertised: Option<String>,
     pub origin: Origin,
     pub engine: EngineKind,
     pub timing: Timing,
-    /// What this node is called, for placement.
+    /// This node's labels, used for placement.
     pub labels: BTreeMap<String, String>,
     pub retention: Retention,
     pub cadence: Cadence,
-    /// How long the change feed keeps events; `None`: there is none.
+    /// Retention of the change feed. `None` disables the feed.
     pub feed: Option<Keep>,
-    /// Regular backups; `None`: this node makes none.
+    /// Scheduled backups. `None` disables them on this node.
     pub backups: Option<Backups>,
-    /// Other systems to which tasks are handed, by name.
+    /// External systems that tasks can be delivered to, by name.
     pub targets: BTreeMap<String, TargetSettings>,
-    /// Bridges to other systems, by name.
+    /// Bridges that read tasks from external systems, by name.
     pub sources: BTreeMap<String, SourceSettings>,
     pub sinks: BTreeMap<String, SinkSettings>,
     pub scrub: ScrubPace,
     pub watch: Watch,
-    /// A node that was not heard for so long is listed as dead.
+    /// Time without a heartbeat after which a node is listed as dead.
     pub node_timeout: Duration,
     /// The cluster secret.
     pub secret: Option<String>,
     /// The certificates for TLS between nodes.
     pub tls: Option<TlsFiles>,
     pub api: ApiSettings,
-    /// The certificate for TLS towards clients.
+    /// The TLS certificate of the client API.
     pub api_tls: Option<ServerTlsFiles>,
-    /// What of the secrets is read anew by [`Node::reload`].
+    /// The secret files that [`Node::reload`] reads again.
     pub secret_files: SecretFiles,
     pub limits: api::serve::Limits,
     pub guard: Guard,
-    /// What calls go through.
+    /// Outbound HTTP proxy for deliveries.
     pub proxy: Option<Proxy>,
-    /// The authorities that https receivers are trusted by, beside the public ones and the system's.
+    /// CA certificates to trust for https receivers, in addition to the bundled and system roots.
     pub ca_file: Option<PathBuf>,
-    /// Has the master keys, by which the cluster keeps the keys that calls are signed with.
+    /// Holds the master keys that encrypt the webhook signing keys at rest.
     pub keyring: Arc<Keyring>,
-    /// Concurrent calls to one target.
+    /// Concurrency limit for deliveries to one target.
     pub per_target: usize,
-    /// Concurrent calls in all.
+    /// Concurrency limit for deliveries across all targets.
     pub total: usize,
-    /// Where tasks that say nothing are carried out.
+    /// Default placement, for tasks that specify none.
     pub placement: Placement,
-    /// A node with this load gives work away.
+    /// Load (0 to 1) at which this node offloads attempts to other nodes.
     pub placement_threshold: f64,
-    /// Bytes of the tasks that are called at once.
+    /// Limit on the total size of the tasks being delivered, in bytes.
     pub call_bytes: usize,
     pub breaker: BreakerSettings,
-    /// Submits a second of one application; 0 for no such bound.
+    /// Rate limit per application, in submits per second. 0 means unlimited.
     pub app_rate: u32,
-    /// What it knows: that of its version, or a lower one that it is held to.
+    /// The highest feature level this node supports: that of its version, unless pinned lower.
     pub level: Level,
     pub disk: Watermark,
-    /// Where the access log is kept, for how many days, in how long files; `None`: it is not.
+    /// The access log's directory, retention in days and rotation. `None` disables it.
     pub access_log: Option<(PathBuf, usize, AccessRotation)>,
-    /// Where the spans of attempts go.
+    /// OpenTelemetry export of attempt spans.
     #[cfg(feature = "otlp")]
     pub otlp: settings::Otlp,
-    /// What this program does by name: `invoke` targets are given to these.
+    /// In-process handlers for `invoke` targets.
     pub handlers: Handlers,
 }
 
 /// A running node.
 pub struct Node {
-    /// Dropped first: from then on, essential tasks may end.
+    /// Must be dropped first: after that, an essential task ending is no longer a fault.
     running: DropGuard,
     bridges: Bridges,
-    part: Part,
-    wires: Wires,
+    member: Part,
+    peer_network: PeerNetwork,
     clock: Arc<dyn Clock>,
     api_tls: Option<Arc<ServerTls>>,
-    calls: Arc<HttpDelivery>,
-    /// Its credentials are those that the API asks for.
+    delivery: Arc<HttpDelivery>,
+    /// Holds the credentials that the API checks.
     api: ApiSettings,
     secret_files: SecretFiles,
     keyring: Arc<Keyring>,
     server: JoinHandle<()>,
     stop_server: CancellationToken,
     http: SocketAddr,
-    // Given up last, when nothing of this process touches the directory any more.
+    // Must be dropped last, when nothing in this process uses the directory any more.
     _lock: DirLock,
 }
 
 impl Node {
-    /// Starts a node; returns when it is a member of its cluster.
+    /// Starts a node and returns once it is a member of its cluster.
     ///
-    /// `fault` is called when the node cannot go on, for example because its disk has failed or one of
-    /// its essential tasks has died. If `fault` returns, the node stops taking part in its cluster; the
-    /// process should end and start again.
+    /// `fault` is called on a fatal error, for example when the disk has failed or an essential
+    /// task has died. If `fault` returns, the node stops taking part in its cluster, and the
+    /// process should exit and be restarted.
     ///
     /// # Errors
-    /// When directory, listeners or membership stand against it; the text says what to do.
+    /// Fails if the data directory, a listener or the cluster membership prevents the start. The
+    /// message says what to do.
     pub async fn start(
         config: Config,
         fault: Arc<dyn Fn(String) + Send + Sync>,
@@ -198,11 +200,14 @@ impl Node {
         config.handlers = handlers.map_err(anyhow::Error::msg)?;
         let (lock, identity) = open_dir(&config)?;
         secrets::check_strength(&config, &identity).map_err(|e| anyhow::anyhow!(e))?;
-        let wires = Wires::new(&config, clock.clone()).map_err(|e| anyhow::anyhow!(e))?;
+        let peer_network =
+            PeerNetwork::new(&config, clock.clone()).map_err(|e| anyhow::anyhow!(e))?;
         let settings = executor_settings(&config).map_err(anyhow::Error::msg)?;
-        let calls = Arc::new(HttpDelivery::new(&settings));
+        let delivery = Arc::new(HttpDelivery::new(&settings));
         if config.ca_file.is_some() {
-            calls.read_authorities().map_err(|e| anyhow::anyhow!(e))?;
+            delivery
+                .load_ca_certificates()
+                .map_err(|e| anyhow::anyhow!(e))?;
         }
         let log = LogStore::open_for_boot(&config.dir, config.engine, identity.boot)?;
         let api_tls = config.api_tls.clone();
@@ -211,7 +216,7 @@ impl Node {
         let peers = listen(config.peer).await?;
         let listener = listen(config.http).await?;
         let http = listener.local_addr()?;
-        let listener = api::serve::Port {
+        let listener = api::serve::HttpListener {
             listener,
             tls: api_tls.clone(),
         };
@@ -221,27 +226,27 @@ impl Node {
         let cluster = Arc::new(OnceLock::new());
         let executor = Arc::new(OnceLock::new());
         let stop_server = CancellationToken::new();
-        let ends = wires.ends();
+        let certificate_expiry = peer_network.certificate_expiry();
         let shared = (&cluster, &executor);
-        let shown = shown(&config, &clock, shared, ends, &stop_server)?;
+        let shared_api = api_state(&config, &clock, shared, certificate_expiry, &stop_server)?;
         let names = config.api.hosts.clone();
-        let router = api::router(shown.clone());
-        let router = console::beside(router, clock.clone(), names, api_tls.is_some());
+        let router = api::router(shared_api.clone());
+        let router = console::with_console(router, clock.clone(), names, api_tls.is_some());
         let (limits, stop) = (config.limits, stop_server.clone());
         let server = tokio::spawn(essential("the API listener", async move {
             api::serve::serve(listener, router, limits, stop.cancelled_owned()).await;
         }));
 
-        let options = raft::Options {
+        let options = raft::RaftOptions {
             dir: config.dir.clone(),
             identity,
             log,
             peer_address,
             http_address: config.http_advertised.clone().unwrap_or(http.to_string()),
-            listener: wires.listen(peers),
-            network: wires.network(),
-            folder: Arc::new(raft::Directory::open(config.dir.join("state"))?),
-            runner: Arc::new(raft::Threads),
+            listener: peer_network.listen(peers),
+            network: peer_network.network(),
+            store_dir: Arc::new(raft::FsStoreDir::open(config.dir.join("state"))?),
+            runner: Arc::new(raft::TokioRunner),
             secret: config.secret.clone(),
             origin: config.origin.clone(),
             timing: config.timing,
@@ -249,9 +254,9 @@ impl Node {
             handlers: config.handlers.all_names(),
             retention: config.retention,
             cadence: config.cadence,
-            feed: feed(&config)?,
+            feed: open_feed(&config)?,
             scrub: config.scrub,
-            watch: config.watch,
+            watchdog: config.watch,
             app_rate: config.app_rate,
             level: config.level,
             disk: config.disk,
@@ -259,31 +264,31 @@ impl Node {
             clock: clock.clone(),
             fault,
         };
-        // Log and store are there now.
-        private::close(&options.dir);
-        let part = Part::start(options, settings, calls.clone(), &executor).await?;
-        // Set once, here; the API waits for it.
-        let _ = cluster.set(part.cluster().clone());
+        // The log and store files exist now, so their permissions can be restricted.
+        permissions::restrict(&options.dir);
+        let member = Part::start(options, settings, delivery.clone(), &executor).await?;
+        // Set only here. The API is unavailable until then.
+        let _ = cluster.set(member.cluster().clone());
         if let Some(backups) = config.backups {
-            let (cluster, clock) = (part.cluster().clone(), clock.clone());
-            let backups = backups.keep(cluster, clock, stop_server.clone());
+            let (cluster, clock) = (member.cluster().clone(), clock.clone());
+            let backups = backups.run(cluster, clock, stop_server.clone());
             tokio::spawn(essential("the backup loop", backups));
         }
-        let context = bridge::Context {
-            cluster: part.cluster().clone(),
+        let context = bridge::BridgeContext {
+            cluster: member.cluster().clone(),
             clock: clock.clone(),
-            api: api::inner(shown, bridge::BY),
-            old: config.api.compat.clone(),
+            api: api::internal_router(shared_api, bridge::BRIDGE_ACTOR),
+            compat: config.api.compat.clone(),
             stop: CancellationToken::new(),
         };
         Ok(Node {
             running,
             bridges: Bridges::start(context, config.sources, config.sinks),
-            part,
-            wires,
+            member,
+            peer_network,
             clock,
             api_tls,
-            calls,
+            delivery,
             api: config.api,
             secret_files: config.secret_files,
             keyring: config.keyring,
@@ -294,56 +299,60 @@ impl Node {
         })
     }
 
-    /// The node's part in the cluster.
+    /// Returns this node's handle to the cluster.
     pub fn cluster(&self) -> &Cluster {
-        self.part.cluster()
+        self.member.cluster()
     }
 
-    /// Where the API listens.
+    /// Returns the address that the API listens on.
     pub fn http(&self) -> SocketAddr {
         self.http
     }
 
-    /// Reads certificates and secrets anew; says in the log what came of it.
+    /// Reloads certificates and secrets from their files, and logs the result.
     pub fn reload(&self) {
-        self.wires.reload();
+        self.peer_network.reload();
         if let Some(tls) = &self.api_tls {
             match tls.reload(self.clock.wall()) {
-                Ok(()) => tracing::info!("clients are shown the new certificate"),
-                Err(why) => tracing::error!("the certificate in use stays in use: {why}"),
+                Ok(()) => tracing::info!("reloaded the API certificate"),
+                Err(error) => {
+                    tracing::error!("reload failed, keeping the current API certificate: {error}")
+                }
             }
         }
-        match self.calls.read_authorities() {
+        match self.delivery.load_ca_certificates() {
             Ok(()) => {
-                tracing::info!("https receivers are trusted by the authorities that are there now")
+                tracing::info!("reloaded the CA certificates for https receivers")
             }
-            Err(why) => tracing::error!("the authorities in use stay in use: {why}"),
+            Err(error) => {
+                tracing::error!("reload failed, keeping the current CA certificates: {error}")
+            }
         }
         self.secret_files
-            .renew(&self.api, self.cluster(), &self.keyring);
+            .reload(&self.api, self.cluster(), &self.keyring);
     }
 
-    /// Hands over what it holds and ends; loses nothing.
+    /// Shuts down gracefully, handing leadership and shards to other nodes. No task is lost.
     pub async fn stop(self) {
         drop(self.running);
         self.stop_server.cancel();
         if self.server.await.is_err() {
-            tracing::warn!("the API server ended with a panic");
+            tracing::warn!("the API server panicked");
         }
         self.bridges.stop().await;
-        self.part.stop().await;
+        self.member.stop().await;
     }
 }
 
-/// Locks the directory and counts this start in its identity.
+/// Locks the data directory and increments the boot counter in its identity file.
 fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
-    private::make(&config.dir)
+    permissions::create_private_dir(&config.dir)
         .with_context(|| format!("cannot create the data directory {}", config.dir.display()))?;
     let lock = DirLock::acquire(&config.dir)?;
-    backups::Staging::ensure_finished(&config.dir)?;
+    backups::RestoreStaging::ensure_finished(&config.dir)?;
     let identity = match check_directory(&config.dir)? {
         Some(identity) => {
-            identity.belongs_to(config.id, &config.dir)?;
+            identity.check_owner(config.id, &config.dir)?;
             Identity {
                 boot: identity.boot + 1,
                 ..identity
@@ -360,16 +369,17 @@ fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
     Ok((lock, identity))
 }
 
-/// What tells directories and clusters apart.
+/// Generates a random id for a data directory or cluster.
 pub(crate) fn random() -> anyhow::Result<u128> {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|e| anyhow::anyhow!("no random numbers: {e}"))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|e| anyhow::anyhow!("cannot generate random numbers: {e}"))?;
     Ok(u128::from_le_bytes(bytes))
 }
 
-/// The change feed, if there is to be one. What is left of one that was turned off goes: nothing will
-/// follow upon it.
-fn feed(config: &Config) -> anyhow::Result<Option<Feed>> {
+/// Opens the change feed if it is enabled. Otherwise deletes any old feed files, which could never
+/// be continued without a gap.
+fn open_feed(config: &Config) -> anyhow::Result<Option<Feed>> {
     let dir = config.dir.join("feed");
     match config.feed {
         Some(keep) => Feed::open(&dir, keep)
@@ -407,12 +417,13 @@ fn executor_settings(config: &Config) -> Result<ExecutorSettings, String> {
     })
 }
 
-/// What the API needs; until the node is a member it answers `/livez` and says that it is starting.
-fn shown(
+/// Builds the API's shared state. Until the node has joined its cluster, the API serves `/livez`
+/// and reports that it is starting.
+fn api_state(
     config: &Config,
     clock: &Arc<dyn Clock>,
     (cluster, executor): (&Arc<OnceLock<Cluster>>, &Arc<OnceLock<Executor>>),
-    certificate_ends: impl Fn() -> Option<Time> + Send + Sync + 'static,
+    certificate_expiry: impl Fn() -> Option<Time> + Send + Sync + 'static,
     stop: &CancellationToken,
 ) -> anyhow::Result<Arc<Api>> {
     let open = |(dir, days, rotation): &(PathBuf, usize, AccessRotation)| {
@@ -421,25 +432,25 @@ fn shown(
     };
     let access = config.access_log.as_ref().map(open).transpose()?;
     let mut metrics = Registry::default();
-    let seen = executor.clone();
+    let targets_executor = executor.clone();
     let (member, executor, log) = (cluster.clone(), executor.clone(), access.clone());
-    let for_ages = clock.clone();
+    let metrics_clock = clock.clone();
     let backups = config.backups.clone();
     let source = move || {
-        let mut list = numbers::always(member.get());
+        let mut list = metrics::process_metrics(member.get());
         if let Some((cluster, executor)) = member.get().zip(executor.get()) {
-            let (ends, now) = (certificate_ends(), for_ages.wall());
-            list.extend(numbers::of_member(
+            let (expiry, now) = (certificate_expiry(), metrics_clock.wall());
+            list.extend(metrics::member_metrics(
                 cluster,
                 executor,
                 log.as_ref(),
-                ends,
+                expiry,
                 now,
             ));
             list.extend(
                 backups
                     .iter()
-                    .flat_map(|backups| numbers::backups(backups, now)),
+                    .flat_map(|backups| metrics::backup_metrics(backups, now)),
             );
         }
         list
@@ -453,14 +464,19 @@ fn shown(
         metrics: Arc::new(metrics),
         check_target: Arc::new(move |http| guard.check_url(http)),
         new_id: Arc::new(new_id),
-        targets: Arc::new(move || seen.get().map(Executor::targets).unwrap_or_default()),
+        targets: Arc::new(move || {
+            targets_executor
+                .get()
+                .map(Executor::targets)
+                .unwrap_or_default()
+        }),
         keyring: config.keyring.clone(),
-        leaving: stop.clone(),
-        access,
+        shutdown: stop.clone(),
+        access_log: access,
     }))
 }
 
-#[allow(clippy::disallowed_methods)] // The one place where ids are made.
+#[allow(clippy::disallowed_methods)] // The only place that generates task ids.
 fn new_id() -> String {
     uuid::Uuid::now_v7().to_string()
 }

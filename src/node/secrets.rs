@@ -1,26 +1,26 @@
-//! Credentials that lie in files, and change while the node runs.
+//! Credentials that are read from files and can be reloaded while the node runs.
 //!
-//! Each may hold several values, a line each. So one is changed without a request that is refused
-//! meanwhile: the new value is added on every node, callers switch, the old one is taken out.
+//! A file may hold several values, one per line, which allows rotation without rejected requests:
+//! add the new value on every node, switch the callers, then remove the old value.
 
 use std::path::{Path, PathBuf};
 
 use super::Config;
-use super::settings::check_masters;
+use super::settings::check_master_keys;
 use crate::api::{ApiSettings, is_loopback};
 use crate::executor::signing::Keyring;
 use crate::log::Identity;
 use crate::model::utf8;
 use crate::raft::{Cluster, Origin};
 
-/// Each guess costs a connection to a node. A secret with fewer characters is found by that in days,
-/// so no new cluster begins with it.
+/// Minimum secret length for a new cluster. Each online guess costs a connection, but a shorter
+/// secret still falls within days.
 const SECRET_CHARS_MIN: usize = 6;
-/// A node of an older version can be asked once and guessed at in peace. A secret that is drawn from
-/// all characters must have so many to withstand that.
-const SECRET_CHARS_ENOUGH: usize = 16;
+/// Secret length below which a warning is logged. One handshake with a node of an older version
+/// allows offline guessing, which only a random secret of this length resists.
+const SECRET_CHARS_RECOMMENDED: usize = 16;
 
-/// Where credentials were read, if from files.
+/// The files that credentials were read from, if any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecretFiles {
     pub secret: Option<PathBuf>,
@@ -31,9 +31,9 @@ pub struct SecretFiles {
 }
 
 impl SecretFiles {
-    /// Reads them again, for the API, for peers and for signed calls, and says in the log what came of
-    /// it.
-    pub(super) fn renew(&self, api: &ApiSettings, cluster: &Cluster, keyring: &Keyring) {
+    /// Reloads the API tokens, the cluster secret and the master key from their files, and logs the
+    /// result.
+    pub(super) fn reload(&self, api: &ApiSettings, cluster: &Cluster, keyring: &Keyring) {
         for (key, file, credential) in [
             ("cluster.secret", &self.secret, &api.secret),
             ("api.token", &self.token, &api.token),
@@ -54,53 +54,57 @@ impl SecretFiles {
                         cluster.renew_secret(&text);
                     }
                     let values = text.split_ascii_whitespace().count();
-                    tracing::info!(values, "{key} was read again");
+                    tracing::info!(values, "reloaded {key}");
                 }
-                Err(why) => tracing::error!("the credential in use stays in use: {why}"),
+                Err(reason) => {
+                    tracing::error!("reload failed, keeping the current credential: {reason}")
+                }
             }
         }
         let Some(file) = &self.master_key else { return };
         let read = read("callbacks.master_key", file);
-        match read.and_then(|text| check_masters(&text).map(|()| text)) {
+        match read.and_then(|text| check_master_keys(&text).map(|()| text)) {
             Ok(text) => {
                 keyring.renew(&text);
-                tracing::info!("callbacks.master_key was read again");
+                tracing::info!("reloaded callbacks.master_key");
             }
-            Err(why) => tracing::error!("the master key in use stays in use: {why}"),
+            Err(reason) => {
+                tracing::error!("reload failed, keeping the current master key: {reason}")
+            }
         }
     }
 }
 
-/// A credential from its file.
+/// Reads and validates a credential file.
 ///
 /// # Errors
-/// Names the setting, the file, and what is wrong with it.
+/// The error names the setting, the file and the problem.
 pub(super) fn read(key: &str, file: &Path) -> Result<String, String> {
-    let wrong = |why: &str| format!("{key}_file: {}: {why}", file.display());
-    let bytes = std::fs::read(file).map_err(|e| wrong(&format!("cannot be read: {e}")))?;
-    let text = utf8(&bytes).map_err(|why| wrong(&why))?.trim();
+    let invalid = |reason: &str| format!("{key}_file: {}: {reason}", file.display());
+    let bytes = std::fs::read(file).map_err(|e| invalid(&format!("cannot be read: {e}")))?;
+    let text = utf8(&bytes).map_err(|reason| invalid(&reason))?.trim();
     match is_credential(text) {
         true => Ok(text.to_owned()),
-        false => Err(wrong(MUST_BE)),
+        false => Err(invalid(CREDENTIAL_FORMAT)),
     }
 }
 
-/// What a credential is, as the rest of a sentence.
-pub(super) const MUST_BE: &str = "must not be empty, and may have only visible ASCII characters; white space separates several \
-     values";
+/// The format rule for credentials, as the continuation of an error message.
+pub(super) const CREDENTIAL_FORMAT: &str = "must not be empty, and may contain only visible ASCII characters; separate multiple values \
+     with whitespace";
 
-/// Whether it can be sent in a header.
+/// Returns whether `text` has at least one value and every value can be sent in an HTTP header.
 pub(super) fn is_credential(text: &str) -> bool {
-    let sent = |value: &str| value.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_header_safe = |value: &str| value.bytes().all(|byte| byte.is_ascii_graphic());
     let mut values = text.split_ascii_whitespace().peekable();
-    values.peek().is_some() && values.all(sent)
+    values.peek().is_some() && values.all(is_header_safe)
 }
 
-/// A new cluster that others can reach does not begin with a secret that can be guessed; one that
-/// has such a secret goes on.
+/// Checks the strength of the cluster secret on a node that is reachable from other machines. A
+/// guessable secret is an error for a new cluster, and only a warning for an existing one.
 ///
 /// # Errors
-/// With the way out.
+/// The error says how to proceed.
 pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(), String> {
     let reachable = !is_loopback(config.http.ip()) || !is_loopback(config.peer.ip());
     let values = config
@@ -108,20 +112,21 @@ pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(),
         .iter()
         .flat_map(|s| s.split_ascii_whitespace());
     let shortest = values.map(str::len).min();
-    let Some(chars) = shortest.filter(|chars| reachable && *chars < SECRET_CHARS_ENOUGH) else {
+    let Some(chars) = shortest.filter(|chars| reachable && *chars < SECRET_CHARS_RECOMMENDED)
+    else {
         return Ok(());
     };
-    let founds = identity.cluster == 0 && !matches!(config.origin, Origin::Join(_));
-    if founds && chars < SECRET_CHARS_MIN {
+    let bootstraps = identity.cluster == 0 && !matches!(config.origin, Origin::Join(_));
+    if bootstraps && chars < SECRET_CHARS_MIN {
         return Err(format!(
-            "cluster.secret: has fewer than {SECRET_CHARS_MIN} characters, and could be guessed: give \
-             the new cluster a longer one, for example from `openssl rand -hex 32`; to add this \
-             node to a cluster that has this secret, start it with --join"
+            "cluster.secret: has fewer than {SECRET_CHARS_MIN} characters and could be guessed: \
+             use a longer one for the new cluster, for example from `openssl rand -hex 32`; to \
+             add this node to an existing cluster with this secret, start it with --join"
         ));
     }
     tracing::warn!(
-        "cluster.secret: has fewer than {SECRET_CHARS_ENOUGH} characters, and could be guessed: \
-         change it as described in docs/security.md"
+        "cluster.secret: has fewer than {SECRET_CHARS_RECOMMENDED} characters and could be \
+         guessed: rotate it as described in docs/security.md"
     );
     Ok(())
 }
@@ -131,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_hold_a_value_a_line() {
+    fn reads_one_value_per_line() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("token");
         for (bytes, read_as) in [

@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::grant::release_event;
 use super::leases::Lease;
 use super::settings::settings_of;
-use super::{AttemptId, Inner, Known, sleep};
+use super::{AttemptId, Inner, OwnerState, sleep};
 use crate::model::{
     AttemptEnd, Event, Failed, NodeId, Progress, Span, Spec, Task, Time, Verdict, Wait,
 };
-use crate::raft::{Class, Cluster};
+use crate::raft::{Cluster, ProposalClass};
 use crate::state::State;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,27 +39,34 @@ impl Inner {
         };
         let events = {
             let now = (self.clock.wall(), self.clock.steady());
-            let mut known = self.lock();
-            known.workers.sweep(now.1);
-            known.rates.sweep(now.1);
+            let mut owner_state = self.lock();
+            owner_state.workers.sweep(now.1);
+            owner_state.rate_limiter.sweep(now.1);
             cluster.state().read(|state| {
-                known.leases.reconcile(state, self.node, now);
-                synced_at.map_or_else(Vec::new, |at| self.expired(&mut known, state, (now.0, at)))
+                owner_state.leases.reconcile(state, self.node, now);
+                synced_at.map_or_else(Vec::new, |at| {
+                    self.expired(&mut owner_state, state, (now.0, at))
+                })
             })
         };
         let count = events.len();
         count > 0
             && cluster
-                .decide(Class::Cancel, events)
+                .decide(ProposalClass::Cancel, events)
                 .await
                 .iter()
                 .all(Result::is_ok)
             && count >= BATCH_MAX
     }
 
-    fn expired(&self, known: &mut Known, state: &State, now: (Time, Duration)) -> Vec<Event> {
+    fn expired(
+        &self,
+        owner_state: &mut OwnerState,
+        state: &State,
+        now: (Time, Duration),
+    ) -> Vec<Event> {
         let mut events = Vec::new();
-        let overdue = known
+        let overdue = owner_state
             .leases
             .owned()
             .filter(|(_, lease)| lease.deadline <= now.1);
@@ -77,8 +84,10 @@ impl Inner {
         }
         let unfetched = state
             .queues_of(self.node)
-            .flat_map(|(_, queue)| queue.ended(now.0))
-            .filter(|(seq, app)| !known.pending.contains(*seq) && !state.is_held_by_restore(app))
+            .flat_map(|(_, queue)| queue.expired(now.0))
+            .filter(|(seq, app)| {
+                !owner_state.pending.contains(*seq) && !state.is_held_by_restore(app)
+            })
             .take(BATCH_MAX)
             .filter_map(|(seq, _)| state.task_by_seq(seq).ok().flatten());
         events.extend(unfetched.map(|task| ended_unfetched(&task, now.0, self.node)));
@@ -89,14 +98,14 @@ impl Inner {
     pub(super) async fn store_progress(&self, cluster: &Cluster, reports: Vec<Progress>) {
         for batch in reports.chunks(BATCH_MAX) {
             let events = batch.iter().cloned().map(Event::from).collect();
-            let results = cluster.decide(Class::Cancel, events).await;
-            let (now, mut known) = (self.clock.steady(), self.lock());
+            let results = cluster.decide(ProposalClass::Cancel, events).await;
+            let (now, mut owner_state) = (self.clock.steady(), self.lock());
             for (report, _) in batch
                 .iter()
                 .zip(results)
                 .filter(|(_, result)| result.is_ok())
             {
-                known.leases.progress_saved(report, now);
+                owner_state.leases.progress_saved(report, now);
             }
         }
     }

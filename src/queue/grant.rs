@@ -1,53 +1,54 @@
 //! Commits the leases that a round has chosen, and sends them to the workers.
 //!
-//! An attempt has at most one holder:
+//! An attempt has at most one holder, because:
 //!
-//! * The state machine leases an attempt once and records the proposing node. Only that node delivers it, and
-//!   only after applying that entry.
-//! * A process chooses nothing before a read barrier, so it has applied every lease that an earlier process of
-//!   this node delivered.
-//! * Within a process, a chosen task stays in `Pending` until its proposal has been applied.
+//! * The state machine leases an attempt once and records the proposing node. Only that node
+//!   delivers the lease, and only after applying that entry.
+//! * A process chooses no task before a read barrier, so it has applied every lease that an earlier
+//!   process of this node delivered.
+//! * Within a process, a chosen task stays in `PendingLeases` until its proposal has been applied.
 //!
-//! Concurrency limits hold because the owner counts applied and pending leases, and delivers a lease only if
-//! the queue has had no other owner since it counted. A committed lease that cannot be delivered is released,
-//! which costs the task no attempt.
+//! Concurrency limits hold because the owner counts both applied and pending leases, and delivers a
+//! lease only if the queue's ownership epoch has not changed since it counted. A committed lease
+//! that cannot be delivered is released, which costs the task no attempt.
 
 use std::time::Duration;
 
 use super::leases::OWNERSHIP_GRACE;
-use super::questions::Given;
+use super::messages::GrantedTask;
 use super::rounds::Poll;
-use super::turns::{AHEAD, Chosen};
-use super::{AttemptId, GIVEN_BACK, Inner, RETRY_DELAY, sleep};
+use super::task_selection::{LEASE_AHEAD, SelectedTask};
+use super::{AttemptId, Inner, RELEASE_CAUSE, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
 use crate::model::{Again, Event, Lease, Outcome, Time};
-use crate::raft::{Busy, Class, Cluster, Decided};
+use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 use crate::state::{State, StoreFault};
 
 /// A lease that takes longer than this to commit is released instead of delivered.
 pub(super) const GRANT_TIMEOUT: Duration = OWNERSHIP_GRACE;
-/// A node that takes longer than this to apply its own lease, as with a full disk, releases it.
+/// If applying a committed lease takes longer than this, for example on a full disk, the lease is
+/// released.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a proposal is retried. After that, a lease that it leaves behind expires.
+/// How long a proposal is retried. A lease that still commits afterwards is left to expire.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The tasks chosen for one poll.
-pub(super) struct Grant {
+pub(super) struct LeaseGrant {
     pub poll: Poll,
-    pub chosen: Vec<Chosen>,
+    pub chosen: Vec<SelectedTask>,
     pub chosen_at: Duration,
 }
 
-/// The event that ends leases without counting an attempt.
+/// Returns the event that ends leases without counting an attempt.
 pub fn release_event(attempts: Vec<AttemptId>) -> Event {
-    let cause = GIVEN_BACK.into();
+    let cause = RELEASE_CAUSE.into();
     Again { attempts, cause }.into()
 }
 
 impl Inner {
-    pub(super) async fn grant(&self, cluster: &Cluster, grants: Vec<Grant>) {
+    pub(super) async fn grant(&self, cluster: &Cluster, grants: Vec<LeaseGrant>) {
         let events = grants.iter().map(|grant| self.lease_event(grant)).collect();
-        let results = cluster.decide(Class::Cancel, events).await;
+        let results = cluster.decide(ProposalClass::Cancel, events).await;
         let grants = grants.into_iter().zip(results);
         futures::future::join_all(
             grants.map(|(grant, result)| self.finish(cluster, grant, result)),
@@ -55,17 +56,23 @@ impl Inner {
         .await;
     }
 
-    fn lease_event(&self, grant: &Grant) -> Event {
+    fn lease_event(&self, grant: &LeaseGrant) -> Event {
         Event::from(Lease {
             node: self.node,
             worker: grant.poll.fetch.worker.clone(),
-            attempts: grant.chosen.iter().map(Chosen::id).collect(),
+            attempts: grant.chosen.iter().map(SelectedTask::id).collect(),
         })
     }
 
-    async fn finish(&self, cluster: &Cluster, grant: Grant, result: Result<Decided, Busy>) {
+    async fn finish(
+        &self,
+        cluster: &Cluster,
+        grant: LeaseGrant,
+        result: Result<CommittedEvent, Busy>,
+    ) {
         let decided = match result {
-            // The lease may be in the log. The event is idempotent, so repeating it settles that.
+            // The lease may or may not be committed. The event is idempotent, so proposing it again
+            // resolves that.
             Err(Busy::Unknown) => self.commit(cluster, self.lease_event(&grant)).await,
             result => result.ok(),
         };
@@ -77,28 +84,30 @@ impl Inner {
         let leased_all = matches!(decided.outcome, Outcome::Counted { count, .. } if count as usize == grant.chosen.len());
         if applied.await.is_err() && leased_all {
             drop(grant.poll);
-            self.release(cluster, grant.chosen.iter().map(Chosen::id).collect())
+            self.release(cluster, grant.chosen.iter().map(SelectedTask::id).collect())
                 .await;
             cluster.folded(decided.index).await;
             return self.unreserve(&grant.chosen);
         }
         cluster.folded(decided.index).await;
         self.unreserve(&grant.chosen);
-        let due = grant.chosen.iter().map(|one| one.ready.at).max();
+        let due = grant.chosen.iter().map(|choice| choice.ready.at).max();
         self.wait_until(due.unwrap_or_default()).await;
         let undelivered = self.deliver(cluster, grant);
         self.release(cluster, undelivered).await;
     }
 
-    fn unreserve(&self, chosen: &[Chosen]) {
-        let mut known = self.lock();
-        chosen.iter().for_each(|one| known.pending.remove(one));
+    fn unreserve(&self, chosen: &[SelectedTask]) {
+        let mut owner_state = self.lock();
+        chosen
+            .iter()
+            .for_each(|choice| owner_state.pending.remove(choice));
         self.wake.notify_one();
     }
 
     /// Waits for a task that was leased ahead of its due time. Gives up if the wall clock is set back.
     async fn wait_until(&self, due: Time) {
-        let deadline = self.clock.steady() + AHEAD.std() * 2;
+        let deadline = self.clock.steady() + LEASE_AHEAD.std() * 2;
         while self.clock.steady() <= deadline {
             match due
                 .0
@@ -106,81 +115,84 @@ impl Inner {
                 .saturating_sub(self.clock.wall_us())
             {
                 0 => return,
-                early => sleep(Duration::from_micros(early).min(AHEAD.std())).await,
+                early => sleep(Duration::from_micros(early).min(LEASE_AHEAD.std())).await,
             }
         }
     }
 
     /// Responds to the poll. Returns the committed leases that the worker does not get.
-    fn deliver(&self, cluster: &Cluster, grant: Grant) -> Vec<AttemptId> {
-        let Grant {
+    fn deliver(&self, cluster: &Cluster, grant: LeaseGrant) -> Vec<AttemptId> {
+        let LeaseGrant {
             poll,
             chosen,
             chosen_at,
         } = grant;
-        let mut known = self.lock();
+        let mut owner_state = self.lock();
         let now = (self.clock.wall(), self.clock.steady());
-        let wanted = now.1 <= chosen_at + GRANT_TIMEOUT
+        let deliverable = now.1 <= chosen_at + GRANT_TIMEOUT
             && !poll.is_abandoned(now.1)
-            && !known.workers.is_deregistered(&poll.fetch);
+            && !owner_state.workers.is_deregistered(&poll.fetch);
         let (mut tasks, mut undelivered) = (Vec::new(), Vec::new());
-        // A store that cannot be read stops the node.
+        // A store error can be ignored here, because it stops the node.
         let _ = cluster.read(|state| {
             // An overlapping try of the same request may have received leases meanwhile.
-            if wanted {
-                tasks = known.leases.replay(&poll.fetch, state, now.0);
+            if deliverable {
+                tasks = owner_state.leases.replay(&poll.fetch, state, now.0);
             }
-            let wanted = wanted && tasks.is_empty();
-            for one in &chosen {
-                let same_owner = state.queue_owner(&one.queue).epoch == one.epoch
+            let deliverable = deliverable && tasks.is_empty();
+            for choice in &chosen {
+                let same_owner = state.queue_owner(&choice.queue).epoch == choice.epoch
                     || bugs::on(Bug::LeaseGrantedTwice);
-                match self.leased_here(state, one, now.0)? {
-                    Some(task) if wanted && same_owner && task.at <= now.0 => {
-                        known
-                            .leases
-                            .grant(&poll.fetch, &task, (&one.queue, one.epoch), now);
+                match self.leased_here(state, choice, now.0)? {
+                    Some(task) if deliverable && same_owner && task.at <= now.0 => {
+                        owner_state.leases.grant(
+                            &poll.fetch,
+                            &task,
+                            (&choice.queue, choice.epoch),
+                            now,
+                        );
                         tasks.push(task);
                     }
-                    Some(_) => undelivered.push(one.id()),
+                    Some(_) => undelivered.push(choice.id()),
                     // Cancelled before delivery: no worker needs the slot.
                     None if same_owner
                         && state
-                            .revoked_lease_app(one.ready.seq, one.ready.fence)
+                            .revoked_lease_app(choice.ready.seq, choice.ready.fence)
                             .is_some() =>
                     {
-                        undelivered.push(one.id());
+                        undelivered.push(choice.id());
                     }
                     None => {}
                 }
             }
             Ok(())
         });
-        if tasks.is_empty() && wanted {
-            known.waiting.push(poll);
+        if tasks.is_empty() && deliverable {
+            owner_state.waiting.push(poll);
             self.wake.notify_one();
         } else if let Err(tasks) = poll.response.send(tasks) {
             undelivered.extend(
-                known
+                owner_state
                     .leases
-                    .undelivered(tasks.iter().map(Given::id).collect()),
+                    .undelivered(tasks.iter().map(GrantedTask::id).collect()),
             );
         }
         undelivered
     }
 
-    /// The task, if the log has leased the chosen attempt through this node.
+    /// Returns the task if the log has leased the chosen attempt through this node.
     fn leased_here(
         &self,
         state: &State,
-        chosen: &Chosen,
+        chosen: &SelectedTask,
         now: Time,
-    ) -> Result<Option<Given>, StoreFault> {
+    ) -> Result<Option<GrantedTask>, StoreFault> {
         let (seq, fence) = chosen.id();
         let lease = state.lease_of(&chosen.queue, seq, fence);
         if lease.is_none_or(|lease| lease.node != self.node) {
             return Ok(None);
         }
-        Ok(state.task_by_seq(seq)?.map(|task| Given {
+        Ok(state.task_by_seq(seq)?.map(|task| GrantedTask {
             key: task.key,
             seq,
             fence,
@@ -188,7 +200,7 @@ impl Inner {
             due: task.due,
             at: chosen.ready.at,
             started: now,
-            until: now.plus(chosen.first_lease),
+            expires_at: now.plus(chosen.first_lease),
             group: task.group,
         }))
     }
@@ -201,11 +213,11 @@ impl Inner {
     }
 
     /// Proposes an idempotent event until it is committed.
-    async fn commit(&self, cluster: &Cluster, event: Event) -> Option<Decided> {
+    async fn commit(&self, cluster: &Cluster, event: Event) -> Option<CommittedEvent> {
         let deadline = self.clock.steady() + PROPOSAL_TIMEOUT;
         loop {
             match cluster
-                .decide(Class::Cancel, vec![event.clone()])
+                .decide(ProposalClass::Cancel, vec![event.clone()])
                 .await
                 .pop()?
             {

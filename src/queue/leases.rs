@@ -1,17 +1,21 @@
-//! The part of each lease that is not replicated: its deadline and its latest progress.
+//! The part of each worker lease that is not replicated: its deadline and its latest progress.
 //!
-//! A lease must last as long as its worker was told, although extensions are not logged. Let `L` be the
-//! queue's longest lease and `G` be [`OWNERSHIP_GRACE`]. A node grants or extends a lease at time `t` only if it
-//! is known to have owned the queue at some `s ≥ t − G`. Its successor takes over at `u ≥ s` and gives every
-//! inherited lease until `u + G + L ≥ t + L`. This assumes that monotonic clocks run at the same rate, and that
-//! `L` is not lowered in between.
+//! Safety: a lease must last as long as its worker was promised, although extensions are not
+//! logged. Let `L` be the queue's longest lease and `G` be [`OWNERSHIP_GRACE`].
+//!
+//! * A node grants or extends a lease at time `t` only if it is known to have owned the queue at
+//!   some `s ≥ t − G`. The promised deadline is at most `t + L`.
+//! * Its successor takes over at some `u ≥ s`, and gives every inherited lease until `u + G + L`.
+//! * Therefore `u + G + L ≥ s + G + L ≥ t + L`, and no lease expires early.
+//!
+//! This assumes that monotonic clocks run at the same rate, and that `L` is not lowered in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
-use super::questions::{Extended, Fetch, Given};
+use super::messages::{ExtensionRequest, Fetch, GrantedTask};
 use super::settings::settings_of;
 use super::workers::{Scope, covers};
 use crate::model::{Epoch, NodeId, Progress, Time};
@@ -19,9 +23,10 @@ use crate::state::State;
 
 /// How long an owner keeps extending leases without reaching a leader. Longer than an election.
 pub(super) const OWNERSHIP_GRACE: Duration = Duration::from_secs(10);
-/// Progress is logged at most this often.
+/// Minimum interval between two progress events of a lease.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval grows to the attempt's age divided by this, which keeps long histories short.
+/// The progress interval grows to the attempt's age divided by this, which keeps the history of
+/// long attempts short.
 const PROGRESS_AGE_DIVISOR: u32 = 4;
 
 pub(super) struct Lease {
@@ -30,11 +35,12 @@ pub(super) struct Lease {
     pub worker: Option<Arc<str>>,
     pub started: (Time, Duration),
     pub deadline: Duration,
-    /// The ownership under which `deadline` is valid; `None` once the queue has moved away.
+    /// The ownership epoch under which `deadline` is valid, or `None` once the queue has moved to
+    /// another node.
     epoch: Option<Epoch>,
-    /// Responses that carried this lease and may have reached the worker.
+    /// Number of responses that carried this lease and may have reached the worker.
     deliveries: u32,
-    /// Its end has been proposed, so it can be neither extended nor delivered again.
+    /// The end of the lease has been proposed, so it can be neither extended nor delivered again.
     pub ending: bool,
     unsaved_progress: Option<Arc<str>>,
     progress_saved_at: Duration,
@@ -71,7 +77,7 @@ impl Lease {
     }
 }
 
-/// The worker, its token's scope and its id for the request.
+/// Identifies an idempotent fetch: the worker, its token's scope and its request id.
 type RequestKey = (Arc<str>, Scope, Arc<str>);
 
 fn request_key(fetch: &Fetch) -> Option<RequestKey> {
@@ -83,7 +89,7 @@ fn request_key(fetch: &Fetch) -> Option<RequestKey> {
 pub(super) struct LeaseTable {
     leases: BTreeMap<AttemptId, Lease>,
     /// Responses to idempotent requests, kept for the duration of their first lease.
-    responses: BTreeMap<RequestKey, Vec<Given>>,
+    responses: BTreeMap<RequestKey, Vec<GrantedTask>>,
 }
 
 impl LeaseTable {
@@ -91,12 +97,12 @@ impl LeaseTable {
     pub fn grant(
         &mut self,
         fetch: &Fetch,
-        task: &Given,
+        task: &GrantedTask,
         (queue, epoch): (&Arc<str>, Epoch),
         now: (Time, Duration),
     ) {
         let lease = Lease {
-            deadline: now.1 + task.until.since(now.0).std(),
+            deadline: now.1 + task.expires_at.since(now.0).std(),
             epoch: Some(epoch),
             ..Lease::new(queue, &task.key.app, Some(fetch.worker.clone()), now)
         };
@@ -106,14 +112,14 @@ impl LeaseTable {
         }
     }
 
-    /// The leases that an earlier try of this request received, as far as they still hold.
-    pub fn replay(&mut self, fetch: &Fetch, state: &State, now: Time) -> Vec<Given> {
+    /// Returns the still valid leases that an earlier try of this request received.
+    pub fn replay(&mut self, fetch: &Fetch, state: &State, now: Time) -> Vec<GrantedTask> {
         let earlier = request_key(fetch).and_then(|key| self.responses.get(&key));
         let mut tasks = Vec::new();
         for task in earlier.into_iter().flatten() {
             if let Some(lease) = self.leases.get_mut(&task.id())
                 && !lease.ending
-                && now < task.until
+                && now < task.expires_at
                 && state.lease_of(&lease.queue, task.seq, task.fence).is_some()
             {
                 lease.deliveries += 1;
@@ -135,7 +141,8 @@ impl LeaseTable {
         attempts
     }
 
-    /// The entry for a lease in a queue that this node owns. A lease from another ownership is inherited.
+    /// Returns the entry for a lease in a queue that this node owns. A lease from an earlier
+    /// ownership epoch is inherited with a conservative deadline.
     fn track(
         &mut self,
         state: &State,
@@ -144,7 +151,8 @@ impl LeaseTable {
         now: (Time, Duration),
     ) -> &mut Lease {
         let lease = self.leases.entry(id).or_insert_with(|| {
-            // Without the name the lease still expires; the scrub reports an unreadable store.
+            // The lease expires even without the worker's name. The scrub reports an unreadable
+            // store.
             let worker = state.lease_holder(id.0, id.1).ok().flatten();
             Lease::new(queue, app, worker, now)
         });
@@ -162,7 +170,7 @@ impl LeaseTable {
     /// Drops leases that have ended, and inherits those of queues that have moved to this node.
     pub fn reconcile(&mut self, state: &State, node: NodeId, now: (Time, Duration)) {
         self.leases.retain(|id, lease| {
-            if state.keeper(&lease.queue) != node {
+            if state.queue_owner_node(&lease.queue) != node {
                 lease.epoch = None;
             }
             state
@@ -170,7 +178,7 @@ impl LeaseTable {
                 .is_some_and(|queue| queue.has_slot(*id))
         });
         self.responses.retain(|_, tasks| {
-            tasks.retain(|task| now.0 < task.until && self.leases.contains_key(&task.id()));
+            tasks.retain(|task| now.0 < task.expires_at && self.leases.contains_key(&task.id()));
             !tasks.is_empty()
         });
         for (name, queue) in state.queues_of(node) {
@@ -185,7 +193,7 @@ impl LeaseTable {
         &mut self,
         state: &State,
         worker: &Arc<str>,
-        request: &Extended,
+        request: &ExtensionRequest,
         now: (Time, Duration),
     ) -> Option<Time> {
         let (queue, id) = (&request.queue, (request.seq, request.fence));
@@ -195,7 +203,8 @@ impl LeaseTable {
             return None;
         }
         let duration = settings_of(state, queue).0.lease();
-        // Never earlier: if this response is lost, the worker relies on the previous one.
+        // Never shorten the deadline: if this response is lost, the worker relies on the previous
+        // one.
         lease.deadline = lease.deadline.max(now.1 + duration.std());
         lease.worker = Some(worker.clone());
         if request.progress.is_some() {
@@ -236,7 +245,8 @@ impl LeaseTable {
         self.progress_due(Duration::MAX)
     }
 
-    /// Unsaved progress whose interval has passed, or whose queue has moved away.
+    /// Returns the unsaved progress whose interval has passed, or whose queue has moved to another
+    /// node.
     pub fn progress_due(&self, now: Duration) -> Vec<Progress> {
         let due = self.leases.iter().filter(|(_, lease)| {
             let age = now.saturating_sub(lease.started.1);

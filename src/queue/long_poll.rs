@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-use super::ask::{ask, by_owner};
 use super::grant::GRANT_TIMEOUT;
-use super::questions::{Answer, Fetch, Given, Question};
+use super::messages::{Fetch, GrantedTask, OwnerRequest, OwnerResponse};
+use super::owner_client::{by_owner, call_owner};
 use super::{RETRY_DELAY, sleep};
 use crate::model::{Clock, NodeId, Span};
 use crate::raft::{Cluster, WeakCluster};
@@ -24,34 +24,35 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter with several owners, because the first response leaves the other watches behind.
 const MULTI_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Consecutive watches that may return at once and yield nothing before the poll backs off.
+/// Number of consecutive watches that may return immediately without yielding a task before the
+/// poll backs off.
 const FAST_RETRIES: u32 = 3;
 
 /// The worker has deregistered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gone;
+pub struct WorkerDeregistered;
 
 /// Leased tasks on their way to a worker. Dropping this releases them without counting an attempt.
 #[derive(Default)]
-pub struct Claimed(Vec<Claim>);
+pub struct ClaimedTasks(Vec<Claim>);
 
-impl Claimed {
-    pub fn tasks(&self) -> impl Iterator<Item = &Given> {
+impl ClaimedTasks {
+    pub fn tasks(&self) -> impl Iterator<Item = &GrantedTask> {
         self.0.iter().flat_map(|claim| &claim.tasks)
     }
 
     /// Hands the leases to the worker. Call it once nothing can prevent the response any more.
-    pub fn deliver(mut self) -> Vec<Given> {
+    pub fn deliver(mut self) -> Vec<GrantedTask> {
         let tasks = self.0.iter_mut().flat_map(|claim| claim.tasks.drain(..));
         tasks.collect()
     }
 }
 
-/// The tasks from one owner.
+/// The tasks leased from one queue owner.
 struct Claim {
     cluster: WeakCluster,
     owner: NodeId,
-    tasks: Vec<Given>,
+    tasks: Vec<GrantedTask>,
 }
 
 impl Drop for Claim {
@@ -61,9 +62,12 @@ impl Drop for Claim {
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             // The owner decides, because a retry of the same request may have received these leases.
-            let undelivered = Question::Undelivered(self.tasks.iter().map(Given::id).collect());
+            let undelivered =
+                OwnerRequest::Undelivered(self.tasks.iter().map(GrantedTask::id).collect());
             let owner = self.owner;
-            runtime.spawn(async move { ask(&cluster, owner, undelivered, GRANT_TIMEOUT).await });
+            runtime.spawn(
+                async move { call_owner(&cluster, owner, undelivered, GRANT_TIMEOUT).await },
+            );
         }
     }
 }
@@ -77,7 +81,7 @@ pub async fn fetch(
     clock: &dyn Clock,
     fetch: Fetch,
     stop: &CancellationToken,
-) -> Result<Claimed, Gone> {
+) -> Result<ClaimedTasks, WorkerDeregistered> {
     let deadline = clock.steady() + fetch.wait.std();
     let replayed = replay(cluster, &fetch).await?;
     if replayed.tasks().next().is_some() {
@@ -100,19 +104,20 @@ pub async fn fetch(
         let was_fast = clock.steady() < started + RETRY_DELAY;
         fast_retries = if was_fast { fast_retries + 1 } else { 0 };
     }
-    Ok(Claimed::default())
+    Ok(ClaimedTasks::default())
 }
 
 type OwnedQueues = (NodeId, Vec<Arc<str>>);
 
-/// The leases that an earlier try of this request received. A sole owner replays them on the first claim.
-async fn replay(cluster: &Cluster, fetch: &Fetch) -> Result<Claimed, Gone> {
+/// Returns the leases that an earlier try of this request received. Needed only with several
+/// owners: a sole owner replays them on the first claim.
+async fn replay(cluster: &Cluster, fetch: &Fetch) -> Result<ClaimedTasks, WorkerDeregistered> {
     if fetch.request.is_none() || fetch.queues.len() < 2 {
-        return Ok(Claimed::default());
+        return Ok(ClaimedTasks::default());
     }
     let owners = by_owner(cluster, fetch.queues.iter().cloned(), |queue| queue);
     if owners.len() < 2 {
-        return Ok(Claimed::default());
+        return Ok(ClaimedTasks::default());
     }
     let requests = owners.into_iter().map(|(owner, queues)| {
         let fetch = Fetch {
@@ -126,15 +131,15 @@ async fn replay(cluster: &Cluster, fetch: &Fetch) -> Result<Claimed, Gone> {
     });
     let responses = futures::future::join_all(requests).await;
     let claims = responses.into_iter().flatten().flatten();
-    claims.collect::<Result<_, _>>().map(Claimed)
+    claims.collect::<Result<_, _>>().map(ClaimedTasks)
 }
 
 async fn claim_from(
     cluster: &Cluster,
     owners: &[OwnedQueues],
     fetch: &Fetch,
-) -> Result<Claimed, Gone> {
-    let mut claimed = Claimed::default();
+) -> Result<ClaimedTasks, WorkerDeregistered> {
+    let mut claimed = ClaimedTasks::default();
     for (owner, queues) in owners {
         let max = fetch.max.saturating_sub(claimed.tasks().count() as u32);
         if max == 0 {
@@ -148,7 +153,7 @@ async fn claim_from(
         };
         // Spawned so that the response is still received, and its tasks released, if this future is dropped.
         let claim = tokio::spawn(claim(cluster.clone(), *owner, fetch));
-        // An unresponsive owner must not use up the leases from the others.
+        // Do not let an unresponsive owner run down the leases already claimed from the others.
         let timeout = match claimed.tasks().next() {
             Some(_) => MULTI_WATCH_TIMEOUT,
             None => CLAIM_TIMEOUT,
@@ -160,10 +165,10 @@ async fn claim_from(
     Ok(claimed)
 }
 
-async fn claim(cluster: Cluster, owner: NodeId, fetch: Fetch) -> Result<Claim, Gone> {
-    let tasks = match ask(&cluster, owner, Question::Fetch(fetch), GRANT_TIMEOUT).await {
-        Ok(Answer::Given(tasks)) => tasks,
-        Ok(Answer::Gone) => return Err(Gone),
+async fn claim(cluster: Cluster, owner: NodeId, fetch: Fetch) -> Result<Claim, WorkerDeregistered> {
+    let tasks = match call_owner(&cluster, owner, OwnerRequest::Fetch(fetch), GRANT_TIMEOUT).await {
+        Ok(OwnerResponse::Tasks(tasks)) => tasks,
+        Ok(OwnerResponse::WorkerDeregistered) => return Err(WorkerDeregistered),
         _ => Vec::new(),
     };
     Ok(Claim {
@@ -188,7 +193,7 @@ async fn watch(cluster: &Cluster, owners: Vec<OwnedQueues>, fetch: &Fetch, remai
             request: None,
             ..fetch.clone()
         };
-        Box::pin(ask(cluster, owner, Question::Fetch(fetch), wait))
+        Box::pin(call_owner(cluster, owner, OwnerRequest::Fetch(fetch), wait))
     });
     let _ = futures::future::select_all(watches).await;
 }

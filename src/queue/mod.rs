@@ -1,4 +1,4 @@
-//! Worker queues: leasing tasks to workers that poll for them.
+//! Worker queues: leasing tasks to workers that long-poll for them.
 //!
 //! ```text
 //! worker ─► any node ─► queue owner: pick tasks within the limits ─► Lease ─► log ─► worker
@@ -6,31 +6,33 @@
 //!              └──────► log: the outcome
 //! ```
 //!
-//! Ready and leased tasks are replicated state. The *owner* of a queue (`State::keeper`) is the node that owns
-//! the shard of the queue's name. Only the owner proposes leases, which keeps limits exact, and the state
-//! machine rejects a lease from any other node. Lease deadlines and rate limit buckets live in the owner's
-//! memory; a new owner starts both conservatively.
+//! Ready and leased tasks are replicated state. The *owner* of a queue (`State::keeper`) is the
+//! node that owns the shard of the queue's name. Only the owner proposes leases, which keeps
+//! concurrency and rate limits exact, and the state machine rejects a lease from any other node.
+//! Lease deadlines and rate limit buckets live in the owner's memory; a new owner starts both
+//! conservatively.
 //!
-//! | file | job |
-//! |---|---|
-//! | `long_poll.rs`, `ask.rs` | requests to the owners, from the node that the worker is connected to |
-//! | `questions.rs`, `serve.rs` | those messages, and their handlers |
-//! | `rounds.rs`, `turns.rs`, `rates.rs` | matching polls with ready tasks, within the limits in `settings.rs` |
-//! | `grant.rs` | committing leases; why an attempt has one holder |
-//! | `leases.rs`, `expiry.rs` | lease deadlines; why a lease lasts as long as the worker was told |
-//! | `workers.rs` | recently seen and deregistered workers |
+//! * `long_poll.rs`, `owner_client.rs`: requests to the owners, from the node that the worker is
+//!   connected to.
+//! * `messages.rs`, `owner_rpc.rs`: those messages, and their handlers.
+//! * `rounds.rs`, `task_selection.rs`, `rate_limit.rs`: matching polls with ready tasks, within the
+//!   limits in `settings.rs`.
+//! * `grant.rs`: committing leases, and why an attempt has only one holder.
+//! * `leases.rs`, `expiry.rs`: lease deadlines, and why a lease lasts as long as the worker was
+//!   promised.
+//! * `workers.rs`: recently seen and deregistered workers.
 
-mod ask;
 mod expiry;
 mod grant;
 mod leases;
 mod long_poll;
-mod questions;
-mod rates;
+mod messages;
+mod owner_client;
+mod owner_rpc;
+mod rate_limit;
 mod rounds;
-mod serve;
 mod settings;
-mod turns;
+mod task_selection;
 mod workers;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,19 +44,21 @@ use tokio_util::task::TaskTracker;
 use crate::model::{Clock, Fence, NodeId, Seq};
 use crate::raft::{Cluster, WeakCluster};
 use leases::LeaseTable;
-use rates::Rates;
-use rounds::Waiting;
-use turns::Pending;
+use rate_limit::RateLimiter;
+use rounds::WaitingPolls;
+use task_selection::PendingLeases;
 use workers::Workers;
 
-pub use ask::{OwnerUnavailable, extend, leave, look, save_progress};
 pub use grant::release_event;
-pub use long_poll::{Claimed, Gone, fetch};
-pub use questions::{Extended, Fetch, Given, Kept, Seen};
-pub use settings::{Hold, KeyLimits, Limits, PerKey, QueueSettings, Rate, memo_of, settings_of};
+pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
+pub use messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
+pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
+pub use settings::{
+    KeyLimits, PerKeyLimits, QueueLimits, QueuePause, QueueSettings, Rate, memo_of, settings_of,
+};
 
 /// The cause recorded when a lease is released without counting an attempt.
-pub const GIVEN_BACK: &str = "given back";
+pub const RELEASE_CAUSE: &str = "given back";
 
 /// Delay between retries while there is no leader or a queue is changing owner.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -64,14 +68,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// One attempt of one task.
 pub type AttemptId = (Seq, Fence);
 
-/// The owner's in-memory state. Locked before the replicated state, never after it.
+/// The queue owner's in-memory state. Lock order: this first, then the replicated state.
 #[derive(Default)]
-struct Known {
-    waiting: Waiting,
+struct OwnerState {
+    waiting: WaitingPolls,
     leases: LeaseTable,
     workers: Workers,
-    rates: Rates,
-    pending: Pending,
+    rate_limiter: RateLimiter,
+    pending: PendingLeases,
     /// When the last successful read barrier started, on the monotonic clock.
     synced_at: Option<Duration>,
 }
@@ -80,25 +84,28 @@ struct Inner {
     node: NodeId,
     clock: Arc<dyn Clock>,
     cluster: WeakCluster,
-    known: Mutex<Known>,
-    /// Starts a round.
+    owner_state: Mutex<OwnerState>,
+    /// Wakes the loop that matches polls with ready tasks.
     wake: Notify,
-    /// Grants in flight, and the signal that aborts them.
+    /// Lease grants in flight. `abort` cancels them.
     grants: TaskTracker,
     abort: CancellationToken,
 }
 
 impl Inner {
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, OwnerState> {
+        self.owner_state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies everything committed before the call, and returns the time of the call.
+    /// Linearizable read barrier: waits until everything committed before the call is applied.
+    /// Returns the monotonic time at which the call began.
     async fn sync(&self, cluster: &Cluster) -> Option<Duration> {
         let started = Some(self.clock.steady());
         cluster.barrier().await.ok()?;
-        let mut known = self.lock();
-        known.synced_at = known.synced_at.max(started);
+        let mut owner_state = self.lock();
+        owner_state.synced_at = owner_state.synced_at.max(started);
         started
     }
 
@@ -115,7 +122,7 @@ impl Inner {
 }
 
 /// Registers this node as a queue owner. The returned future serves its queues until `stop`.
-pub fn keep(
+pub fn start_owner(
     cluster: &Cluster,
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
@@ -124,12 +131,12 @@ pub fn keep(
         node: cluster.node(),
         clock,
         cluster: cluster.downgrade(),
-        known: Mutex::default(),
+        owner_state: Mutex::default(),
         wake: Notify::new(),
         grants: TaskTracker::new(),
         abort: CancellationToken::new(),
     });
-    cluster.open_desk(Arc::new(serve::Handler(inner.clone())));
+    cluster.open_desk(Arc::new(owner_rpc::OwnerRpcHandler(inner.clone())));
     async move {
         tokio::select! {
             () = stop.cancelled() => {}

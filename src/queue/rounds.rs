@@ -1,23 +1,24 @@
-//! Rounds: matching the waiting polls with ready tasks. The leases of a round share one proposal.
+//! The matching loop. Each round matches the waiting long polls with ready tasks, and its leases
+//! share one proposal.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::grant::{GRANT_TIMEOUT, Grant};
-use super::questions::{Fetch, Given};
-use super::turns::{Next, Turn};
+use super::grant::{GRANT_TIMEOUT, LeaseGrant};
+use super::messages::{Fetch, GrantedTask};
+use super::task_selection::{NextRound, Round};
 use super::workers::Workers;
 use super::{Inner, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
 use crate::raft::Cluster;
-use crate::state::Lane;
+use crate::state::QueueLane;
 use crate::supervisor::guarded;
 
 /// The longest time between rounds. Changes of settings and ownership take effect within it.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Polls beyond this many get an empty response at once.
+/// Maximum number of waiting polls. Further ones get an empty response immediately.
 const WAITING_MAX: usize = 10_000;
 /// If no claim follows a wakeup within this time, all watches are woken: the first may have been abandoned.
 pub(super) const WAKEUP_TIMEOUT: Duration = Duration::from_millis(25);
@@ -25,19 +26,19 @@ pub(super) const WAKEUP_TIMEOUT: Duration = Duration::from_millis(25);
 /// A claim or a watch. Dropping it sends an empty response.
 pub(super) struct Poll {
     pub fetch: Fetch,
-    until: Duration,
-    pub response: oneshot::Sender<Vec<Given>>,
+    deadline: Duration,
+    pub response: oneshot::Sender<Vec<GrantedTask>>,
 }
 
 impl Poll {
     /// Whether the requesting node may have stopped waiting for the response.
     pub fn is_abandoned(&self, now: Duration) -> bool {
-        self.response.is_closed() || now > self.until + GRANT_TIMEOUT
+        self.response.is_closed() || now > self.deadline + GRANT_TIMEOUT
     }
 }
 
-/// Per queue, the watches that were woken and have not claimed yet, and since when a claim is expected. This
-/// keeps one task from waking every idle worker.
+/// Per queue, the number of watches that were woken and have not claimed yet, and since when.
+/// Prevents a thundering herd, in which one task wakes every idle worker.
 #[derive(Default)]
 pub(super) struct Wakeups(BTreeMap<Arc<str>, (usize, Duration)>);
 
@@ -66,25 +67,26 @@ impl Wakeups {
     }
 }
 
-/// Polls in order of arrival.
+/// The waiting polls, in order of arrival.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct WaitingPolls {
     polls: VecDeque<Poll>,
     closed: bool,
     pub wakeups: Wakeups,
     /// The round-robin position in each queue.
-    pub turns: HashMap<Arc<str>, Lane>,
+    pub cursors: HashMap<Arc<str>, QueueLane>,
 }
 
-impl Waiting {
-    pub fn add(&mut self, fetch: Fetch, now: Duration) -> oneshot::Receiver<Vec<Given>> {
+impl WaitingPolls {
+    pub fn add(&mut self, fetch: Fetch, now: Duration) -> oneshot::Receiver<Vec<GrantedTask>> {
         let (response, receiver) = oneshot::channel();
-        let until = now + fetch.wait.std();
-        // A claim leaves with the next round, and is needed for any watch to succeed.
-        if until == now || self.polls.len() < WAITING_MAX {
+        let deadline = now + fetch.wait.std();
+        // Claims are exempt from the limit: they finish in the next round, and no watch can succeed
+        // without one.
+        if deadline == now || self.polls.len() < WAITING_MAX {
             self.push(Poll {
                 fetch,
-                until,
+                deadline,
                 response,
             });
         }
@@ -145,36 +147,36 @@ impl Inner {
     }
 
     /// Picks tasks for the waiting polls, and returns when the next round is due.
-    fn choose(&self, cluster: &Cluster) -> (Vec<Grant>, Next) {
+    fn choose(&self, cluster: &Cluster) -> (Vec<LeaseGrant>, NextRound) {
         let now = (self.clock.wall(), self.clock.steady());
-        let mut known = self.lock();
-        let polls = std::mem::take(&mut known.waiting.polls).into_iter();
+        let mut owner_state = self.lock();
+        let polls = std::mem::take(&mut owner_state.waiting.polls).into_iter();
         let polls = polls.filter(|poll| !poll.is_abandoned(now.1));
         // Claims go first, so that watches are woken only for the tasks that remain.
         let (claims, watches): (Vec<_>, Vec<_>) = polls.partition(|poll| poll.fetch.max > 0);
         let mut grants = Vec::new();
         let next = cluster.state().read(|state| {
-            let mut turn = Turn::new(state, &mut known, now, self.node);
+            let mut round = Round::new(state, &mut owner_state, now, self.node);
             for poll in claims.into_iter().chain(watches) {
-                match turn.serve(&poll.fetch) {
+                match round.serve(&poll.fetch) {
                     Some(chosen) if !chosen.is_empty() => {
                         let chosen_at = now.1;
-                        grants.push(Grant {
+                        grants.push(LeaseGrant {
                             poll,
                             chosen,
                             chosen_at,
                         });
                     }
-                    Some(_) if now.1 < poll.until => {
-                        turn.next().within(poll.until - now.1);
-                        turn.known.waiting.push(poll);
+                    Some(_) if now.1 < poll.deadline => {
+                        round.next().within(poll.deadline - now.1);
+                        round.owner_state.waiting.push(poll);
                     }
                     _ => {}
                 }
             }
-            *turn.next()
+            *round.next()
         });
-        known.waiting.wakeups.sweep(now.1);
+        owner_state.waiting.wakeups.sweep(now.1);
         (grants, next)
     }
 }

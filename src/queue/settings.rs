@@ -1,4 +1,5 @@
-//! The limits of a queue, as people set them. They are a memo of the cluster.
+//! User-configured queue settings: lease duration, concurrency and rate limits, and pauses. Stored
+//! as one replicated metadata entry (memo) per queue.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -9,17 +10,17 @@ use utoipa::ToSchema;
 use crate::model::{Span, Time, check_lane};
 use crate::state::State;
 
-/// How long a lease lasts that nobody extends, unless the queue says otherwise, and within which bounds.
+/// Default lease duration.
 const LEASE_DEFAULT: Span = Span::seconds(30);
 /// The shortest first lease. A task whose worker died on receiving it is retried after this.
 const FIRST_LEASE_MIN: Span = Span::seconds(10);
 const LEASE_MIN: Span = Span::seconds(5);
 const LEASE_MAX: Span = Span::hours(1);
-/// Keys with limits of their own, and keys that are paused: they are in one memo.
+/// Maximum number of keys with overrides, and of paused keys. All must fit into one memo.
 const KEYS_MAX: usize = 500;
 const WEIGHT_MAX: u32 = 1_000;
 
-/// So many in a time, evenly spread: `500/s`, `30/m`, `10/h`.
+/// A rate limit, spread evenly over its period: `500/s`, `30/m`, `10/h`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     pub count: u32,
@@ -40,10 +41,12 @@ impl FromStr for Rate {
     fn from_str(text: &str) -> Result<Rate, String> {
         let parts = text.split_once('/');
         let unit = |unit: &str| Rate::UNITS.iter().find(|(name, _)| *name == unit);
-        let read = parts.and_then(|(count, per)| Some((count.parse().ok()?, unit(per)?.1)));
-        match read {
+        let parsed = parts.and_then(|(count, per)| Some((count.parse().ok()?, unit(per)?.1)));
+        match parsed {
             Some((count, per)) if count > 0 => Ok(Rate { count, per }),
-            _ => Err(format!("{text:?} is no rate; write 500/s, 30/m or 10/h")),
+            _ => Err(format!(
+                "invalid rate {text:?}; use a rate such as 500/s, 30/m or 10/h"
+            )),
         }
     }
 }
@@ -68,29 +71,31 @@ impl<'de> Deserialize<'de> for Rate {
     }
 }
 
-/// How much there may be at once.
+/// Concurrency, rate and backlog limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct Limits {
-    /// Leases at once.
+#[schema(as = Limits)]
+pub struct QueueLimits {
+    /// Maximum number of concurrent leases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
-    /// Leases in a time: `500/s`, `30/m`, `10/h`.
+    /// Rate limit for new leases, such as `500/s`, `30/m` or `10/h`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub rate: Option<Rate>,
-    /// Due tasks that may wait; further submits are refused.
+    /// Maximum number of due tasks waiting for a worker. Further submits are rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<u64>,
 }
 
-/// The limits of a key that has its own; what it does not say is as for all.
-pub type KeyLimits = Limits;
+/// Overrides for one key. Unset limits fall back to the per-key defaults.
+pub type KeyLimits = QueueLimits;
 
-/// Limits for each key.
+/// Limits that apply to each key separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct PerKey {
+#[schema(as = PerKey)]
+pub struct PerKeyLimits {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,12 +107,13 @@ pub struct PerKey {
     pub overrides: BTreeMap<String, KeyLimits>,
 }
 
-/// Why nothing is handed out for now.
+/// A pause of a queue or key, during which no tasks are leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Hold {
+#[schema(as = Hold)]
+pub struct QueuePause {
     pub since: Time,
-    /// It ends by itself then.
+    /// When the pause ends automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -115,13 +121,13 @@ pub struct Hold {
     pub by: String,
 }
 
-impl Hold {
-    fn lasts(&self, now: Time) -> bool {
+impl QueuePause {
+    fn is_active(&self, now: Time) -> bool {
         self.until.is_none_or(|until| until > now)
     }
 }
 
-/// What is set for a queue.
+/// The settings of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueueSettings {
@@ -137,13 +143,13 @@ pub struct QueueSettings {
     pub rate: Option<Rate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<u64>,
-    /// How often a worker that asks several queues begins with this one.
+    /// Relative likelihood that a worker polling several queues tries this one first.
     pub weight: u32,
-    pub per_key: PerKey,
+    pub per_key: PerKeyLimits,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub paused: Option<Hold>,
+    pub paused: Option<QueuePause>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub paused_keys: BTreeMap<String, Hold>,
+    pub paused_keys: BTreeMap<String, QueuePause>,
 }
 
 impl Default for QueueSettings {
@@ -154,7 +160,7 @@ impl Default for QueueSettings {
             rate: None,
             waiting: None,
             weight: 1,
-            per_key: PerKey::default(),
+            per_key: PerKeyLimits::default(),
             paused: None,
             paused_keys: BTreeMap::new(),
         }
@@ -162,16 +168,16 @@ impl Default for QueueSettings {
 }
 
 impl QueueSettings {
-    /// Says what to change, if something does not fit.
+    /// Validates the settings. The error says what to change.
     pub fn check(&self) -> Result<(), String> {
         let lease = self.lease();
         if !(LEASE_MIN..=LEASE_MAX).contains(&lease) {
             return Err(format!(
-                "`lease`: {lease} is not within {LEASE_MIN} and {LEASE_MAX}"
+                "`lease`: {lease} is not between {LEASE_MIN} and {LEASE_MAX}"
             ));
         }
         if !(1..=WEIGHT_MAX).contains(&self.weight) {
-            return Err(format!("`weight` is a number from 1 to {WEIGHT_MAX}"));
+            return Err(format!("`weight` must be between 1 and {WEIGHT_MAX}"));
         }
         let zero = [self.concurrency, self.per_key.concurrency].contains(&Some(0));
         if zero
@@ -181,74 +187,78 @@ impl QueueSettings {
                 .values()
                 .any(|limits| limits.concurrency == Some(0))
         {
-            return Err("`concurrency` is at least 1; to hand out nothing, pause the queue".into());
+            return Err(
+                "`concurrency` must be at least 1; to stop leasing tasks, pause the queue".into(),
+            );
         }
         if self.per_key.overrides.len().max(self.paused_keys.len()) > KEYS_MAX {
             return Err(format!(
-                "at most {KEYS_MAX} keys have limits of their own, or are paused"
+                "at most {KEYS_MAX} keys can have overrides, and at most {KEYS_MAX} can be paused"
             ));
         }
         let mut keys = self.per_key.overrides.keys().chain(self.paused_keys.keys());
-        keys.try_for_each(|key| check_lane(key).map_err(|why| format!("the key {key:?} {why}")))
+        keys.try_for_each(|key| {
+            check_lane(key).map_err(|reason| format!("the key {key:?} {reason}"))
+        })
     }
 
-    /// How long a lease lasts after an extension.
+    /// Returns how long a lease lasts after an extension.
     pub fn lease(&self) -> Span {
         self.lease.unwrap_or(LEASE_DEFAULT)
     }
 
-    /// How long a lease lasts before its first extension.
+    /// Returns how long a lease lasts before its first extension.
     pub fn first_lease(&self) -> Span {
         self.lease.unwrap_or_default().max(FIRST_LEASE_MIN)
     }
 
-    /// The settings as the API shows them.
+    /// Fills in the defaults, for display in the API.
     pub fn with_defaults(mut self) -> QueueSettings {
         self.lease = Some(self.lease());
         self
     }
 
-    /// The limits for all of it.
-    pub fn whole(&self) -> Limits {
-        Limits {
+    /// Returns the limits for the queue as a whole.
+    pub fn queue_limits(&self) -> QueueLimits {
+        QueueLimits {
             concurrency: self.concurrency,
             rate: self.rate,
             waiting: self.waiting,
         }
     }
 
-    /// The limits for a key. What has no key is only limited as a whole.
-    pub fn of_key(&self, key: Option<&str>) -> Limits {
+    /// Returns the limits for a key. Tasks without a key are subject only to the queue's limits.
+    pub fn key_limits(&self, key: Option<&str>) -> QueueLimits {
         let Some(key) = key else {
-            return Limits::default();
+            return QueueLimits::default();
         };
-        let own = self.per_key.overrides.get(key).copied().unwrap_or_default();
-        Limits {
-            concurrency: own.concurrency.or(self.per_key.concurrency),
-            rate: own.rate.or(self.per_key.rate),
-            waiting: own.waiting.or(self.per_key.waiting),
+        let overrides = self.per_key.overrides.get(key).copied().unwrap_or_default();
+        QueueLimits {
+            concurrency: overrides.concurrency.or(self.per_key.concurrency),
+            rate: overrides.rate.or(self.per_key.rate),
+            waiting: overrides.waiting.or(self.per_key.waiting),
         }
     }
 
-    /// Why nothing is handed out at present: of the whole queue or, if one is given, for a key.
-    pub fn held_back(&self, key: Option<&str>, now: Time) -> Option<&Hold> {
-        let of_key = key.and_then(|key| self.paused_keys.get(key));
-        let holds = self.paused.iter().chain(of_key);
-        holds.into_iter().find(|hold| hold.lasts(now))
+    /// Returns the active pause of the whole queue or of `key`, if any.
+    pub fn active_pause(&self, key: Option<&str>, now: Time) -> Option<&QueuePause> {
+        let key_pause = key.and_then(|key| self.paused_keys.get(key));
+        let pauses = self.paused.iter().chain(key_pause);
+        pauses.into_iter().find(|pause| pause.is_active(now))
     }
 }
 
-/// The memo that has the settings of a queue.
+/// Returns the name of the memo that holds a queue's settings.
 pub fn memo_of(queue: &str) -> String {
     format!("queue.{queue}")
 }
 
-/// What is set for a queue, and the version of that; 0 if nothing is.
+/// Returns a queue's settings and their version, or the defaults and 0 if none are stored.
 pub fn settings_of(state: &State, queue: &str) -> (QueueSettings, u64) {
     let memo = state.memo(&memo_of(queue));
-    let read = memo.and_then(|memo| serde_json::from_str(&memo.text).ok());
+    let parsed = memo.and_then(|memo| serde_json::from_str(&memo.text).ok());
     (
-        read.unwrap_or_default(),
+        parsed.unwrap_or_default(),
         memo.map_or(0, |memo| memo.version),
     )
 }
@@ -258,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_read_as_they_are_shown() {
+    fn rate_round_trips_through_text() {
         for text in ["500/s", "30/m", "1/h"] {
             assert_eq!(text.parse::<Rate>().unwrap().to_string(), text);
         }
@@ -271,23 +281,23 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_its_own_limits_or_those_of_all() {
+    fn key_overrides_fall_back_to_defaults() {
         let settings: QueueSettings = serde_json::from_str(
             r#"{"concurrency":9,"per_key":{"concurrency":2,"rate":"1/s",
                 "overrides":{"big":{"concurrency":7}}}}"#,
         )
         .unwrap();
         assert_eq!(settings.check(), Ok(()));
-        assert_eq!(settings.of_key(None), Limits::default());
-        assert_eq!(settings.of_key(Some("a")).concurrency, Some(2));
-        let big = settings.of_key(Some("big"));
+        assert_eq!(settings.key_limits(None), QueueLimits::default());
+        assert_eq!(settings.key_limits(Some("a")).concurrency, Some(2));
+        let big = settings.key_limits(Some("big"));
         assert_eq!((big.concurrency, big.rate), (Some(7), "1/s".parse().ok()));
-        assert_eq!(settings.whole().concurrency, Some(9));
+        assert_eq!(settings.queue_limits().concurrency, Some(9));
     }
 
     #[test]
-    fn a_pause_ends_by_itself() {
-        let hold = |until| Hold {
+    fn timed_pause_expires() {
+        let pause = |until| QueuePause {
             since: Time(1),
             until,
             reason: None,
@@ -296,25 +306,25 @@ mod tests {
         let mut settings = QueueSettings::default();
         settings
             .paused_keys
-            .insert("a".into(), hold(Some(Time(10))));
-        assert!(settings.held_back(Some("a"), Time(9)).is_some());
-        assert!(settings.held_back(Some("a"), Time(10)).is_none());
-        assert!(settings.held_back(None, Time(9)).is_none());
-        settings.paused = Some(hold(None));
-        assert!(settings.held_back(None, Time(99)).is_some());
+            .insert("a".into(), pause(Some(Time(10))));
+        assert!(settings.active_pause(Some("a"), Time(9)).is_some());
+        assert!(settings.active_pause(Some("a"), Time(10)).is_none());
+        assert!(settings.active_pause(None, Time(9)).is_none());
+        settings.paused = Some(pause(None));
+        assert!(settings.active_pause(None, Time(99)).is_some());
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_advice() {
+    fn rejects_invalid_settings() {
         for (text, advice) in [
-            (r#"{"lease":"1s"}"#, "`lease`: 1s is not within 5s"),
+            (r#"{"lease":"1s"}"#, "`lease`: 1s is not between 5s"),
             (r#"{"weight":0}"#, "`weight`"),
             (r#"{"concurrency":0}"#, "pause the queue"),
             (r#"{"per_key":{"overrides":{"":{}}}}"#, "the key"),
         ] {
             let settings: QueueSettings = serde_json::from_str(text).unwrap();
-            let why = settings.check().unwrap_err();
-            assert!(why.contains(advice), "{why}");
+            let reason = settings.check().unwrap_err();
+            assert!(reason.contains(advice), "{reason}");
         }
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::questions::{Fetch, Seen};
+use super::messages::{Fetch, RecentWorker};
 use crate::model::Time;
 
-/// How long polls under the name of a deregistered worker are refused.
+/// How long polls under the name of a deregistered worker are rejected.
 const DEREGISTERED_TTL: Duration = Duration::from_secs(60);
 /// How long a worker is listed after its last poll.
 const SEEN_TTL: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ struct LastPoll {
 #[derive(Default)]
 pub(super) struct Workers {
     seen: BTreeMap<Arc<str>, LastPoll>,
-    /// By scope as well, because two applications may use the same worker name.
+    /// Keyed by scope as well as name, because two applications may use the same worker name.
     deregistered: BTreeMap<Arc<str>, BTreeMap<Scope, Duration>>,
 }
 
@@ -62,9 +62,10 @@ impl Workers {
         });
     }
 
-    /// All workers by name, given the number of leases that each holds.
-    pub fn list(&self, leased: &BTreeMap<&str, u32>) -> Vec<Seen> {
-        let view = |(name, poll): (&Arc<str>, &LastPoll)| Seen {
+    /// Returns all recent workers sorted by name. `leased` gives the number of leases that each
+    /// holds.
+    pub fn list(&self, leased: &BTreeMap<&str, u32>) -> Vec<RecentWorker> {
+        let view = |(name, poll): (&Arc<str>, &LastPoll)| RecentWorker {
             worker: name.clone(),
             queues: poll.queues.clone(),
             at: poll.at.0,

@@ -1,290 +1,308 @@
-//! One node's part in the cluster, as the floors above use it.
+//! [`Cluster`], the interface through which higher layers read state, commit events and manage the
+//! cluster.
 
 use openraft::async_runtime::WatchReceiver;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::base::own::{Own, Stall};
-use super::base::rim::Errand;
-use super::consensus::chronicle::Happened;
+use super::base::executor_hooks::RemoteAttempt;
+use super::base::local_status::{LocalStatus, Stall};
+use super::consensus::cluster_history::ClusterEvent;
 use super::consensus::replica::Replica;
-use super::disk::Disk;
-use super::entry::proposer::Proposer;
-use super::entry::result::{Busy, Decided};
-use super::entry::waiting::Class;
-use super::forward::Forward;
-use super::forward::desk::Desk;
-use super::forward::errand::Returned;
+use super::disk::DiskManager;
+use super::forward::Forwarder;
+use super::forward::query::QueryHandler;
+use super::forward::remote_attempt::RemoteResult;
 use super::leader::Leader;
-use super::leader::check::Report;
-use super::members::Roster;
+use super::leader::consistency_check::CheckReport;
+use super::members::MembershipManager;
 use super::nodes::Nodes;
-use super::nodes::picture::Picture;
-use crate::feed::{Feed, Gone, Position, Told};
+use super::nodes::live_nodes::LiveNodes;
+use super::proposal::proposer::Proposer;
+use super::proposal::queue::ProposalClass;
+use super::proposal::result::{Busy, CommittedEvent};
+use crate::feed::{Feed, FeedChunk, FeedGone, FeedPosition};
 use crate::model::{Event, Key, Level, NodeId, Seq, Task, Time};
 use crate::state::{
-    Around, Filter, History, Load, Page, Shared, State, StoreFault, Timeline, TimelyPage,
+    ForecastScan, SharedState, State, StoreFault, TaskFilter, TaskHistory, TaskListPage,
+    TimeWindowScan, TimelinePage, TimelineScan,
 };
 
-/// One of each part that it needs.
-pub(super) struct Rooms {
-    pub(super) own: Arc<Own>,
+/// The components of the replication layer on one node.
+pub(super) struct Components {
+    pub(super) local: Arc<LocalStatus>,
     pub(super) replica: Arc<Replica>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) nodes: Arc<Nodes>,
-    pub(super) disk: Arc<Disk>,
-    pub(super) forward: Arc<Forward>,
+    pub(super) disk: Arc<DiskManager>,
+    pub(super) forward: Arc<Forwarder>,
     pub(super) leader: Arc<Leader>,
-    pub(super) members: Arc<Roster>,
-    /// A node that was not heard for so long is listed as dead.
+    pub(super) members: Arc<MembershipManager>,
+    /// A node that has missed heartbeats for this long is reported as dead.
     pub(super) node_timeout: Duration,
 }
 
-/// See the module.
+/// A cloneable handle to this node's replica and its view of the cluster.
 #[derive(Clone)]
-pub struct Cluster(pub(super) Arc<Rooms>);
+pub struct Cluster(pub(super) Arc<Components>);
 
-/// A [`Cluster`] for what the cluster itself holds: it does not keep this node's part of it alive.
+/// A non-owning [`Cluster`] handle. Avoids a reference cycle in objects that the cluster owns.
 #[derive(Clone)]
-pub struct WeakCluster(Weak<Rooms>);
+pub struct WeakCluster(Weak<Components>);
 
 impl WeakCluster {
-    /// `None`: this node's part has ended.
+    /// Returns `None` if the node has shut down.
     pub fn upgrade(&self) -> Option<Cluster> {
         self.0.upgrade().map(Cluster)
     }
 }
 
 impl Cluster {
-    /// See [`WeakCluster`].
     pub fn downgrade(&self) -> WeakCluster {
         WeakCluster(Arc::downgrade(&self.0))
     }
 
-    /// This node.
+    /// Returns this node's id.
     pub fn node(&self) -> NodeId {
-        self.0.replica.here.node
+        self.0.replica.ctx.node
     }
 
-    /// Puts other values of the cluster secret, separated by white space, in place of those in use:
-    /// two nodes meet that have one in common. Connections that are open stay. A text without a value
-    /// changes nothing.
+    /// Replaces the cluster secret with the whitespace-separated values in `text`. Two nodes can
+    /// connect if they share a value. Open connections are unaffected, and an empty `text` is
+    /// ignored.
     pub fn renew_secret(&self, text: &str) {
-        self.0.replica.peers.renew_secret(text);
+        self.0.replica.peers.reload_secret(text);
     }
 
-    /// Whether every member knows what belongs to a feature level.
+    /// Returns whether the cluster has reached `level`, so that every member supports its features.
     pub fn is_at(&self, level: Level) -> bool {
-        self.0.replica.folded.levels.allows(level)
+        self.0.replica.apply_ctx.levels.allows(level)
     }
 
-    /// What happened, for those who follow it; `None`: this node keeps no feed.
+    /// Returns this node's change feed, or `None` if the feed is disabled.
     pub fn feed(&self) -> Option<&Feed> {
-        self.0.replica.folded.feed.as_ref()
+        self.0.replica.apply_ctx.feed.as_ref()
     }
 
-    /// What happened behind a position, from here or from a member that still has it.
+    /// Reads the change-feed events that follow `after`, locally or from a member that still has
+    /// them.
     ///
     /// # Errors
-    /// Nobody has it.
-    pub async fn follow(&self, after: Position) -> Result<Told, Gone> {
-        self.0.forward.follow(after).await
+    /// No reachable member has the events.
+    pub async fn follow(&self, after: FeedPosition) -> Result<FeedChunk, FeedGone> {
+        self.0.forward.read_feed(after).await
     }
 
-    /// What tells this cluster from any other.
+    /// Returns the unique cluster id.
     pub fn id(&self) -> u128 {
         self.0.replica.peers.me().cluster
     }
 
-    /// The state as this node has it.
-    pub fn state(&self) -> &Shared {
+    /// Returns the local state, which may be stale. Call [`Cluster::barrier`] first for a
+    /// linearizable read.
+    pub fn state(&self) -> &SharedState {
         &self.0.replica.state
     }
 
-    /// Reads the state; a store that cannot be read ends this node.
+    /// Reads the local state. A store error is fatal to the node.
     ///
     /// # Errors
-    /// [`Busy::Fault`]: the process is about to end.
+    /// [`Busy::Fault`] if the store is unreadable; the node is then shutting down.
     pub fn read<T>(&self, f: impl FnOnce(&State) -> Result<T, StoreFault>) -> Result<T, Busy> {
-        self.whole(self.state().read(f))
+        self.or_fail(self.state().read(f))
     }
 
-    /// What was read; or the end of this node.
-    fn whole<T>(&self, read: Result<T, StoreFault>) -> Result<T, Busy> {
-        self.0.replica.here.whole(read).ok_or(Busy::Fault)
+    /// Returns the value that was read, or fails the node on a store error.
+    fn or_fail<T>(&self, read: Result<T, StoreFault>) -> Result<T, Busy> {
+        self.0.replica.ctx.ok_or_fail(read).ok_or(Busy::Fault)
     }
 
-    /// One page of a list, behind a key.
+    /// Returns one page of tasks, starting after the key `after`.
     ///
     /// # Errors
-    /// As of [`Cluster::read`].
-    pub fn list(&self, filter: &Filter, after: Option<&Key>, limit: usize) -> Result<Page, Busy> {
-        self.whole(self.state().list(filter, after, limit))
+    /// See [`Cluster::read`].
+    pub fn list(
+        &self,
+        filter: &TaskFilter,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<TaskListPage, Busy> {
+        self.or_fail(self.state().list(filter, after, limit))
     }
 
-    /// The same in the order of instants.
+    /// Returns one page of tasks in time order.
     ///
     /// # Errors
-    /// As of [`Cluster::read`].
-    pub fn timeline(&self, mut page: Timeline<'_>) -> Result<TimelyPage, Busy> {
+    /// See [`Cluster::read`].
+    pub fn timeline(&self, mut page: TimelineScan<'_>) -> Result<TimelinePage, Busy> {
         let slices = |state: &mut State| state.timeline_slice(&mut page);
-        self.whole(self.state().in_slices(slices))?;
+        self.or_fail(self.state().in_slices(slices))?;
         Ok(page.into_page())
     }
 
-    /// Counts what waits by when it falls due.
+    /// Counts waiting tasks by due time.
     ///
     /// # Errors
-    /// As of [`Cluster::read`].
-    pub fn load(&self, load: &mut Load) -> Result<(), Busy> {
-        let slices = |state: &mut State| state.load_counted(load);
-        self.whole(self.state().in_slices(slices))
+    /// See [`Cluster::read`].
+    pub fn load(&self, load: &mut ForecastScan) -> Result<(), Busy> {
+        let slices = |state: &mut State| state.forecast_slice(load);
+        self.or_fail(self.state().in_slices(slices))
     }
 
-    /// Hands out tasks to which something happened within a window, as far as a walk finds them.
+    /// Calls `each` with the history of every task that the scan finds active in its time window.
     ///
     /// # Errors
-    /// As of [`Cluster::read`].
-    pub fn around(&self, walk: &mut Around, each: &mut dyn FnMut(&History)) -> Result<(), Busy> {
-        let slices = |state: &mut State| state.around_slice(walk, each);
-        self.whole(self.state().in_slices(slices))
+    /// See [`Cluster::read`].
+    pub fn around(
+        &self,
+        scan: &mut TimeWindowScan,
+        each: &mut dyn FnMut(&TaskHistory),
+    ) -> Result<(), Busy> {
+        let slices = |state: &mut State| state.time_window_slice(scan, each);
+        self.or_fail(self.state().in_slices(slices))
     }
 
-    /// What befell the cluster between two instants, and since when this node knows all of that; `None`:
-    /// it has folded nothing yet.
-    pub fn happened(&self, from: Time, to: Time) -> (Option<Time>, Vec<(Time, Happened)>) {
-        self.0.replica.folded.chronicle.between(from, to)
+    /// Returns the time since which this node's cluster history is complete (`None` if it has
+    /// applied nothing yet), and the cluster events between `from` and `to`.
+    pub fn happened(&self, from: Time, to: Time) -> (Option<Time>, Vec<(Time, ClusterEvent)>) {
+        self.0.replica.apply_ctx.history.between(from, to)
     }
 
-    /// Proposes events; one answer each, in order. Goes to the leader, wherever that is; has
-    /// owners withdraw attempts where a cancel, a change or a completion needs it.
-    pub async fn decide(&self, class: Class, events: Vec<Event>) -> Vec<Result<Decided, Busy>> {
-        self.0.forward.decide(class, events).await
+    /// Proposes events through the leader and returns one result per event, in order. If a cancel,
+    /// change or completion affects a triggered attempt, asks its owner to withdraw the attempt
+    /// first.
+    pub async fn decide(
+        &self,
+        class: ProposalClass,
+        events: Vec<Event>,
+    ) -> Vec<Result<CommittedEvent, Busy>> {
+        self.0.forward.commit(class, events).await
     }
 
-    /// After this returns, [`Cluster::state`] shows every write acknowledged before the call.
+    /// Read barrier: waits until [`Cluster::state`] includes every write acknowledged before this
+    /// call, which makes the next read linearizable.
     ///
     /// # Errors
-    /// [`Busy::NoLeader`] when no leader with a quorum can be asked in time.
+    /// [`Busy::NoLeader`] if no leader with a quorum responds in time.
     pub async fn barrier(&self) -> Result<(), Busy> {
-        self.0.forward.barrier().await
+        self.0.forward.read_barrier().await
     }
 
-    /// Who is there.
-    pub fn picture(&self) -> Picture {
-        self.0.nodes.picture()
+    /// Returns the leader and the nodes that can accept remote attempts.
+    pub fn picture(&self) -> LiveNodes {
+        self.0.nodes.live_nodes()
     }
 
-    /// Has another node carry an attempt out that this one has begun.
-    pub async fn errand(&self, node: NodeId, errand: Errand) -> Returned {
-        self.0.forward.errand(node, errand).await
+    /// Asks `node` to deliver an attempt that this node has started as its owner.
+    pub async fn errand(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {
+        self.0.forward.remote_attempt(node, attempt).await
     }
 
-    /// Who answers the questions of other nodes, and of this one, from now on.
-    pub fn open_desk(&self, desk: Arc<dyn Desk>) {
-        self.0.forward.open_desk(desk);
+    /// Registers the handler for [`Cluster::ask`] queries from any node, including this one.
+    pub fn open_desk(&self, handler: Arc<dyn QueryHandler>) {
+        self.0.forward.set_query_handler(handler);
     }
 
-    /// Asks what a node has in memory; the error says why there is no answer.
+    /// Sends an opaque query to the [`QueryHandler`] of `node` and returns its response.
     pub async fn ask(
         &self,
         node: NodeId,
-        question: Vec<u8>,
-        within: Duration,
+        request: Vec<u8>,
+        timeout: Duration,
     ) -> Result<Vec<u8>, String> {
-        self.0.forward.ask_desk(node, question, within).await
+        self.0.forward.query(node, request, timeout).await
     }
 
-    /// Returns when workers may find something to fetch that was not there when this returned last.
+    /// Waits until new tasks may be available for workers to fetch.
     pub async fn fetchable(&self) {
-        self.0.replica.folded.fetchable.notified().await;
+        self.0.replica.apply_ctx.fetchable.notified().await;
     }
 
-    /// Notifies all waiters after a memo may have been removed from this node's state.
+    /// Notifies all waiters after a metadata entry may have been removed from this node's state.
     pub(crate) fn memo_removals(&self) -> &tokio::sync::Notify {
-        &self.0.replica.folded.memo_removals
+        &self.0.replica.apply_ctx.memo_removals
     }
 
-    /// Returns when this node has folded a log index.
+    /// Waits until this node has applied the log up to `index`.
     pub async fn folded(&self, index: u64) {
-        let mut applied = self.0.replica.folded.applied.subscribe();
-        // It can only fail when the node ends.
+        let mut applied = self.0.replica.apply_ctx.applied.subscribe();
+        // Fails only at shutdown.
         let _ = applied.wait_for(|at| *at >= index).await;
     }
 
     /// Whether this node's log or state machine is stuck, so that its state may be arbitrarily stale.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.0.own.is_blocked()
+        self.0.local.is_blocked()
     }
 
     /// Runs `work`, which depends on this node applying the log. `None` if the node is or gets blocked.
     pub(crate) async fn unless_blocked<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            () = self.0.own.blocked() => None,
+            () = self.0.local.blocked() => None,
             done = work => Some(done),
         }
     }
 
-    /// Looks at this node's state, and has the log mend what it can. What is wrong with one
-    /// schedule or task holds up nothing else.
+    /// Checks schedules, runs and waiting tasks for consistency, and commits repairs where
+    /// possible. A problem with one schedule or task does not block the others.
     ///
     /// # Errors
-    /// [`Busy::NoLeader`] when none is known; [`Busy::Fault`] when the store cannot be read.
-    pub async fn check(&self) -> Result<Report, Busy> {
+    /// [`Busy::NoLeader`] if no leader is known; [`Busy::Fault`] if the store is unreadable.
+    pub async fn check(&self) -> Result<CheckReport, Busy> {
         self.0.leader.check().await
     }
 
-    /// Takes in the node that waits at a peer address, as a learner or as a voter.
+    /// Adds the node listening at `peer` to the cluster, as a voter or a learner.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub async fn add(&self, id: NodeId, peer: String, voter: bool) -> Result<(), String> {
         self.0.members.add(id, peer, voter).await
     }
 
-    /// Removes a node for good; its shards go to the others.
+    /// Removes a node permanently and reassigns its shards.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub async fn remove(&self, id: NodeId) -> Result<(), String> {
         self.0.members.remove(id).await
     }
 
-    /// Takes in the node that waits at a peer address, and when it has caught up removes another,
-    /// in one step: at no time are there fewer voters.
+    /// Adds the node listening at `peer` and, once it has caught up, swaps it for `old` in one
+    /// membership change, so the number of voters never drops.
     ///
     /// # Errors
-    /// Says why not, and what to do. The new node may be a learner by then.
+    /// Returns a message for the operator. The new node may already have been added as a learner.
     pub async fn replace(&self, old: NodeId, id: NodeId, peer: String) -> Result<(), String> {
         self.0.members.replace(old, id, peer).await
     }
 
-    /// Moves the lead to a voter, or to whichever is fittest. Returns who leads then.
+    /// Transfers leadership to `to`, or to the healthiest voter, and returns the new leader.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub async fn move_lead(&self, to: Option<NodeId>) -> Result<NodeId, String> {
-        self.0.members.move_lead(to).await
+        self.0.members.transfer_leadership(to).await
     }
 
-    /// Has a node give its shards away and take no more, or lets it take some again. Returns when
-    /// it owns none, or at once. What it has begun it ends. It is forgotten when the node starts
-    /// again.
+    /// Drains a node and waits until it owns no shards, or undrains it and returns immediately. A
+    /// drained node finishes its running attempts. The flag is cleared when the node restarts.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub async fn drain(&self, node: NodeId, drain: bool) -> Result<(), String> {
         self.0.members.drain(node, drain).await
     }
 
-    /// Waits until a task is in a final stage; `None` if it is not by then.
-    pub async fn finished(&self, seq: Seq, within: Duration) -> Option<Task> {
-        let mut finished = self.0.replica.folded.finished.subscribe();
-        let look = || self.read(|state| state.task_by_seq(seq)).ok().flatten();
+    /// Waits until a task reaches a final stage. Returns `None` on timeout or if the task does not
+    /// exist.
+    pub async fn finished(&self, seq: Seq, timeout: Duration) -> Option<Task> {
+        let mut finished = self.0.replica.apply_ctx.finished.subscribe();
+        let read_task = || self.read(|state| state.task_by_seq(seq)).ok().flatten();
         let wait = async {
             loop {
-                match look() {
+                match read_task() {
                     Some(task) if task.stage.is_final() => return Some(task),
                     None => return None,
                     Some(_) => {}
@@ -300,46 +318,47 @@ impl Cluster {
                 }
             }
         };
-        tokio::time::timeout(within, wait).await.ok().flatten()
+        tokio::time::timeout(timeout, wait).await.ok().flatten()
     }
 
-    /// Who leads, if anybody does and this node hears of it.
+    /// Returns the leader, if this node has recently heard from one that has a quorum.
     pub fn leader(&self) -> Option<NodeId> {
-        self.0.nodes.led_by().ok()
+        self.0.nodes.live_leader().ok()
     }
 
-    /// Ok when a leader is heard and this node has caught up; else the reason.
+    /// Checks readiness: a leader is reachable and this node has caught up. The error is the
+    /// reason.
     pub fn ready(&self) -> Result<(), String> {
         let Some(raft) = self.0.replica.raft() else {
-            return Err("the cluster is being formed".into());
+            return Err("the cluster is bootstrapping".into());
         };
-        let (runs, applied) = {
-            // Not held while others are asked, who look here as well: a writer between two readers
-            // would wait for the first one, and the second for the writer.
+        let (running, applied) = {
+            // Release the borrow before the calls below, which borrow the metrics again: a writer
+            // queued between the two reads would deadlock.
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             let applied = metrics.last_applied.map_or(0, |id| id.index());
             (metrics.running_state.is_ok(), applied)
         };
-        // A core that has panicked leaves its last metrics behind.
-        if !runs || self.0.replica.here.stop.is_cancelled() {
+        // After a panic, the Raft core's last metrics still report it as running.
+        if !running || self.0.replica.ctx.stop.is_cancelled() {
             return Err("Raft has stopped".into());
         }
-        let stall = self.0.own.stall();
+        let stall = self.0.local.stall();
         // A missing leader or a snapshot explains unapplied entries; a disk problem explains those.
         if matches!(stall, None | Some(Stall::Apply)) {
-            self.0.nodes.led_by()?;
-            self.0.nodes.caught_up(applied)?;
+            self.0.nodes.live_leader()?;
+            self.0.nodes.check_caught_up(applied)?;
         }
         if let Some(stall) = stall {
             return Err(format!("this node is stalled: {stall}"));
         }
-        if self.0.replica.folded.levels.reached() == Level::default() {
-            return Err("the cluster is being formed: it has no feature level yet".into());
+        if self.0.replica.apply_ctx.levels.current() == Level::default() {
+            return Err("the cluster is bootstrapping: it has no feature level yet".into());
         }
-        let unowned = |state: &State| state.shards().any(|(_, held)| held.node == 0);
+        let unowned = |state: &State| state.shards().any(|(_, ownership)| ownership.node == 0);
         if self.0.replica.state.read(unowned) {
-            return Err("the cluster is being formed: its shards have no owner yet".into());
+            return Err("the cluster is bootstrapping: its shards have no owner yet".into());
         }
         Ok(())
     }

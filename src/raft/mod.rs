@@ -1,77 +1,80 @@
-//! Replication: one log on every node, by openraft, which nothing outside this module sees.
+//! Log replication and cluster management, built on openraft. No openraft type leaves this module.
 //!
-//! Its parts are rooms. Each uses only those above it in this list, which `tests/floors.rs` keeps:
+//! Each submodule uses only those listed above it, which `tests/layers.rs` enforces:
 //!
 //! ```text
-//! base/        timing, tallies, and where a simulation puts its disk, its order, its dice
-//! peer/        framed calls between nodes
-//! consensus/   openraft: entries into the log and into the fold, snapshots, messages
-//! entry/       the way into the log, on the leader
-//! nodes/       what nodes tell each other: who is there, who leads, who holds a lease
-//! disk/        room on the disk, checkpoints and purges, the search for rot
-//! forward/     work that is for another node: the leader, an owner, a performer
-//! shards/      who owns the shards
-//! leader/      what else a leader does: triggers, schedules, retention, the watchdog
-//! members/     nodes that form a cluster, join, move, drain and leave
+//! base/        timing, job statistics, and the traits that the simulator replaces
+//! peer/        framed RPC between nodes
+//! consensus/   openraft integration: log storage, state machine, snapshots, network
+//! proposal/    batching of events into log entries, on the leader
+//! nodes/       heartbeats, liveness, leader tracking, dispatch leases
+//! disk/        free space, checkpoints, log purging, scrubbing, stall detection
+//! forward/     requests routed to the leader, a shard owner or a remote executor
+//! shards/      shard assignment and balancing
+//! leader/      triggers, schedule planning, retention, watchdog, leadership transfer
+//! members/     bootstrap, membership changes, draining, recovery
 //! ```
 //!
-//! Above them `cluster.rs` is the door for the floors above, with `status.rs` for what operators are
-//! told and `by_hand.rs` for duties that they order; `service.rs` answers peers; `start.rs` puts the
-//! rooms upon each other.
+//! On top of them, `cluster.rs` is the interface for higher layers, extended by `status.rs` (status
+//! and metrics) and `manual_jobs.rs` (maintenance jobs run on demand). `rpc_service.rs` handles
+//! peer requests, and `start.rs` wires the components together.
 
-#[cfg(test)]
-mod alone;
 mod base;
-mod by_hand;
 mod cluster;
 mod consensus;
 mod disk;
-mod entry;
 mod forward;
 mod leader;
 #[cfg(test)]
-mod lifecycle_tests;
+mod maintenance_tests;
+mod manual_jobs;
 mod members;
 mod nodes;
 mod peer;
-mod service;
+mod proposal;
+mod rpc_service;
 mod shards;
 mod start;
 mod status;
+#[cfg(test)]
+mod test_node;
 
-pub use base::cadence::Cadence;
-pub use base::chance::{draw, seed_chance};
-pub use base::folder::{Directory, Folder};
-pub use base::own::Scrubbed;
-pub use base::rim::{Carried, Errand, HandlerNames, Health, Rim};
-pub use base::runner::{Runner, Threads};
-pub use base::tallies::{Duty, Tally};
+pub use base::blocking_runner::{BlockingRunner, TokioRunner};
+pub use base::executor_hooks::{
+    ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
+};
+pub use base::local_status::ScrubStats;
+pub use base::maintenance::{JobStats, MaintenanceJob};
+pub use base::rng::{random_below, seed_rng};
+pub use base::storage_policy::Cadence;
+pub use base::store_dir::{FsStoreDir, StoreDir};
 pub use base::timing::Timing;
-pub use by_hand::Ran;
 pub use cluster::{Cluster, WeakCluster};
-pub use consensus::chronicle::Happened;
-pub use consensus::consistency::check_consistency;
-pub use consensus::types::{MemberShown, Members, membership};
-pub use disk::room::Watermark;
+pub use consensus::cluster_history::ClusterEvent;
+pub use consensus::file_consistency::check_consistency;
+pub use consensus::types::{MemberAddresses, MembershipView, decode_membership};
+pub use disk::free_space::Watermark;
 pub use disk::scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};
-pub use entry::result::{Busy, Decided};
-pub use entry::waiting::Class;
-pub use forward::desk::Desk;
-pub use forward::errand::{CAUSE as PERFORMER, Returned};
-pub use leader::check::{FINDINGS_MAX, Found, Report};
+pub use forward::query::QueryHandler;
+pub use forward::remote_attempt::{CAUSE as REMOTE_ATTEMPT_CAUSE, RemoteResult};
+pub use leader::consistency_check::{CheckFinding, CheckReport, FINDINGS_MAX};
 pub use leader::retention::Retention;
 pub use leader::watchdog::{CAUSE as WATCHDOG, Watch};
-pub use members::form::Origin;
-pub use members::offline::{Coverage, backup_offline};
-pub use members::recover::{Survivor, go_on_alone, standing};
-pub use members::restore::{Restored, restore};
+pub use manual_jobs::JobResult;
+pub use members::bootstrap::Origin;
+pub use members::offline_backup::{BackupCoverage, backup_offline};
+pub use members::quorum_recovery::{Survivor, force_single_node, inspect_survivor};
+pub use members::restore::{RestoreSummary, restore};
 pub use nodes::heartbeat::REMOVED;
-pub use nodes::picture::{Picture, Seen};
+pub use nodes::live_nodes::{LiveNode, LiveNodes};
 pub use peer::{
-    Accepted, Arrival, Authority, Connecting, Connection, Duplex, Issued, Listener, Network, Port,
-    Taker, Tcp, Tls, TlsFiles, add_authorities, certified, ends_at,
+    AcceptFuture, CertificateAuthority, Connecting, Duplex, InboundConnection, IssuedCertificate,
+    Listener, Network, PeerConnection, PeerListener, PeerTls, Tcp, TlsFiles, TransportAcceptor,
+    add_ca_certificates, certificate_expiry, load_certified_key,
 };
+pub use proposal::queue::ProposalClass;
+pub use proposal::result::{Busy, CommittedEvent};
 #[cfg(any(test, fuzzing))]
-pub(crate) use service::read_anything;
-pub use start::{Options, Running, StartError, start};
+pub(crate) use rpc_service::fuzz_decoders;
+pub use start::{RaftOptions, RunningRaft, StartError, start};
 pub use status::{ClusterView, NodeView, ShardView};

@@ -1,4 +1,4 @@
-//! Starting and stopping one node's part.
+//! Startup and shutdown of the replication layer.
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftStateMachine;
@@ -9,86 +9,86 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::base::cadence::Cadence;
-use super::base::folder::Folder;
-use super::base::here::Here;
-use super::base::own::Own;
-use super::base::rim::{HandlerNames, Rim};
-use super::base::runner::{Runner, blocking};
+use super::base::blocking_runner::{BlockingRunner, blocking};
+use super::base::executor_hooks::{ExecutorHooks, HandlerNames};
+use super::base::local_status::LocalStatus;
+use super::base::node_context::NodeContext;
+use super::base::storage_policy::Cadence;
+use super::base::store_dir::StoreDir;
 use super::base::timing::Timing;
-use super::cluster::{Cluster, Rooms};
-use super::consensus::consistency;
-use super::consensus::machine::{Folded, Machine};
-use super::consensus::network::Factory;
-use super::consensus::receive::Receiving;
+use super::cluster::{Cluster, Components};
+use super::consensus::file_consistency;
+use super::consensus::log_storage::LogStorage;
+use super::consensus::network::NetworkFactory;
 use super::consensus::replica::Replica;
-use super::consensus::snapshots::Snapshots;
-use super::consensus::storage::Storage;
-use super::consensus::types::{Attachment, Raft};
-use super::disk::Disk;
-use super::disk::room::Watermark;
+use super::consensus::snapshot_receiver::SnapshotReceiver;
+use super::consensus::snapshot_store::SnapshotStore;
+use super::consensus::state_machine::{ApplyContext, StateMachine};
+use super::consensus::types::{CheckpointMetadata, Raft};
+use super::disk::DiskManager;
+use super::disk::free_space::Watermark;
 use super::disk::scrub::ScrubPace;
-use super::entry::proposer::Proposer;
-use super::forward::Forward;
+use super::forward::Forwarder;
 use super::leader::Leader;
-use super::leader::handover::Handover;
-use super::leader::retention::{Retention, Retiring};
+use super::leader::retention::{Purger, Retention};
+use super::leader::transfer::LeadershipTransfer;
 use super::leader::watchdog::{Watch, Watchdog};
-use super::members::Roster;
-use super::members::form::{Formed, Origin};
+use super::members::MembershipManager;
+use super::members::bootstrap::{BootstrapResult, Origin};
 use super::nodes::Nodes;
-use super::peer::{self, Listener, Network, Peers, Secret, Self_};
-use super::service::Service;
-use super::shards::Shards;
+use super::peer::{self, ClusterSecret, Listener, Network, NodeIdentity, PeerClient};
+use super::proposal::proposer::Proposer;
+use super::rpc_service::RpcService;
+use super::shards::ShardContext;
 use crate::feed::Feed;
-use crate::log::{Identity, LogFault, LogStore, REBUILD};
+use crate::log::{Identity, LogFault, LogStore, RECOVERY_ADVICE};
 use crate::model::{Clock, Level};
-use crate::state::Shared;
+use crate::state::SharedState;
 use crate::supervisor::{self, essential, guarded};
 
-/// Tasks that do not end by then are left behind.
-const STOP_WITHIN: Duration = Duration::from_secs(5);
+/// How long shutdown waits for background tasks before abandoning them.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node needs to take part.
-pub struct Options {
+/// Configuration and dependencies of the replication layer.
+pub struct RaftOptions {
     pub dir: PathBuf,
-    /// The directory's identity, with this start counted.
+    /// The data directory's identity. Its boot counter already includes this start.
     pub identity: Identity,
     pub log: LogStore,
-    /// How this node is reached, as the others are told.
+    /// The peer address advertised to other nodes.
     pub peer_address: String,
     pub http_address: String,
     pub listener: Box<dyn Listener>,
     pub network: Arc<dyn Network>,
-    /// Where the store lies, and snapshots on their way.
-    pub folder: Arc<dyn Folder>,
-    pub runner: Arc<dyn Runner>,
+    /// Holds the store and partially received snapshots.
+    pub store_dir: Arc<dyn StoreDir>,
+    pub runner: Arc<dyn BlockingRunner>,
     pub secret: Option<String>,
     pub origin: Origin,
     pub timing: Timing,
-    /// What this node is called, for placement.
+    /// Node labels, matched by task placement rules.
     pub labels: BTreeMap<String, String>,
-    /// The handlers of the program that this node runs in.
+    /// Names of the handlers registered by the embedding program.
     pub handlers: HandlerNames,
     pub retention: Retention,
     pub cadence: Cadence,
     pub scrub: ScrubPace,
-    pub watch: Watch,
-    /// Submits a second of one application; 0 for no such bound.
+    pub watchdog: Watch,
+    /// Rate limit per application, in submits per second; 0 disables it.
     pub app_rate: u32,
-    /// Where events are kept for those who follow; `None`: nowhere.
+    /// The change feed, or `None` to disable it.
     pub feed: Option<Feed>,
-    /// What this node knows: that of its version, or a lower one that it is held to.
+    /// The highest feature level that this node supports: its release's, or a lower configured one.
     pub level: Level,
     pub disk: Watermark,
-    /// A node that was not heard for so long is listed as dead.
+    /// A node that has missed heartbeats for this long is reported as dead.
     pub node_timeout: Duration,
     pub clock: Arc<dyn Clock>,
-    /// Called when the node must stop; it does not come back.
+    /// Called on a fatal error, after which the node must stop.
     pub fault: Arc<dyn Fn(String) + Send + Sync>,
 }
 
-/// Why a node does not start.
+/// An error that prevents the node from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -98,42 +98,43 @@ pub enum StartError {
     #[error("{0}")]
     Membership(String),
     #[error(
-        "the state goes up to log index {applied}, but the log below {purged} is gone: files of \
-         the data directory are missing or older than the others; {REBUILD}"
+        "the checkpoint ends at log index {applied}, but the log was purged up to {purged}: \
+         files in the data directory are missing or older than the others; {RECOVERY_ADVICE}"
     )]
     Store { purged: u64, applied: u64 },
     #[error("Raft: {0}")]
     Raft(String),
 }
 
-/// A node that takes part.
-pub struct Running {
+/// A started replication layer, with its background tasks.
+pub struct RunningRaft {
     pub cluster: Cluster,
-    handover: Arc<Handover>,
+    transfer: Arc<LeadershipTransfer>,
     tasks: TaskTracker,
 }
 
-/// Forms, joins or comes back; returns once this node is a member (not: once a leader is known).
+/// Bootstraps, joins or rejoins the cluster. Returns once this node is a member, which may be
+/// before a leader is known.
 ///
-/// `rim` makes what acts on effects; it is given the state to read from.
+/// `hooks` builds the executor from a handle to the state.
 ///
 /// # Errors
-/// See [`StartError`]; each says what to do.
+/// See [`StartError`].
 pub async fn start(
-    options: Options,
-    rim: impl FnOnce(&Shared) -> Arc<dyn Rim>,
-) -> Result<Running, StartError> {
+    options: RaftOptions,
+    hooks: impl FnOnce(&SharedState) -> Arc<dyn ExecutorHooks>,
+) -> Result<RunningRaft, StartError> {
     let tasks = TaskTracker::new();
-    let folded = Arc::new(Folded::new(
+    let apply_ctx = Arc::new(ApplyContext::new(
         &options.cadence,
         options.level,
         options.feed.clone(),
     ));
-    let snapshots = Snapshots::open(options.folder.clone())?;
+    let snapshots = SnapshotStore::open(options.store_dir.clone())?;
     let me = (options.identity.node, options.identity.boot);
-    let mut machine = Machine::open(
+    let mut machine = StateMachine::open(
         snapshots.clone(),
-        folded.clone(),
+        apply_ctx.clone(),
         options.runner.clone(),
         me,
     )?;
@@ -145,96 +146,116 @@ pub async fn start(
         });
     }
     let (applied, membership) = machine.applied_state().await?;
-    let checkpoint = Attachment::new(applied.as_ref(), &membership);
-    consistency::check(&options.identity, &options.log, &checkpoint)?;
-    let rim = rim(machine.state());
-    machine.set_rim(rim.clone());
-    let new = options.log.bounds().last.is_none() && machine.is_new();
-    let signed_only = folded.levels.guarded.clone();
-    let secret = Secret::guarded(options.secret.as_deref(), signed_only);
+    let checkpoint = CheckpointMetadata::new(applied.as_ref(), &membership);
+    file_consistency::check(&options.identity, &options.log, &checkpoint)?;
+    let hooks = hooks(machine.state());
+    machine.set_executor(hooks.clone());
+    let is_fresh = options.log.bounds().last.is_none() && machine.is_new();
+    let signed_only = apply_ctx.levels.require_signing.clone();
+    let secret = ClusterSecret::require_signing(options.secret.as_deref(), signed_only);
     let state = machine.state().clone();
-    let built = build(options, (state, folded, snapshots), rim, &secret);
-    let (service, handover, listener, origin) = built;
+    let built = build(options, (state, apply_ctx, snapshots), hooks, &secret);
+    let (service, transfer, listener, origin) = built;
     let cluster = service.cluster.clone();
-    let Rooms {
+    let Components {
         replica,
         nodes,
         disk,
         members,
         ..
     } = &*cluster.0;
-    let stop = &replica.here.stop;
-    if !new {
-        nodes.start_over_data();
+    let stop = &replica.ctx.stop;
+    if !is_fresh {
+        nodes.require_stale_check();
     }
     if matches!(origin, Origin::Join(_)) {
-        members.wants_to_vote();
+        members.want_promotion();
     }
     let peers = peer::serve(listener, Arc::new(service), secret, stop.clone());
     tasks.spawn(essential("the peer listener", peers));
 
-    // Before the log is folded: it goes to the store in pieces that fit.
-    disk.look();
-    let mut first = None;
-    if new {
-        let formed = members.form(&origin).await;
-        let cluster = match formed.map_err(StartError::Membership)? {
-            Formed::First { cluster, members } => {
-                first = Some(members);
+    // Measure free space before replay, so that checkpoints during replay are sized to fit.
+    disk.check_space();
+    let mut initial_members = None;
+    if is_fresh {
+        let bootstrapped = members.bootstrap(&origin).await;
+        let cluster = match bootstrapped.map_err(StartError::Membership)? {
+            BootstrapResult::Initialize { cluster, members } => {
+                initial_members = Some(members);
                 cluster
             }
-            Formed::In { cluster } => {
-                // It has joined before, so this may be a copy from before its first entry.
+            BootstrapResult::Joined { cluster } => {
+                // The node has joined before, so the directory may be a stale copy from before its
+                // first entry.
                 if cluster == members.me().cluster {
-                    nodes.start_over_data();
+                    nodes.require_stale_check();
                 }
                 cluster
             }
         };
-        Storage(replica.log.clone()).mark_used().await?;
-        members.belongs_to(cluster)?;
+        LogStorage(replica.log.clone()).mark_used().await?;
+        members.set_cluster_id(cluster)?;
     }
     let raft = run_raft(replica, machine).await?;
-    if let Some(members) = first {
+    if let Some(members) = initial_members {
         raft.initialize(members)
             .await
             .map_err(|e| StartError::Raft(e.to_string()))?;
     }
     spawn_loops(&tasks, &cluster.0, raft, origin);
-    Ok(Running {
+    Ok(RunningRaft {
         cluster: cluster.clone(),
-        handover,
+        transfer,
         tasks,
     })
 }
 
 /// Starts the background tasks that need Raft.
-fn spawn_loops(tasks: &TaskTracker, rooms: &Rooms, raft: Raft, origin: Origin) {
-    let (nodes, disk, members) = (&rooms.nodes, &rooms.disk, &rooms.members);
-    let (state, stop) = (rooms.replica.state.clone(), rooms.replica.here.stop.clone());
-    let proposer = rooms
+fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin: Origin) {
+    let (nodes, disk, members) = (&components.nodes, &components.disk, &components.members);
+    let (state, stop) = (
+        components.replica.state.clone(),
+        components.replica.ctx.stop.clone(),
+    );
+    let proposer = components
         .proposer
         .clone()
         .run(raft.clone(), state, stop.clone());
     tasks.spawn(essential("the proposer", proposer));
     tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
-    tasks.spawn(essential("the leader loop", rooms.leader.clone().run()));
-    tasks.spawn(essential("the lease loop", nodes.clone().keep_leases()));
-    tasks.spawn(essential("the task loader", disk.clone().keep_window()));
-    tasks.spawn(essential("the checkpoint loop", disk.clone().keep_log()));
-    tasks.spawn(essential("the disk monitor", disk.clone().keep_room()));
+    tasks.spawn(essential(
+        "the leader loop",
+        components.leader.clone().run(),
+    ));
+    tasks.spawn(essential(
+        "the lease loop",
+        nodes.clone().renew_leader_lease(),
+    ));
+    tasks.spawn(essential("the task loader", disk.clone().run_prefetcher()));
+    tasks.spawn(essential(
+        "the checkpoint loop",
+        disk.clone().run_checkpoints(),
+    ));
+    tasks.spawn(essential("the disk monitor", disk.clone().monitor_space()));
     tasks.spawn(essential(
         "the stall monitor",
         disk.clone().monitor_stalls(),
     ));
-    tasks.spawn(essential("the scrubber", disk.clone().keep_scrubbing()));
+    tasks.spawn(essential("the scrubber", disk.clone().run_scrubber()));
     tasks.spawn(guarded(
         "the address update",
-        members.clone().tell_address(),
+        members.clone().announce_address(),
     ));
-    tasks.spawn(guarded("voter promotion", members.clone().ask_to_vote()));
-    tasks.spawn(guarded("peer discovery", members.clone().seek(origin)));
-    // A failed node whose host process lives on must fall silent, so that its peers take over.
+    tasks.spawn(guarded(
+        "voter promotion",
+        members.clone().request_promotion(),
+    ));
+    tasks.spawn(guarded(
+        "peer discovery",
+        members.clone().discover_peers(origin),
+    ));
+    // A failed node whose host process lives on must stop its heartbeats, so that its peers take
+    // over.
     let failure = supervisor::failure();
     tasks.spawn(async move {
         if stop
@@ -248,14 +269,19 @@ fn spawn_loops(tasks: &TaskTracker, rooms: &Rooms, raft: Raft, origin: Origin) {
     });
 }
 
-/// Puts the rooms upon each other.
+/// Constructs the components in dependency order.
 fn build(
-    options: Options,
-    (state, folded, snapshots): (Shared, Arc<Folded>, Snapshots),
-    rim: Arc<dyn Rim>,
-    secret: &Secret,
-) -> (Service, Arc<Handover>, Box<dyn Listener>, Origin) {
-    let me = Self_ {
+    options: RaftOptions,
+    (state, apply_ctx, snapshots): (SharedState, Arc<ApplyContext>, SnapshotStore),
+    hooks: Arc<dyn ExecutorHooks>,
+    secret: &ClusterSecret,
+) -> (
+    RpcService,
+    Arc<LeadershipTransfer>,
+    Box<dyn Listener>,
+    Origin,
+) {
+    let me = NodeIdentity {
         cluster: options.identity.cluster,
         node: options.identity.node,
         incarnation: options.identity.incarnation,
@@ -264,7 +290,7 @@ fn build(
     options
         .log
         .on_fault(Box::new(move |e| fault(e.to_string())));
-    let here = Arc::new(Here {
+    let ctx = Arc::new(NodeContext {
         node: me.node,
         boot: options.identity.boot,
         dir: options.dir,
@@ -276,22 +302,22 @@ fn build(
         stop: CancellationToken::new(),
         fault: options.fault,
     });
-    let own = Arc::new(Own::default());
-    let peers = Arc::new(Peers::new(me, secret.clone(), options.network));
-    let replica = Replica::new(here, options.log, state, folded.clone(), peers);
+    let local = Arc::new(LocalStatus::default());
+    let peers = Arc::new(PeerClient::new(me, secret.clone(), options.network));
+    let replica = Replica::new(ctx, options.log, state, apply_ctx.clone(), peers);
     let replica = Arc::new(replica);
-    let proposer = Proposer::new(options.clock, own.clone(), folded, options.app_rate);
+    let proposer = Proposer::new(options.clock, local.clone(), apply_ctx, options.app_rate);
     let proposer = Arc::new(proposer);
     let nodes = Arc::new(Nodes::new(
-        own.clone(),
+        local.clone(),
         replica.clone(),
         proposer.clone(),
-        rim.clone(),
+        hooks.clone(),
         options.labels,
         options.handlers,
     ));
-    let disk = Arc::new(Disk::new(
-        own.clone(),
+    let disk = Arc::new(DiskManager::new(
+        local.clone(),
         replica.clone(),
         proposer.clone(),
         nodes.clone(),
@@ -299,40 +325,45 @@ fn build(
         options.cadence,
         options.scrub,
     ));
-    let forward = Arc::new(Forward::new(
-        own.clone(),
+    let forward = Arc::new(Forwarder::new(
+        local.clone(),
         replica.clone(),
         proposer.clone(),
         nodes.clone(),
         disk.clone(),
-        rim.clone(),
+        hooks.clone(),
     ));
-    let handover = Arc::new(Handover::new(
-        own.clone(),
+    let transfer = Arc::new(LeadershipTransfer::new(
+        local.clone(),
         replica.clone(),
         proposer.clone(),
         nodes.clone(),
         disk.clone(),
     ));
     let leader = Leader::new(
-        own.clone(),
+        local.clone(),
         nodes.clone(),
         forward.clone(),
-        Shards::new(own.clone(), replica.clone(), nodes.clone(), rim.clone()),
-        handover.clone(),
-        Retiring::new(replica.clone(), proposer.clone(), options.retention),
-        Watchdog::new(replica.clone(), forward.clone(), rim.clone(), options.watch),
+        ShardContext::new(local.clone(), replica.clone(), nodes.clone(), hooks.clone()),
+        transfer.clone(),
+        Purger::new(replica.clone(), proposer.clone(), options.retention),
+        Watchdog::new(
+            replica.clone(),
+            forward.clone(),
+            hooks.clone(),
+            options.watchdog,
+        ),
     );
-    let members = Roster::new(
-        own.clone(),
+    let members = MembershipManager::new(
+        local.clone(),
         replica.clone(),
         nodes.clone(),
-        handover.clone(),
+        transfer.clone(),
         me,
     );
-    let receiving = Receiving::new(replica.clone(), own.clone(), snapshots);
-    let rooms = Rooms {
-        own,
+    let snapshot_receiver = SnapshotReceiver::new(replica.clone(), local.clone(), snapshots);
+    let components = Components {
+        local,
         replica,
         proposer,
         nodes,
@@ -342,64 +373,64 @@ fn build(
         members: Arc::new(members),
         node_timeout: options.node_timeout,
     };
-    let service = Service {
-        cluster: Cluster(Arc::new(rooms)),
-        receiving,
-        rim,
+    let service = RpcService {
+        cluster: Cluster(Arc::new(components)),
+        snapshot_receiver,
+        executor: hooks,
     };
-    (service, handover, options.listener, options.origin)
+    (service, transfer, options.listener, options.origin)
 }
 
-async fn run_raft(replica: &Replica, machine: Machine) -> Result<Raft, StartError> {
+async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, StartError> {
     let failed = |e: String| StartError::Raft(e);
-    let (here, cluster) = (&replica.here, replica.peers.me().cluster);
+    let (ctx, cluster) = (&replica.ctx, replica.peers.me().cluster);
     let config = openraft::Config {
         // A follower whose log went back normally stops by itself. If nobody can prove the loss, the
         // leader must replicate the entries again instead of panicking.
         allow_log_reversion: Some(true),
-        ..here.timing.config(cluster)
+        ..ctx.timing.config(cluster)
     };
     let config = config.validate().map_err(|e| failed(e.to_string()))?;
     let raft = Raft::new(
-        here.node,
+        ctx.node,
         Arc::new(config),
-        Factory {
+        NetworkFactory {
             peers: replica.peers.clone(),
-            sending: replica.sending.clone(),
-            runner: here.runner.clone(),
+            snapshot_transfers: replica.snapshot_transfers.clone(),
+            runner: ctx.runner.clone(),
             vote_hold: replica.vote_hold.clone(),
-            clock: here.clock.clone(),
+            clock: ctx.clock.clone(),
         },
-        Storage(replica.log.clone()),
+        LogStorage(replica.log.clone()),
         machine,
     );
     let raft = raft.await.map_err(|e| failed(e.to_string()))?;
-    replica.begin(raft.clone());
+    replica.set_raft(raft.clone());
     Ok(raft)
 }
 
-impl Running {
-    /// Gives its shards away, and then the lead, if this node has it; it stands for no election
-    /// any more. Returns when others have them, or after `within` for each. What it has begun goes
-    /// on here.
-    pub async fn hand_over(&self, within: Duration) {
-        let Rooms {
+impl RunningRaft {
+    /// Prepares a graceful shutdown: stops standing for election, drains this node's shards, then
+    /// transfers leadership if this node leads. Waits up to `limit` for each step. Running attempts
+    /// continue.
+    pub async fn drain_and_step_down(&self, limit: Duration) {
+        let Components {
             replica, members, ..
         } = &*self.cluster.0;
-        let (node, Some(raft)) = (replica.here.node, replica.raft()) else {
+        let (node, Some(raft)) = (replica.ctx.node, replica.raft()) else {
             return;
         };
         raft.runtime_config().elect(false);
         if replica.voters().iter().all(|id| *id == node) {
             return;
         }
-        if tokio::time::timeout(within, members.resign())
+        if tokio::time::timeout(limit, members.drain_for_shutdown())
             .await
             .is_err()
         {
-            tracing::warn!("nobody took the shards in time");
+            tracing::warn!("timed out waiting for other nodes to take over the shards");
         }
-        if replica.leader() != Some(node) || !self.handover.hand_over().await {
+        if replica.leader() != Some(node) || !self.transfer.step_down().await {
             return;
         }
         let mut metrics = raft.server_metrics();
@@ -410,35 +441,33 @@ impl Running {
                 }
             }
         };
-        if tokio::time::timeout(within, moved).await.is_err() {
-            tracing::warn!("nobody took the lead in time");
+        if tokio::time::timeout(limit, moved).await.is_err() {
+            tracing::warn!("timed out waiting for another node to take over leadership");
         }
     }
 
-    /// Stops Raft and the log. What was acknowledged is on disk.
+    /// Stops Raft and closes the log. Every acknowledged write is already durable.
     pub async fn stop(self) {
         let replica = &self.cluster.0.replica;
-        replica.here.stop.cancel();
-        replica.state.read(|state| state.wait_no_more());
+        replica.ctx.stop.cancel();
+        replica.state.read(|state| state.stop_waiting_for_space());
         if let Some(raft) = replica.raft() {
-            // It ends either way.
+            // Raft stops even if this returns an error.
             let _ = raft.shutdown().await;
         }
         self.tasks.close();
-        if tokio::time::timeout(STOP_WITHIN, self.tasks.wait())
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait())
             .await
             .is_err()
         {
-            tracing::warn!("some tasks did not end in time");
+            tracing::warn!("some background tasks did not stop in time");
         }
-        if let Some(feed) = &replica.folded.feed {
+        if let Some(feed) = &replica.apply_ctx.feed {
             feed.close();
         }
         let log = replica.log.clone();
         // An error means that closing panicked, which the log has reported itself.
-        let closed = blocking(&*replica.here.runner, "closing the log", move || {
-            log.close()
-        });
+        let closed = blocking(&*replica.ctx.runner, "closing the log", move || log.close());
         let _ = closed.await;
     }
 }

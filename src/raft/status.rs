@@ -1,25 +1,25 @@
-//! What a node tells of itself and of its cluster: to operators, and to metrics.
+//! Node and cluster status, for operators and metrics.
 
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::base::own::Scrubbed;
-use super::base::rim::HandlerNames;
-use super::base::tallies::{Duty, Tally};
+use super::base::executor_hooks::HandlerNames;
+use super::base::local_status::ScrubStats;
+use super::base::maintenance::{JobStats, MaintenanceJob};
 use super::cluster::Cluster;
 use super::consensus::types::Member;
-use super::nodes::facts::Facts;
-use super::peer::kinds;
+use super::nodes::report::NodeReport;
+use super::peer::rpc_kind;
 use crate::model::{Level, NodeId, Time};
 
-/// How long a peer may take to tell its facts.
-const VIEW_WITHIN: Duration = Duration::from_millis(300);
+/// Timeout for fetching a peer's status report.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A node as the cluster sees it.
+/// The status of one cluster member.
 #[derive(Clone, Debug)]
 pub struct NodeView {
-    /// The feature level that it knows.
+    /// The highest feature level that the node supports.
     pub level: Level,
     pub id: NodeId,
     pub http: String,
@@ -27,12 +27,12 @@ pub struct NodeView {
     /// `leader`, `follower` or `learner`.
     pub role: &'static str,
     pub alive: bool,
-    /// 0…1.
+    /// Executor utilisation, from 0 to 1.
     pub load: f64,
-    /// For how long what has waited longest at a target has been due.
+    /// How overdue the oldest attempt queued for a target is.
     pub queue_age_ms: u64,
-    /// It is to own nothing: it was drained, is about to stop, is stalled, or its clock is off.
-    pub resigns: bool,
+    /// The node declines shards: it is drained, stopping or stalled, or its clock is skewed.
+    pub draining: bool,
     pub last_applied: u64,
     pub checkpoint: u64,
     pub clock_skew_ms: i64,
@@ -40,45 +40,45 @@ pub struct NodeView {
     pub labels: BTreeMap<String, String>,
     pub handlers: HandlerNames,
     pub state_hashes: Vec<(u64, String)>,
-    pub scrub: Scrubbed,
-    /// Where its scrub is, in words; of this node only.
-    pub scrub_place: String,
+    pub scrub: ScrubStats,
+    /// The scrub's current position, as text. Empty for other nodes.
+    pub scrub_position: String,
 }
 
-/// The cluster as one node sees it.
+/// The status of the cluster, as seen by one node.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
-    /// What every member knows how to fold.
+    /// The cluster's feature level, which every member supports.
     pub level: Level,
     pub leader: Option<NodeId>,
     pub term: u64,
     pub nodes: Vec<NodeView>,
     pub shards_total: u16,
     pub shards_owned: BTreeMap<NodeId, u64>,
-    /// Every shard, by number.
+    /// All shards, ordered by number.
     pub shards: Vec<ShardView>,
 }
 
-/// A shard as this node's state knows it.
+/// The owner and progress of one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct ShardView {
     pub shard: u16,
     /// `None` before the first assignment.
     pub owner: Option<NodeId>,
     pub epoch: u64,
-    /// Tasks that are not final.
+    /// Number of unfinished tasks.
     pub open: u64,
-    /// Nothing submitted at or below this log index is open.
+    /// Every task submitted at or below this log index has finished.
     pub committed: u64,
 }
 
 impl Cluster {
-    /// Bytes free on this node's disk, and whether that is less than it should be.
+    /// Returns the free bytes on this node's disk, and whether space is below the watermark.
     pub fn disk(&self) -> (u64, bool) {
         self.0.disk.free()
     }
 
-    /// Why a node cannot keep up with the log, as it last reported.
+    /// Returns why `node` cannot keep up with the log, according to its last report.
     pub(crate) fn stall_of(&self, node: NodeId) -> Option<String> {
         Some(self.0.nodes.profile(node)?.stall?.to_string())
     }
@@ -88,28 +88,28 @@ impl Cluster {
         Some(self.0.nodes.profile(node)?.timing?.name())
     }
 
-    /// Members that were not heard of for so long that they are listed as dead.
+    /// Returns the number of members that are reported as dead.
     pub fn silent(&self) -> u64 {
-        let (replica, now) = (&self.0.replica, self.0.replica.here.now());
-        let silent = |id: &NodeId| {
-            let since = self.0.nodes.registry.silent_for(*id, now);
+        let (replica, now) = (&self.0.replica, self.0.replica.ctx.now());
+        let is_dead = |id: &NodeId| {
+            let since = self.0.nodes.registry.time_since_report(*id, now);
             *id != self.node() && since.is_none_or(|since| since >= self.0.node_timeout)
         };
-        replica.members().keys().filter(|id| silent(id)).count() as u64
+        replica.members().keys().filter(|id| is_dead(id)).count() as u64
     }
 
-    /// How far this node's clock is ahead of the others', µs.
+    /// Returns how far this node's clock is ahead of the cluster's median, in microseconds.
     pub fn skew_us(&self) -> i64 {
         self.0.nodes.skew_us()
     }
 
-    /// The time by the clocks of the cluster: this node's own may be wrong.
+    /// Returns the wall-clock time corrected for this node's clock skew.
     pub fn common_time(&self) -> Time {
         let skew_ms = self.skew_us() / 1_000;
         Time(
             self.0
                 .replica
-                .here
+                .ctx
                 .clock
                 .wall()
                 .0
@@ -117,43 +117,44 @@ impl Cluster {
         )
     }
 
-    /// How often a process was started on this node's directory.
+    /// Returns how many times a process has started on this data directory.
     pub fn starts(&self) -> u64 {
-        self.0.replica.here.boot
+        self.0.replica.ctx.boot
     }
 
-    /// Whether the scrub found damage, in this run or an earlier one, and no pass without any since.
+    /// Returns whether a scrub has found corruption, even before a restart, with no clean pass
+    /// since.
     pub fn is_damaged(&self) -> bool {
-        self.0.disk.is_damaged()
+        self.0.disk.is_corrupt()
     }
 
-    /// Bytes in free pages of this node's own files that new tasks can take; counted only while its disk
-    /// has little room.
+    /// Returns the bytes in free pages of this node's files that new tasks can reuse. Counted only
+    /// while disk space is low.
     pub fn disk_reusable(&self) -> u64 {
         self.0.disk.reusable()
     }
 
-    /// The whole cluster, asked freshly.
+    /// Queries every member and returns the current cluster status.
     pub async fn view(&self) -> ClusterView {
         let replica = &self.0.replica;
         let (leader, voters) = (self.leader(), replica.voters());
         let term = replica.term();
         let mut members = replica.members();
         if self.0.nodes.is_removed() {
-            // The last it has of the log may still hold itself.
+            // A removed node may never receive the membership entry that removes it.
             members.remove(&self.node());
         }
-        let facts = members
+        let requests = members
             .iter()
-            .map(|(id, member)| self.ask_facts(*id, member));
-        let facts = futures::future::join_all(facts).await;
-        let nodes = members.iter().zip(facts).map(|((id, member), facts)| {
+            .map(|(id, member)| self.fetch_report(*id, member));
+        let reports = futures::future::join_all(requests).await;
+        let nodes = members.iter().zip(reports).map(|((id, member), report)| {
             let role = match () {
                 () if leader == Some(*id) => "leader",
                 () if voters.contains(id) => "follower",
                 () => "learner",
             };
-            self.node_view(*id, member, role, facts)
+            self.node_view(*id, member, role, report)
         });
         let nodes = nodes.collect();
         let owners = self.0.nodes.current_owners().await;
@@ -174,7 +175,7 @@ impl Cluster {
                 .collect()
         });
         ClusterView {
-            level: replica.folded.levels.reached(),
+            level: replica.apply_ctx.levels.current(),
             leader,
             term,
             nodes,
@@ -184,12 +185,15 @@ impl Cluster {
         }
     }
 
-    async fn ask_facts(&self, id: NodeId, member: &Member) -> Option<Facts> {
+    async fn fetch_report(&self, id: NodeId, member: &Member) -> Option<NodeReport> {
         if id == self.node() {
-            return Some(self.0.nodes.facts(true));
+            return Some(self.0.nodes.report(true));
         }
         let (to, peers) = ((id, member.peer.as_str()), &self.0.replica.peers);
-        peers.ask(to, kinds::VIEW, &(), VIEW_WITHIN).await.ok()
+        peers
+            .request(to, rpc_kind::REPORT, &(), REPORT_TIMEOUT)
+            .await
+            .ok()
     }
 
     fn node_view(
@@ -197,14 +201,14 @@ impl Cluster {
         id: NodeId,
         member: &Member,
         role: &'static str,
-        fresh: Option<Facts>,
+        fresh: Option<NodeReport>,
     ) -> NodeView {
-        let (registry, now) = (&self.0.nodes.registry, self.0.replica.here.now());
+        let (registry, now) = (&self.0.nodes.registry, self.0.replica.ctx.now());
         let me = id == self.node();
-        let (heard, offset_us) = registry.facts(id).unwrap_or_default();
-        let silent = registry.silent_for(id, now);
-        let alive = me || fresh.is_some() || silent.is_some_and(|s| s < self.0.node_timeout);
-        let facts = fresh.unwrap_or(heard);
+        let (cached, offset_us) = registry.report(id).unwrap_or_default();
+        let last_heard = registry.time_since_report(id, now);
+        let alive = me || fresh.is_some() || last_heard.is_some_and(|s| s < self.0.node_timeout);
+        let report = fresh.unwrap_or(cached);
         let own_skew = self.skew_us();
         NodeView {
             id,
@@ -212,23 +216,23 @@ impl Cluster {
             peer: member.peer.clone(),
             role,
             alive,
-            load: f64::from(facts.load) / 1_000.0,
-            queue_age_ms: facts.queue_age_ms,
-            resigns: facts.resigns,
-            last_applied: facts.applied,
-            checkpoint: facts.checkpoint,
+            load: f64::from(report.load) / 1_000.0,
+            queue_age_ms: report.queue_age_ms,
+            draining: report.declines_shards,
+            last_applied: report.applied,
+            checkpoint: report.checkpoint,
             clock_skew_ms: (own_skew + if me { 0 } else { offset_us }) / 1_000,
-            version: facts.version,
-            level: facts.level,
-            labels: facts.labels,
-            handlers: facts.handlers,
-            scrub: facts.scrub,
-            scrub_place: if me {
-                self.0.disk.scrub_place()
+            version: report.version,
+            level: report.level,
+            labels: report.labels,
+            handlers: report.handlers,
+            scrub: report.scrub,
+            scrub_position: if me {
+                self.0.disk.scrub_position()
             } else {
                 String::new()
             },
-            state_hashes: facts
+            state_hashes: report
                 .hashes
                 .iter()
                 .map(|(at, hash)| (*at, hash.to_string()))
@@ -236,54 +240,55 @@ impl Cluster {
         }
     }
 
-    /// How long entries took from their proposal here to their fold.
+    /// Returns the histogram of the time from proposing an entry to applying it.
     pub fn commits(&self) -> Histogram {
-        self.0.proposer.commits()
+        self.0.proposer.commit_latency()
     }
 
-    /// How long entries that could be folded waited for the state: for readers, for the window
-    /// being loaded, for a checkpoint.
+    /// Returns the histogram of the time that committed entries waited to be applied, behind
+    /// readers, prefetching or a checkpoint.
     pub fn fold_waits(&self) -> Histogram {
-        self.0.replica.folded.waits.clone()
+        self.0.replica.apply_ctx.wait_latency.clone()
     }
 
-    /// How long the fold of an entry took, with reading what it names.
+    /// Returns the histogram of the time to apply an entry, including reading its records from
+    /// disk.
     pub fn folds(&self) -> Histogram {
-        self.0.replica.folded.folds.clone()
+        self.0.replica.apply_ctx.apply_latency.clone()
     }
 
-    /// The log index of the newest snapshot.
+    /// Returns the log index of the latest checkpoint.
     pub fn checkpoint(&self) -> u64 {
         self.0.replica.checkpoint()
     }
 
-    /// Since that snapshot was made, or since this node started.
+    /// Returns the time since the latest checkpoint, or since startup if there has been none.
     pub fn checkpoint_age(&self) -> Duration {
         self.0.replica.checkpoint_age()
     }
 
-    /// Begins a pass of the scrub at once and without pauses; one under way hurries to its end.
+    /// Starts an unthrottled scrub pass, or unthrottles the pass in progress.
     pub fn scrub_now(&self) {
         self.0.disk.scrub_now();
     }
 
-    /// What the scrub of this node has done.
-    pub fn scrubbed(&self) -> Scrubbed {
-        self.0.disk.scrubbed()
+    /// Returns this node's scrub statistics.
+    pub fn scrubbed(&self) -> ScrubStats {
+        self.0.disk.scrub_stats()
     }
 
-    /// Since its last pass ended, or since this node started.
+    /// Returns the time since the last scrub pass finished, or since startup.
     pub fn scrub_age(&self) -> Duration {
         self.0.disk.scrub_age()
     }
 
-    /// Bytes and rows of the log, and what its engine promises.
+    /// Returns the log's size and its engine's guarantees.
     pub fn log_status(&self) -> crate::log::LogStatus {
         self.0.replica.log.status()
     }
 
-    /// What a duty has done on this node since its process started.
-    pub fn tally(&self, duty: Duty) -> Tally {
-        self.0.replica.folded.tallies.of(duty)
+    /// Returns a maintenance job's statistics since this process started.
+    pub fn tally(&self, job: MaintenanceJob) -> JobStats {
+        self.0.replica.apply_ctx.jobs.get(job)
     }
 }

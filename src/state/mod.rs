@@ -1,73 +1,73 @@
-//! The state: a fold over the log.
+//! The replicated state machine, its store and its snapshots.
 //!
-//! [`State::prepare`] brings whatever an entry names into memory; it may read disks and may fail.
-//! [`State::apply`] is then total: no clock, no randomness, no setting, no I/O, no order of a
-//! hash map. The same log gives the same state, byte for byte, on every node; replaying it is how
-//! a node starts.
-//!
-//! ```text
-//! Batch ─► prepare (store ─► memory) ─► apply ─► Outcome per event, Changes for the rim
-//! ```
-//!
-//! Its parts are rooms. Each uses only those above it in this list, which `tests/floors.rs` keeps:
+//! The state machine is deterministic. [`State::prepare`] loads the records that a log entry needs;
+//! it may read the disk and may fail. [`State::apply`] then cannot fail, and uses no clock,
+//! randomness, settings, I/O or hash-map order. The same log therefore produces the same state,
+//! byte for byte, on every node. A node starts by replaying the log from its last checkpoint.
 //!
 //! ```text
-//! records/      a task with its hash, what is small, and the layers in which changes gather
-//! store/        what lies below the last checkpoint: a file of redb, or memory
-//! table/        every record wherever it lies, and what finds it: keys, instants, stages
-//! fold/         the events, a file for each family
-//! read/         what others ask: tasks, lists, histories, what happened around an instant
-//! checkpoints/  all of it to the store, and as bytes to other nodes
+//! Batch ─► prepare (store ─► memory) ─► apply ─► an Outcome per event, Changes for the executor
 //! ```
 //!
-//! Everything goes through `table::Table`, the one place where a record changes: it keeps the
-//! queues, the counts and the state hash in step with the records. Records live in generations
-//! (`records/layer.rs`): what changed since the last checkpoint is in memory, the rest in the store,
-//! which a background checkpoint brings up to date. `table/warm.rs` fetches what a fold will need.
+//! Each submodule uses only those listed above it, which `tests/layers.rs` checks:
+//!
+//! ```text
+//! records/      task records, the core state, and the layers that buffer changes
+//! store/        the state as of the last checkpoint, in redb or in memory
+//! table/        look-up across layers and store; indexes by key, time and stage
+//! apply/        event handlers, one file per family of events
+//! read/         queries: tasks, lists, histories, time windows
+//! checkpoints/  checkpoints, snapshots and backups
+//! ```
+//!
+//! Records change only through `table::Table`, which keeps the queues, the counts and the state
+//! hash consistent with them. Changes since the last checkpoint are in memory (`records/layer.rs`).
+//! Everything else is in the store, which a background checkpoint updates. `table/prefetch.rs`
+//! loads the records that an entry needs.
 
+mod apply;
 mod checkpoints;
-mod fold;
 mod read;
 mod records;
-mod shared;
+mod shared_state;
 mod store;
 mod table;
 
 #[cfg(test)]
-mod audit;
+mod format_tests;
 #[cfg(test)]
-mod format;
+mod invariants;
 #[cfg(test)]
-pub(crate) mod properties;
+pub(crate) mod proptests;
 #[cfg(test)]
 mod tests;
 
-pub use checkpoints::anew::{Overdue, Silenced};
-pub use checkpoints::backup::{Backup, Contents, Unpacked};
-pub use checkpoints::restore::Restoring;
-pub use checkpoints::snapshot::{Outgoing, SnapshotError};
-pub use checkpoints::{Checkpoint, Imaged};
-pub use fold::State;
-pub use fold::owners::{Open, Release};
-pub use fold::schedules::Agenda;
-pub use read::around::Around;
-pub use read::check::{Checked, Finding};
-pub use read::histories::{History, past_surplus, walk_histories};
-pub use read::load::Load;
-pub use read::timeline::{Place as Standpoint, Timeline, TimelyPage};
-pub use read::{Dispatch, Filter, Listing, Page};
-pub use records::hash::StateHash;
-pub use records::label::Label;
-pub use records::layer::{Cell, Layer, Place};
-pub use records::pace::{LATENESS_MS, MINUTES_KEPT, Minute, Pace};
-pub use records::past::{Past, PastSize};
-pub use records::progress::Committed;
-pub use records::record::Record;
-pub use records::{Class, Mark, Memo, Ownership};
-pub use shared::Shared;
+pub use apply::State;
+pub use apply::ownership::{OpenAttempt, ShardRelease};
+pub use apply::schedules::PlannerInput;
+pub use checkpoints::backup::{BackupEncoder, BackupHeader, BackupReader};
+pub use checkpoints::new_cluster::{HeldWork, Overdue};
+pub use checkpoints::restore::SnapshotRestorer;
+pub use checkpoints::snapshot::{SnapshotEncoder, SnapshotError};
+pub use checkpoints::{Checkpoint, CheckpointImage};
+pub use read::consistency_check::{CheckBatch, Inconsistency};
+pub use read::forecast::ForecastScan;
+pub use read::task_history::{TaskHistory, archive_cutoff, for_each_history};
+pub use read::time_window::TimeWindowScan;
+pub use read::timeline::{TimelinePage, TimelinePosition, TimelineScan};
+pub use read::{Dispatch, ListScan, TaskFilter, TaskListPage};
+pub use records::archive::{ArchiveSize, ArchivedTask};
+pub use records::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteStats};
+pub use records::label_index::LabelHash;
+pub use records::layer::{IndexEntry, Layer, TaskDelta};
+pub use records::shard_progress::CommittedPosition;
+pub use records::state_hash::StateHash;
+pub use records::task_record::Record;
+pub use records::{CompletionMark, Memo, Ownership, RetentionClass};
+pub use shared_state::SharedState;
 pub use store::{
-    Image, MemoryStore, RedbStore, Saved, Store, StoreFault, StoreScrub, Verified, Writer,
-    verify_store,
+    CheckpointMeta, CheckpointWriter, MemoryStore, RedbStore, Store, StoreFault, StoreImage,
+    StoreScrub, VerifyReport, verify_store,
 };
-pub use table::queues::{InQueue, Lane, Leased, Ready};
-pub use table::warm::Loaded;
+pub use table::prefetch::PrefetchProgress;
+pub use table::worker_queues::{QueueIndex, QueueLane, QueueLease, ReadyTask};

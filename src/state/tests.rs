@@ -1,75 +1,75 @@
-//! Every handler, case by case. Each case folds a few events and says what a user would see.
+//! Unit tests for the event handlers, and their shared fixture and event builders.
 //!
-//! [`Desk`] is one node's state with a clock that the case sets; after every fold it audits the
-//! whole state, so a case need only look at what it is about.
+//! [`Fixture`] holds one node's state and a manual clock. It checks all invariants after every
+//! entry, so a test asserts only the behaviour that it is about.
 
 mod apps;
-mod around;
-mod at_once;
+mod archive;
 mod attempts;
-mod bounds;
 mod calendars;
 mod cancel;
 mod change;
-mod check;
+mod clock_rewind;
 mod complete;
+mod consistency_check;
 mod groups;
-mod history;
 mod leases;
+mod limits_and_extremes;
 mod memos;
-mod owners;
-mod read;
+mod ownership;
+mod pending_runs;
+mod queries;
 mod replace;
 mod restore;
 mod retention;
 mod retry;
-mod rewind;
-mod run;
+mod run_now;
 pub(crate) mod schedules;
-mod sets;
+mod shard_sets;
 mod submit;
+mod sync_checkpoints;
+mod time_window;
 mod timeline;
 mod trigger;
-mod withdrawn;
 
 use std::sync::Arc;
 
 use super::{MemoryStore, State};
 use crate::model::*;
 
-/// The node that owns every shard unless a case says otherwise.
+/// The initial owner of every shard.
 pub(super) const OWNER: NodeId = 1;
 
-/// One state, its clock and its log index.
-pub(super) struct Desk {
+/// A state machine with a manual clock and a log index.
+pub(super) struct Fixture {
     pub(super) state: State,
     pub(super) now: u64,
     pub(super) index: u64,
-    /// The effects of the last fold.
+    /// The effects of the last applied entry.
     pub(super) changes: Vec<Change>,
 }
 
-impl Desk {
-    /// An empty state at instant 1,000, all shards with [`OWNER`].
-    pub(super) fn new() -> Desk {
+impl Fixture {
+    /// Creates an empty state at time 1,000 in which [`OWNER`] owns all shards.
+    pub(super) fn new() -> Fixture {
         let state = State::new(Box::new(MemoryStore::default()));
-        let mut desk = Desk {
+        let mut fx = Fixture {
             state,
             now: 1_000,
             index: 0,
             changes: Vec::new(),
         };
-        desk.fold(assign_all(OWNER, 1));
-        desk
+        fx.apply(assign_all(OWNER, 1));
+        fx
     }
 
     /// Sets the leader's clock.
-    pub(super) fn at(&mut self, now: u64) -> &mut Desk {
+    pub(super) fn at(&mut self, now: u64) -> &mut Fixture {
         self.now = now;
         self
     }
 
-    pub(super) fn fold_all(&mut self, events: Vec<Event>) -> Vec<Outcome> {
+    pub(super) fn apply_batch(&mut self, events: Vec<Event>) -> Vec<Outcome> {
         self.index += 1;
         let (stamp, now) = (Time(self.now), Time(self.now));
         let batch = Batch { stamp, now, events };
@@ -80,36 +80,33 @@ impl Desk {
         outcomes
     }
 
-    pub(super) fn fold(&mut self, event: impl Into<Event>) -> Outcome {
-        self.fold_all(vec![event.into()]).remove(0)
+    pub(super) fn apply(&mut self, event: impl Into<Event>) -> Outcome {
+        self.apply_batch(vec![event.into()]).remove(0)
     }
 
     pub(super) fn submit_at(&mut self, id: &str, due: u64) -> Task {
-        shown(self.fold(submit(id, When::At(Time(due)), &spec())))
+        expect_task(self.apply(submit(id, When::At(Time(due)), &spec())))
     }
 
-    /// Submits with a policy: `attempts` tries, one second apart, no jitter.
-    pub(super) fn submit_with_tries(&mut self, id: &str, due: u64, attempts: u32) -> Task {
+    /// Submits a task with `attempts` attempts, one second apart and without jitter.
+    pub(super) fn submit_with_attempts(&mut self, id: &str, due: u64, attempts: u32) -> Task {
         let spec = with_retry(Retry {
             attempts: Some(attempts),
             backoff: Some(Backoff::Fixed(Span(1_000))),
             jitter_milli: Some(0),
             max_age: None,
         });
-        shown(self.fold(submit(id, When::At(Time(due)), &spec)))
+        expect_task(self.apply(submit(id, When::At(Time(due)), &spec)))
     }
 
-    /// Moves the hand and the clock to an instant.
+    /// Advances the clock to `until` and triggers the tasks that are due by then.
     pub(super) fn trigger(&mut self, until: u64) -> Outcome {
         self.now = self.now.max(until);
-        self.fold(trigger(until, 100))
+        self.apply(trigger(until, 100))
     }
 
     pub(super) fn task(&self, id: &str) -> Task {
-        self.state
-            .task(&key(id))
-            .unwrap()
-            .expect("the task is known")
+        self.state.task(&key(id)).unwrap().expect("the task exists")
     }
 
     pub(super) fn stage(&self, id: &str) -> Stage {
@@ -122,32 +119,33 @@ impl Desk {
 
     pub(super) fn rows(&self, id: &str) -> Vec<Row> {
         self.state
-            .rows(&key(id))
+            .task_with_history(&key(id))
             .unwrap()
-            .expect("the task is known")
+            .expect("the task exists")
             .1
     }
 
-    pub(super) fn kinds(&self, id: &str) -> Vec<&'static str> {
+    pub(super) fn row_kinds(&self, id: &str) -> Vec<&'static str> {
         self.rows(id).iter().map(|row| row.kind.name()).collect()
     }
 
-    /// Brings a task with three tries into a stage by the usual way; a new desk's is due at 2,000.
-    pub(super) fn bring(&mut self, id: &str, stage: Stage) -> Task {
+    /// Submits a task with three attempts and drives it to `stage`. In a new fixture the task is
+    /// due at 2,000.
+    pub(super) fn create_in_stage(&mut self, id: &str, stage: Stage) -> Task {
         let waits = matches!(stage, Stage::Scheduled | Stage::Cancelled);
         let due = if waits { self.now + 1_000 } else { 2_000 };
-        self.submit_with_tries(id, due, 3);
+        self.submit_with_attempts(id, due, 3);
         if !waits {
             self.trigger(2_000);
         }
         match stage {
             Stage::Scheduled | Stage::Triggered => {}
-            Stage::Running => drop(self.fold(started(&self.task(id)))),
-            Stage::Accepted => drop(self.fold(accepted(&self.task(id)))),
-            Stage::Retrying => drop(self.fold(failed(&self.task(id)))),
-            Stage::Done => drop(self.fold(done(&self.task(id)))),
-            Stage::Dead => drop(self.fold(failed_for(&self.task(id), Verdict::Final))),
-            Stage::Cancelled => drop(self.fold(cancel(id))),
+            Stage::Running => drop(self.apply(started(&self.task(id)))),
+            Stage::Accepted => drop(self.apply(accepted(&self.task(id)))),
+            Stage::Retrying => drop(self.apply(failed(&self.task(id)))),
+            Stage::Done => drop(self.apply(done(&self.task(id)))),
+            Stage::Dead => drop(self.apply(failed_with(&self.task(id), Verdict::Final))),
+            Stage::Cancelled => drop(self.apply(cancel(id))),
         }
         let task = self.task(id);
         assert_eq!(task.stage, stage);
@@ -274,7 +272,7 @@ pub(super) fn started(task: &Task) -> Started {
     }
 }
 
-/// An answer that came at once.
+/// Builds the result of an attempt that got an immediate response.
 pub(super) fn end(task: &Task, status: u16) -> AttemptEnd {
     AttemptEnd {
         started: task.at,
@@ -302,7 +300,7 @@ pub(super) fn done(task: &Task) -> Done {
     }
 }
 
-pub(super) fn failed_for(task: &Task, verdict: Verdict) -> Failed {
+pub(super) fn failed_with(task: &Task, verdict: Verdict) -> Failed {
     let error: Option<Arc<str>> = Some("HTTP 500".into());
     Failed {
         seq: task.seq,
@@ -318,7 +316,7 @@ pub(super) fn failed_for(task: &Task, verdict: Verdict) -> Failed {
 
 pub(super) fn failed(task: &Task) -> Failed {
     let not_before = Span::ZERO;
-    failed_for(task, Verdict::Retry { not_before })
+    failed_with(task, Verdict::Retry { not_before })
 }
 
 pub(super) fn assign_all(node: NodeId, boot: Boot) -> Assign {
@@ -346,9 +344,9 @@ pub(super) fn counted(count: u32, more: bool) -> Outcome {
     Outcome::Counted { count, more }
 }
 
-/// The task in an answer.
+/// Returns the task in `outcome`, or panics.
 #[track_caller]
-pub(super) fn shown(outcome: Outcome) -> Task {
+pub(super) fn expect_task(outcome: Outcome) -> Task {
     match outcome {
         Outcome::Task { task, .. } => *task,
         other => panic!("not a task: {other:?}"),
@@ -356,11 +354,10 @@ pub(super) fn shown(outcome: Outcome) -> Task {
 }
 
 #[track_caller]
-pub(super) fn assert_stage_refused(outcome: Outcome, stage: Stage) {
+pub(super) fn assert_wrong_stage(outcome: Outcome, stage: Stage) {
     assert_eq!(outcome, Outcome::Refused(Refusal::Stage { stage }));
 }
 
-/// Pauses an application.
 pub(super) fn pause(app: &str) -> PauseApp {
     PauseApp {
         app: app.into(),
@@ -369,7 +366,6 @@ pub(super) fn pause(app: &str) -> PauseApp {
     }
 }
 
-/// Resumes it.
 pub(super) fn resume(app: &str) -> ResumeApp {
     ResumeApp {
         app: app.into(),

@@ -1,75 +1,78 @@
-//! The levels of the wheel: where what is due after `edge` waits, unordered, in its slot.
+//! The levels of the timing wheel, which hold entries due after the tick `edge` in unsorted
+//! buckets.
 //!
-//! An entry's level is the highest digit (base [`SLOTS`]) in which its due tick differs from
-//! `edge`, and its slot is its own digit there (Varghese and Lauck, "Hashed and Hierarchical
-//! Timing Wheels", SOSP 1987, scheme 7). Since all entries lie after `edge`, everything on a lower
-//! level is earlier than anything on a higher one, and on one level a lower slot is the earlier: the
-//! first set bit of the first level in use *is* the earliest slot.
+//! An entry's level is the highest digit (base [`BUCKETS_PER_LEVEL`]) in which its due tick differs
+//! from `edge`, and its bucket is its own digit at that level (Varghese and Lauck, "Hashed and
+//! Hierarchical Timing Wheels", SOSP 1987, scheme 7). All entries are after `edge`, so lower levels
+//! are earlier than higher ones, and within a level lower buckets are earlier. The first set bit of
+//! the first occupied level therefore identifies the earliest bucket.
 //!
-//! `edge` may move to any tick before which nothing waits without touching an entry. So a slot is
-//! cascaded only when something in it falls due, and then straight relative to that entry's tick:
-//! a lone entry, however far, is moved once, not once a level.
+//! `edge` can advance to any tick before the earliest entry without moving entries. A bucket is
+//! therefore only cascaded when one of its entries is due, and then directly relative to that
+//! entry's tick. A lone entry is moved once, however far away it is, instead of once per level.
 use super::Slot;
-use super::front::SORT_MAX;
-use super::pile::{Pile, Spare};
+use super::bucket::{ChunkPool, WheelBucket};
+use super::due_queue::SORT_MAX;
 
-/// 64 slots a level, so that one word tells which are in use. 256 were measured too: equal within a
-/// tenth on average, at twice the memory of an idle wheel.
-const BITS: u32 = 6;
-const SLOTS: usize = 1 << BITS;
-const LEVELS: usize = u64::BITS.div_ceil(BITS) as usize;
+/// Bits per level. With 64 buckets per level, one word holds the occupancy bitmap. 256 buckets
+/// measured within 10% on average, but doubled the memory of an idle wheel.
+const BITS_PER_LEVEL: u32 = 6;
+const BUCKETS_PER_LEVEL: usize = 1 << BITS_PER_LEVEL;
+const LEVELS: usize = u64::BITS.div_ceil(BITS_PER_LEVEL) as usize;
 
-/// A slot that is due as a whole is handed over in one piece up to this size, and sorted there;
-/// a larger one is cascaded first, so that no single step sorts millions.
-const WHOLE_MAX: usize = SORT_MAX / 2;
+/// Maximum size of a fully due bucket that is passed on and sorted in one piece. Larger ones are
+/// cascaded first, so that no single step sorts millions of entries.
+const MAX_UNCASCADED_LEN: usize = SORT_MAX / 2;
 
 #[derive(Clone, Copy)]
-struct Place {
+struct BucketId {
     level: usize,
     digit: usize,
 }
 
-impl Place {
-    fn of(due: u64, edge: u64) -> Place {
-        let level = (63 - (due ^ edge).leading_zeros()) / BITS;
-        let digit = (due >> (level * BITS)) as usize & (SLOTS - 1);
-        Place {
+impl BucketId {
+    fn for_tick(due: u64, edge: u64) -> BucketId {
+        let level = (63 - (due ^ edge).leading_zeros()) / BITS_PER_LEVEL;
+        let digit = (due >> (level * BITS_PER_LEVEL)) as usize & (BUCKETS_PER_LEVEL - 1);
+        BucketId {
             level: level as usize,
             digit,
         }
     }
 
     fn index(self) -> usize {
-        self.level * SLOTS + self.digit
+        self.level * BUCKETS_PER_LEVEL + self.digit
     }
 
-    /// The first and the last tick of this slot, as seen from `edge`.
-    fn span(self, edge: u64) -> (u64, u64) {
-        let shift = self.level as u32 * BITS;
-        let above = edge.checked_shr(shift + BITS).unwrap_or(0);
-        let first = above.checked_shl(shift + BITS).unwrap_or(0) | (self.digit as u64) << shift;
+    /// Returns the first and last tick that this bucket covers, relative to `edge`.
+    fn tick_range(self, edge: u64) -> (u64, u64) {
+        let shift = self.level as u32 * BITS_PER_LEVEL;
+        let above = edge.checked_shr(shift + BITS_PER_LEVEL).unwrap_or(0);
+        let first =
+            above.checked_shl(shift + BITS_PER_LEVEL).unwrap_or(0) | (self.digit as u64) << shift;
         (first, first | ((1 << shift) - 1))
     }
 }
 
-/// See the module. Everything in here is due after `edge`.
+/// The wheel's buckets for all entries that are due after `edge`.
 pub(super) struct Levels {
     edge: u64,
-    in_use: u16,
+    occupied_levels: u16,
     occupied: [u64; LEVELS],
-    /// None until something is put in: an empty wheel takes no memory, and is made in no time.
-    piles: Box<[Pile]>,
-    spare: Spare,
+    /// Allocated on the first insert, so that an empty wheel is cheap to create and uses almost no
+    /// memory.
+    buckets: Box<[WheelBucket]>,
+    pool: ChunkPool,
 }
 
 impl Levels {
     pub fn new(edge: u64) -> Levels {
         Levels {
             edge,
-            in_use: 0,
+            occupied_levels: 0,
             occupied: [0; LEVELS],
-            piles: Box::default(),
-            spare: Spare::default(),
+            buckets: Box::default(),
+            pool: ChunkPool::default(),
         }
     }
 
@@ -77,120 +80,125 @@ impl Levels {
         self.edge
     }
 
-    /// Puts an entry due after the edge into its slot.
+    /// Inserts an entry, which must be due after the edge.
     pub fn insert(&mut self, slot: Slot) {
-        debug_assert!(slot.due > self.edge, "what is due by the edge has no slot");
-        if self.piles.is_empty() {
-            self.piles = (0..LEVELS * SLOTS).map(|_| Pile::new()).collect();
+        debug_assert!(
+            slot.due > self.edge,
+            "only entries due after the edge belong in a bucket"
+        );
+        if self.buckets.is_empty() {
+            self.buckets = (0..LEVELS * BUCKETS_PER_LEVEL)
+                .map(|_| WheelBucket::new())
+                .collect();
         }
-        let place = Place::of(slot.due, self.edge);
-        self.mark(place);
-        self.piles[place.index()].push(slot, &mut self.spare);
+        let id = BucketId::for_tick(slot.due, self.edge);
+        self.set_occupied(id);
+        self.buckets[id.index()].push(slot, &mut self.pool);
     }
 
-    /// The earliest due tick of all.
-    pub fn least(&self) -> Option<u64> {
-        self.earliest()
-            .map(|place| self.piles[place.index()].least())
+    /// Returns the earliest due tick.
+    pub fn min_due(&self) -> Option<u64> {
+        self.earliest().map(|id| self.buckets[id.index()].min_due())
     }
 
-    /// Moves the edge towards `until`, as far as the next entries due by then. Those come out in
-    /// `ripe`, unordered among themselves but before everything that stays. False when nothing is
-    /// left that is due by `until`.
-    pub fn advance(&mut self, until: u64, ripe: &mut Pile) -> bool {
-        debug_assert!(ripe.is_empty());
-        let Some(place) = self.earliest() else {
+    /// Advances the edge towards `until`, as far as the next due entries, and moves them into
+    /// `newly_due`. They are unsorted, but earlier than all remaining entries. Returns false if
+    /// nothing is due by `until`.
+    pub fn advance(&mut self, until: u64, newly_due: &mut WheelBucket) -> bool {
+        debug_assert!(newly_due.is_empty());
+        let Some(id) = self.earliest() else {
             self.edge = self.edge.max(until);
             return false;
         };
-        let (first, last) = place.span(self.edge);
-        let pile = &mut self.piles[place.index()];
-        if pile.least() > until {
+        let (first, last) = id.tick_range(self.edge);
+        let bucket = &mut self.buckets[id.index()];
+        if bucket.min_due() > until {
             self.edge = self.edge.max(until.min(first - 1));
             return false;
         }
-        let whole = place.level == 0 || (last <= until && pile.len() <= WHOLE_MAX);
-        self.edge = if whole { last } else { pile.least() };
-        let mut pile = std::mem::replace(pile, Pile::new());
-        self.clear(place);
-        if whole {
-            // The slot inherits the emptied pile's memory.
-            self.piles[place.index()] = std::mem::replace(ripe, pile);
+        let take_whole = id.level == 0 || (last <= until && bucket.len() <= MAX_UNCASCADED_LEN);
+        self.edge = if take_whole { last } else { bucket.min_due() };
+        let mut bucket = std::mem::replace(bucket, WheelBucket::new());
+        self.clear_occupied(id);
+        if take_whole {
+            // Swap, so that the emptied bucket's allocation is reused.
+            self.buckets[id.index()] = std::mem::replace(newly_due, bucket);
             return true;
         }
-        self.cascade(&mut pile, ripe);
-        self.piles[place.index()] = pile;
+        self.cascade(&mut bucket, newly_due);
+        self.buckets[id.index()] = bucket;
         true
     }
 
-    /// Spreads a pile over the levels below its own; what is due at the edge is ripe.
-    fn cascade(&mut self, pile: &mut Pile, ripe: &mut Pile) {
-        let mut spare = std::mem::take(&mut self.spare);
-        pile.drain(&mut spare, |chunk, spare| {
+    /// Redistributes a bucket's entries to lower levels. Entries due at the edge go into
+    /// `newly_due`.
+    fn cascade(&mut self, bucket: &mut WheelBucket, newly_due: &mut WheelBucket) {
+        let mut pool = std::mem::take(&mut self.pool);
+        bucket.drain(&mut pool, |chunk, pool| {
             for &slot in chunk {
                 if slot.due == self.edge {
-                    ripe.push(slot, spare);
+                    newly_due.push(slot, pool);
                 } else {
-                    let place = Place::of(slot.due, self.edge);
-                    self.mark(place);
-                    self.piles[place.index()].push(slot, spare);
+                    let id = BucketId::for_tick(slot.due, self.edge);
+                    self.set_occupied(id);
+                    self.buckets[id.index()].push(slot, pool);
                 }
             }
         });
-        self.spare = spare;
+        self.pool = pool;
     }
 
-    /// Drops the entries for which `keep` says no. Returns how many are left.
+    /// Removes the entries for which `keep` returns false. Returns the number of remaining entries.
     pub fn sweep(&mut self, keep: &mut impl FnMut(Slot) -> bool) -> usize {
-        let mut left = 0;
-        for index in 0..self.piles.len() {
-            let pile = &mut self.piles[index];
-            if pile.is_empty() {
+        let mut remaining = 0;
+        for index in 0..self.buckets.len() {
+            let bucket = &mut self.buckets[index];
+            if bucket.is_empty() {
                 continue;
             }
-            left += pile.sweep(&mut self.spare, keep);
-            if pile.is_empty() {
-                self.clear(Place {
-                    level: index / SLOTS,
-                    digit: index % SLOTS,
+            remaining += bucket.sweep(&mut self.pool, keep);
+            if bucket.is_empty() {
+                self.clear_occupied(BucketId {
+                    level: index / BUCKETS_PER_LEVEL,
+                    digit: index % BUCKETS_PER_LEVEL,
                 });
             }
         }
-        left
+        remaining
     }
 
-    /// Where emptied chunks go.
-    pub fn spare(&mut self) -> &mut Spare {
-        &mut self.spare
+    /// Returns the pool of reusable chunks.
+    pub fn chunk_pool(&mut self) -> &mut ChunkPool {
+        &mut self.pool
     }
 
     pub fn memory(&self) -> usize {
-        let piles: usize = self
-            .piles
+        let bucket_bytes: usize = self
+            .buckets
             .iter()
-            .map(|pile| size_of::<Pile>() + pile.memory())
+            .map(|bucket| size_of::<WheelBucket>() + bucket.memory())
             .sum();
-        piles + self.spare.memory()
+        bucket_bytes + self.pool.memory()
     }
 
-    fn earliest(&self) -> Option<Place> {
-        if self.in_use == 0 {
+    fn earliest(&self) -> Option<BucketId> {
+        if self.occupied_levels == 0 {
             return None;
         }
-        let level = self.in_use.trailing_zeros() as usize;
+        let level = self.occupied_levels.trailing_zeros() as usize;
         let digit = self.occupied[level].trailing_zeros() as usize;
-        Some(Place { level, digit })
+        Some(BucketId { level, digit })
     }
 
-    fn mark(&mut self, place: Place) {
-        self.occupied[place.level] |= 1 << place.digit;
-        self.in_use |= 1 << place.level;
+    fn set_occupied(&mut self, id: BucketId) {
+        self.occupied[id.level] |= 1 << id.digit;
+        self.occupied_levels |= 1 << id.level;
     }
 
-    fn clear(&mut self, place: Place) {
-        self.occupied[place.level] &= !(1 << place.digit);
-        if self.occupied[place.level] == 0 {
-            self.in_use &= !(1 << place.level);
+    fn clear_occupied(&mut self, id: BucketId) {
+        self.occupied[id.level] &= !(1 << id.digit);
+        if self.occupied[id.level] == 0 {
+            self.occupied_levels &= !(1 << id.level);
         }
     }
 }

@@ -1,152 +1,162 @@
-//! The hierarchical timing wheel: what is due next, among millions, in ticks.
+//! A hierarchical timing wheel that finds the next due entries among millions.
 //!
-//! It knows neither tasks nor clocks: a [`Slot`] is a due tick (one millisecond) and an opaque key,
-//! and the hand moves when [`Wheel::expire`] says so. Every replica folds the same triggers, so what
-//! comes out must not depend on how entries are laid out inside: the order of [`Wheel::expire`] is
-//! (due, key), a function of the *set* of entries and of nothing else.
+//! The wheel knows nothing about tasks or clocks. A [`Slot`] is a due tick (one millisecond) and an
+//! opaque key, and the current tick (the *hand*) only advances in [`Wheel::expire`]. Every replica
+//! applies the same triggers, so the output must be deterministic: [`Wheel::expire`] returns
+//! entries in (due, key) order, which depends only on the *set* of entries and not on the internal
+//! layout.
 //!
-//! * `levels`: what is due later, in slots that get coarser with distance. An insert is a shift, a
-//!   bit and a push; nothing is sorted before it is due.
-//! * `pile`: the chunked memory of one slot.
-//! * `front`: what is due already but was not handed out yet, in sorted runs.
+//! * `levels` holds future entries in buckets that get coarser with distance. An insert is a shift,
+//!   a bit operation and a push; nothing is sorted before it is due.
+//! * `bucket` is the chunked storage of one bucket.
+//! * `due_queue` holds entries that are due but have not been returned yet, in sorted runs.
 //!
-//! Cancelling is lazy: the wheel cannot find an entry again. The caller counts the dead with
-//! [`Wheel::cancelled`], drops them as they come out, and sweeps when [`Wheel::wants_sweep`] says
-//! that they are the majority. Note that dead entries count towards `max`, and that they may stop
-//! the hand: a caller whose replicas sweep at different moments must go on calling until it has
-//! `max` *living* entries, and must not let the value of [`Wheel::hand`] enter its own state.
+//! Cancellation is lazy, because the wheel cannot look up an entry. The caller reports cancelled
+//! entries with [`Wheel::cancelled`], drops them when they expire, and sweeps when
+//! [`Wheel::wants_sweep`] says that they are the majority. Cancelled entries count towards `max`
+//! and can hold back the hand. If replicas sweep at different times, the caller must therefore keep
+//! calling until it has `max` *live* entries, and must not let [`Wheel::hand`] affect its own
+//! state.
 //!
-//! # Figures
+//! # Performance
 //!
-//! From `benches/wheel.rs` on a shared machine with two cores; per entry, in disorder, over a year:
+//! Measured with `benches/wheel.rs` on a shared two-core machine. Times are per entry, for entries
+//! in random order over one year:
 //!
-//! | entries | insert | expire in pieces of 8,192 | expire tick by tick |
+//! | entries | insert | expire in batches of 8,192 | expire tick by tick |
 //! |---|---|---|---|
 //! | 10^4 | 9 ns | 11 ns | 46 ns |
 //! | 10^6 | 9 ns | 24 ns | 50 ns |
 //! | 10^7 | 12 ns | 27 ns | 55 ns |
 //!
-//! An entry takes 16.2 bytes. A million at one tick are drained in 2.9 ms, and the first piece
-//! waits 2 ms, when they came in the order of their keys; else 29 ms, and 7 ms for the first piece.
-//! The longest single call is a cascade, when all that waits lies in one coarse slot: 4.5 ms with a
-//! million entries, 41 ms with ten; a caller with a bound on pauses bounds what it keeps in here.
-mod front;
+//! An entry takes 16.2 bytes. A million entries at one tick drain in 2.9 ms, with the first batch
+//! after 2 ms, if they were inserted in key order; otherwise in 29 ms, with the first batch after 7
+//! ms. The longest single call is a cascade with all entries in one coarse bucket: 4.5 ms for a
+//! million entries and 41 ms for ten million. To bound pauses, bound the number of entries in the
+//! wheel.
+mod bucket;
+mod due_queue;
 mod levels;
-mod pile;
 
 #[cfg(test)]
-mod model_test;
+mod model_tests;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
-use front::Front;
+use bucket::WheelBucket;
+use due_queue::DueQueue;
 use levels::Levels;
-use pile::Pile;
 
-/// Below so many dead entries a sweep is not worth its walk over the wheel: they hold 64 KiB.
+/// Minimum number of cancelled entries for a sweep to be worthwhile. They occupy 64 KiB.
 const SWEEP_MIN: usize = 4096;
 
-/// An entry: when it is due, and the caller's name for it. Ordered by `(due, key)`.
+/// A wheel entry: its due tick and the caller's key. Ordered by `(due, key)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot {
     pub due: u64,
     pub key: u64,
 }
 
-/// See the module.
+/// A hierarchical timing wheel. See the module documentation.
 pub struct Wheel {
     hand: u64,
     len: usize,
-    dead: usize,
+    cancelled_count: usize,
     levels: Levels,
-    front: Front,
-    /// What a step of the levels brought; empty between calls, kept for its memory.
-    ripe: Pile,
+    due_queue: DueQueue,
+    /// Scratch space for the entries that became due in one step. Empty between calls, and kept to
+    /// reuse its allocation.
+    newly_due: WheelBucket,
 }
 
 impl Wheel {
-    /// An empty wheel whose hand stands at `hand`.
+    /// Creates an empty wheel whose current tick is `hand`.
     pub fn new(hand: u64) -> Wheel {
         Wheel {
             hand,
             len: 0,
-            dead: 0,
+            cancelled_count: 0,
             levels: Levels::new(hand),
-            front: Front::new(),
-            ripe: Pile::new(),
+            due_queue: DueQueue::new(),
+            newly_due: WheelBucket::new(),
         }
     }
 
-    /// The tick up to which everything was handed out, except what was inserted overdue since. It
-    /// never goes back.
+    /// Returns the current tick. All entries due by then have been returned, except overdue ones
+    /// inserted since. It never decreases.
     pub fn hand(&self) -> u64 {
         self.hand
     }
 
-    /// Adds an entry, due at any tick. One that is overdue comes out of the very next
-    /// [`Wheel::expire`]. Equal entries are kept apart: what goes in twice comes out twice.
+    /// Inserts an entry. An overdue entry is returned by the next call to [`Wheel::expire`].
+    /// Duplicates are not merged.
     pub fn insert(&mut self, due: u64, key: u64) {
         let slot = Slot { due, key };
         self.len += 1;
         if due > self.levels.edge() {
             self.levels.insert(slot);
         } else {
-            self.front.insert(slot);
+            self.due_queue.insert(slot);
         }
     }
 
-    /// Notes that `n` of the entries are dead. They still come out when due, for the caller to drop.
+    /// Records that `n` entries were cancelled. They still expire normally, and the caller must
+    /// drop them.
     pub fn cancelled(&mut self, n: usize) {
-        self.dead = self.dead.saturating_add(n).min(self.len);
+        self.cancelled_count = self.cancelled_count.saturating_add(n).min(self.len);
     }
 
-    /// True when more than half of the entries are dead, as far as the wheel was told, and enough
-    /// of them to be worth a walk. Dead entries that came out still count until the next sweep, so a
-    /// sweep may come sooner than it must; its cost stays a constant per cancelled entry.
+    /// Returns whether more than half of the entries were reported as cancelled, and enough to
+    /// justify a sweep. Cancelled entries that have expired still count until the next sweep, so a
+    /// sweep may come early. Its amortised cost per cancelled entry is constant.
     pub fn wants_sweep(&self) -> bool {
-        self.dead > SWEEP_MIN && self.dead > self.len / 2
+        self.cancelled_count > SWEEP_MIN && self.cancelled_count > self.len / 2
     }
 
-    /// Drops every entry for which `keep` returns false, in no particular order.
+    /// Removes every entry for which `keep` returns false. Entries are visited in no particular
+    /// order.
     pub fn sweep(&mut self, mut keep: impl FnMut(Slot) -> bool) {
-        self.len = self.levels.sweep(&mut keep) + self.front.sweep(&mut keep);
-        self.dead = 0;
+        self.len = self.levels.sweep(&mut keep) + self.due_queue.sweep(&mut keep);
+        self.cancelled_count = 0;
     }
 
-    /// The earliest due tick among the entries, exactly; it is before the hand when that entry came
-    /// overdue. Costs a few instructions, whatever the number of entries.
+    /// Returns the exact earliest due tick, which is before the hand if that entry was inserted
+    /// overdue. Cheap regardless of the number of entries.
     pub fn next_due(&self) -> Option<u64> {
-        // The front holds what is due by the edge, the levels what is due after it.
-        self.front.least().or_else(|| self.levels.least())
+        // The due queue holds entries due by the edge, and the levels hold later ones.
+        self.due_queue.min_due().or_else(|| self.levels.min_due())
     }
 
-    /// Moves the hand towards `until` and appends to `out`, in `(due, key)` order, at most `max`
-    /// entries due by then. Returns whether more are due: then the hand stands just before the next
-    /// of them, and the caller calls again with the same `until`. An `until` before the hand is
-    /// taken as the hand.
+    /// Advances the hand towards `until`, and appends up to `max` entries that are due by then to
+    /// `out`, in `(due, key)` order.
+    ///
+    /// Returns whether more entries are due. If so, the hand stops just before the next one, and
+    /// the caller should call again with the same `until`. An `until` before the hand is treated as
+    /// the hand.
     pub fn expire(&mut self, until: u64, max: usize, out: &mut Vec<Slot>) -> bool {
         let until = until.max(self.hand);
         let before = out.len();
-        self.front.settle();
+        self.due_queue.sort_overdue();
         loop {
-            let room = max - (out.len() - before);
-            self.front.hand_out(until, room, out, self.levels.spare());
-            let room = max - (out.len() - before);
-            if room == 0 || !self.levels.advance(until, &mut self.ripe) {
+            let remaining = max - (out.len() - before);
+            self.due_queue
+                .pop_due(until, remaining, out, self.levels.chunk_pool());
+            let remaining = max - (out.len() - before);
+            if remaining == 0 || !self.levels.advance(until, &mut self.newly_due) {
                 break;
             }
-            self.hand_out_ripe(room, out);
+            self.emit_newly_due(remaining, out);
         }
         self.len -= out.len() - before;
-        self.dead = self.dead.min(self.len);
+        self.cancelled_count = self.cancelled_count.min(self.len);
         let next = self.next_due().filter(|&due| due <= until);
         self.hand = next.map_or(until, |due| self.hand.max(due.saturating_sub(1)));
         next.is_some()
     }
 
-    /// Entries held, the dead ones among them.
+    /// Returns the number of entries, including cancelled ones.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -155,20 +165,25 @@ impl Wheel {
         self.len == 0
     }
 
-    /// Bytes held, by the capacities of the vectors; what the allocator adds is not known here.
+    /// Returns the memory use in bytes, based on vector capacities. Excludes allocator overhead.
     pub fn memory(&self) -> usize {
-        size_of::<Wheel>() + self.levels.memory() + self.front.memory() + self.ripe.memory()
+        size_of::<Wheel>()
+            + self.levels.memory()
+            + self.due_queue.memory()
+            + self.newly_due.memory()
     }
 
-    /// What just ripened precedes all that stays and follows all that went, and the front holds
-    /// nothing due: so it may go straight into `out` if it fits.
-    fn hand_out_ripe(&mut self, room: usize, out: &mut Vec<Slot>) {
-        if self.ripe.len() > room {
-            return self.front.take_herd(&mut self.ripe);
+    /// Emits the entries that just became due. They sort after everything already returned and
+    /// before everything that remains, and the due queue has nothing due, so they go straight into
+    /// `out` if they fit.
+    fn emit_newly_due(&mut self, remaining: usize, out: &mut Vec<Slot>) {
+        if self.newly_due.len() > remaining {
+            return self.due_queue.push_burst(&mut self.newly_due);
         }
         let from = out.len();
-        self.ripe
-            .drain(self.levels.spare(), |chunk, _| out.extend_from_slice(chunk));
+        self.newly_due.drain(self.levels.chunk_pool(), |chunk, _| {
+            out.extend_from_slice(chunk)
+        });
         out[from..].sort_unstable();
     }
 }
@@ -176,8 +191,14 @@ impl Wheel {
 impl fmt::Debug for Wheel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Wheel {
-            hand, len, dead, ..
+            hand,
+            len,
+            cancelled_count,
+            ..
         } = self;
-        write!(f, "Wheel {{ hand: {hand}, len: {len}, dead: {dead} }}")
+        write!(
+            f,
+            "Wheel {{ hand: {hand}, len: {len}, dead: {cancelled_count} }}"
+        )
     }
 }

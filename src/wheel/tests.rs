@@ -1,56 +1,56 @@
-//! The edges, one by one. The rest is found by `model_test`.
+//! Edge-case tests of the timing wheel. `model_tests` covers the general behaviour.
 use super::{SWEEP_MIN, Slot, Wheel};
 
-fn all(wheel: &mut Wheel, until: u64) -> Vec<(u64, u64)> {
+fn expire_all(wheel: &mut Wheel, until: u64) -> Vec<(u64, u64)> {
     let mut out = Vec::new();
     assert!(!wheel.expire(until, usize::MAX, &mut out));
     out.iter().map(|slot| (slot.due, slot.key)).collect()
 }
 
 #[test]
-fn an_empty_wheel_moves_its_hand() {
+fn empty_wheel_advances() {
     let mut wheel = Wheel::new(0);
     assert_eq!(wheel.next_due(), None);
-    assert_eq!(all(&mut wheel, 1_000), []);
+    assert_eq!(expire_all(&mut wheel, 1_000), []);
     assert_eq!(wheel.hand(), 1_000);
-    assert_eq!(all(&mut wheel, 10), []);
+    assert_eq!(expire_all(&mut wheel, 10), []);
     assert_eq!(wheel.hand(), 1_000, "the hand never goes back");
 }
 
 #[test]
-fn the_ends_of_time() {
+fn handles_extreme_ticks() {
     let mut wheel = Wheel::new(0);
     for due in [u64::MAX, 0, 1, u64::MAX - 1, 1 << 63, (1 << 63) - 1] {
         wheel.insert(due, 7);
     }
     assert_eq!(wheel.next_due(), Some(0));
-    assert_eq!(all(&mut wheel, 0), [(0, 7)], "overdue at hand 0");
+    assert_eq!(expire_all(&mut wheel, 0), [(0, 7)], "overdue at hand 0");
     assert_eq!(wheel.next_due(), Some(1));
     assert_eq!(
-        all(&mut wheel, 1 << 63),
+        expire_all(&mut wheel, 1 << 63),
         [(1, 7), ((1 << 63) - 1, 7), (1 << 63, 7)]
     );
-    assert_eq!(all(&mut wheel, u64::MAX - 1), [(u64::MAX - 1, 7)]);
+    assert_eq!(expire_all(&mut wheel, u64::MAX - 1), [(u64::MAX - 1, 7)]);
     assert_eq!(wheel.next_due(), Some(u64::MAX));
-    assert_eq!(all(&mut wheel, u64::MAX), [(u64::MAX, 7)]);
+    assert_eq!(expire_all(&mut wheel, u64::MAX), [(u64::MAX, 7)]);
     wheel.insert(u64::MAX, 8);
     wheel.insert(0, 9);
     assert_eq!(
-        all(&mut wheel, 0),
+        expire_all(&mut wheel, 0),
         [(0, 9), (u64::MAX, 8)],
-        "at the end all is overdue"
+        "at the last tick, every entry is overdue"
     );
 }
 
 #[test]
-fn the_borders_of_every_level() {
+fn expires_exactly_at_level_boundaries() {
     for start in [0, 1, 63, 64, 4_095, 1 << 36, 0xfff_ffff_ffff] {
         let mut wheel = Wheel::new(start);
-        let borders = (0..64).flat_map(|bit| {
-            let border = ((start >> bit) + 1) << bit;
-            [border - 1, border, border + 1]
+        let boundaries = (0..64).flat_map(|bit| {
+            let boundary = ((start >> bit) + 1) << bit;
+            [boundary - 1, boundary, boundary + 1]
         });
-        let mut dues: Vec<u64> = borders.filter(|&due| due > start).collect();
+        let mut dues: Vec<u64> = boundaries.filter(|&due| due > start).collect();
         dues.iter().for_each(|&due| wheel.insert(due, due));
         dues.sort_unstable();
         for due in dues {
@@ -66,38 +66,38 @@ fn the_borders_of_every_level() {
 }
 
 #[test]
-fn an_overdue_insert_comes_with_the_very_next_call_in_its_order() {
+fn overdue_inserts_expire_next_in_order() {
     let mut wheel = Wheel::new(100);
     for (due, key) in [(105, 1), (100, 5), (7, 6), (100, 4), (106, 0)] {
         wheel.insert(due, key);
     }
     assert_eq!(wheel.next_due(), Some(7));
     assert_eq!(
-        all(&mut wheel, 0),
+        expire_all(&mut wheel, 0),
         [(7, 6), (100, 4), (100, 5)],
         "until is at least the hand"
     );
-    assert_eq!(all(&mut wheel, 105), [(105, 1)]);
+    assert_eq!(expire_all(&mut wheel, 105), [(105, 1)]);
     assert_eq!(wheel.len(), 1);
 }
 
 #[test]
-fn equal_entries_are_kept_apart() {
+fn keeps_duplicate_entries() {
     let mut wheel = Wheel::new(0);
     (0..3).for_each(|_| wheel.insert(9, 9));
-    assert_eq!(all(&mut wheel, 9), [(9, 9); 3]);
+    assert_eq!(expire_all(&mut wheel, 9), [(9, 9); 3]);
 }
 
 #[test]
-fn a_herd_comes_in_pieces_and_late_ones_fall_in_at_their_place() {
+fn burst_drains_in_batches_merged_with_late_inserts() {
     for step in [1, 7_919] {
         let mut wheel = Wheel::new(0);
-        let herd = 100_000;
-        // 7,919 shares no factor with the herd: every even key once, in disorder.
-        (0..herd).for_each(|i| wheel.insert(60_000, i * step % herd * 2));
+        let burst = 100_000;
+        // 7,919 is coprime to the burst size, so each even key is inserted once, out of order.
+        (0..burst).for_each(|i| wheel.insert(60_000, i * step % burst * 2));
         let mut out = Vec::new();
         assert!(wheel.expire(60_500, 1_000, &mut out));
-        assert_eq!(wheel.hand(), 59_999, "the herd's tick is not done");
+        assert_eq!(wheel.hand(), 59_999, "the burst's tick is not finished");
         wheel.insert(60_000, 2_001);
         wheel.insert(60_000, 3);
         wheel.insert(60_001, 0);
@@ -107,7 +107,7 @@ fn a_herd_comes_in_pieces_and_late_ones_fall_in_at_their_place() {
         assert_eq!(keys, [3, 2_000, 2_001]);
         out.clear();
         while wheel.expire(60_500, 8_192, &mut out) {}
-        assert_eq!(out.len() as u64, herd - 1_001 + 1);
+        assert_eq!(out.len() as u64, burst - 1_001 + 1);
         assert!(out.is_sorted());
         assert_eq!(
             out.last(),
@@ -121,7 +121,7 @@ fn a_herd_comes_in_pieces_and_late_ones_fall_in_at_their_place() {
 }
 
 #[test]
-fn no_room_means_only_an_answer() {
+fn zero_max_only_reports_whether_entries_are_due() {
     let mut wheel = Wheel::new(0);
     wheel.insert(50, 1);
     let mut out = Vec::new();
@@ -131,7 +131,7 @@ fn no_room_means_only_an_answer() {
 }
 
 #[test]
-fn memory_is_given_back_after_a_herd() {
+fn frees_memory_after_burst() {
     let mut wheel = Wheel::new(0);
     let idle = wheel.memory();
     (0..1_000_000).for_each(|key| wheel.insert(5_000, key));
@@ -144,7 +144,7 @@ fn memory_is_given_back_after_a_herd() {
     while wheel.expire(5_000, 8_192, &mut out) {
         assert!(
             wheel.memory() <= full + 64 * 1024,
-            "handing out takes no second herd of memory"
+            "draining must not double the memory use"
         );
         out.clear();
     }
@@ -156,7 +156,7 @@ fn memory_is_given_back_after_a_herd() {
 }
 
 #[test]
-fn a_sweep_takes_the_dead_from_everywhere() {
+fn sweep_removes_cancelled_entries_everywhere() {
     let mut wheel = Wheel::new(0);
     let count = 4 * SWEEP_MIN as u64;
     (0..count).for_each(|key| wheel.insert(100 + key % 3 * 100_000, key));
@@ -170,13 +170,14 @@ fn a_sweep_takes_the_dead_from_everywhere() {
     wheel.sweep(|slot| slot.key % 2 == 0 && slot.due != 100_100);
     assert!(!wheel.wants_sweep());
     assert_eq!(wheel.next_due(), Some(3));
-    let out = all(&mut wheel, u64::MAX);
+    let out = expire_all(&mut wheel, u64::MAX);
     assert!(out.is_sorted() && out.iter().all(|&(due, key)| key % 2 == 0 && due != 100_100));
     assert_eq!(wheel.len(), 0);
     assert_eq!(out[0], (3, 0));
-    // 10 keys of the first tick went before, five of them even; one more came.
-    let lived = (0..count)
+    // Ten keys of the first tick expired earlier, five of them even, and one surviving entry was
+    // added.
+    let survivors = (0..count)
         .filter(|key| key % 2 == 0 && key % 3 != 1)
         .count();
-    assert_eq!(out.len(), lived - 5 + 1);
+    assert_eq!(out.len(), survivors - 5 + 1);
 }

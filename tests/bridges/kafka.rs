@@ -1,4 +1,4 @@
-//! Kafka in both directions, against a broker.
+//! Tests of the Kafka source and sink against a real broker.
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -9,15 +9,15 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::server::{self, Server};
-use super::shown::{bridge, count};
+use super::external_servers::{self, Server};
+use super::status::{bridge, count};
 use crate::support::cluster::Cluster;
 use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
-use crate::support::work::APP;
+use crate::support::tasks::APP;
 use crate::support::{deadline, now_ms, seconds, wait_for, wait_for_count};
 
-/// Partitions of a topic.
+/// Number of partitions of each test topic.
 const PARTITIONS: i32 = 3;
 
 pub fn config(broker: &Server) -> ClientConfig {
@@ -31,14 +31,14 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     runtime.enable_all().build().unwrap().block_on(work)
 }
 
-pub fn make_topics(broker: &Server, topics: &[&str]) {
+pub fn create_topics(broker: &Server, topics: &[&str]) {
     let admin: AdminClient<DefaultClientContext> = config(broker).create().unwrap();
     let topics = topics
         .iter()
         .map(|topic| NewTopic::new(topic, PARTITIONS, TopicReplication::Fixed(1)));
     let topics: Vec<NewTopic> = topics.collect();
-    let made = admin.create_topics(&topics, &AdminOptions::new());
-    for topic in block_on(made).unwrap() {
+    let created = admin.create_topics(&topics, &AdminOptions::new());
+    for topic in block_on(created).unwrap() {
         topic.unwrap();
     }
 }
@@ -51,7 +51,7 @@ pub fn produce(producer: &Producer, topic: &str, key: &str, value: Option<&[u8]>
     producer.send(record).map_err(|(error, _)| error).unwrap();
 }
 
-/// Everything that is in a topic now.
+/// Reads all messages currently in a topic.
 pub fn consume(broker: &Server, topic: &str) -> Vec<OwnedMessage> {
     let consumer: BaseConsumer = config(broker)
         .set("group.id", "test")
@@ -71,19 +71,19 @@ pub fn consume(broker: &Server, topic: &str) -> Vec<OwnedMessage> {
     consumer.assign(&all).unwrap();
     let mut messages = Vec::new();
     while left > 0 {
-        let message = consumer.poll(deadline()).expect("all of it").unwrap();
+        let message = consumer.poll(deadline()).expect("poll timed out").unwrap();
         messages.push(message.detach());
         left -= 1;
     }
     messages
 }
 
-/// A task as a record of the topic has it.
+/// Returns the Kafka record that describes one task.
 fn order(n: u64, due: u64, url: &str) -> Value {
     json!({ "number": n, "due": due, "hook": url })
 }
 
-/// A cluster with a topic as its source, and another as its sink.
+/// Configures a cluster with `orders` as its source topic and `outcomes` as its sink topic.
 fn bridged(broker: &Server, nodes: u64) -> Cluster {
     let brokers = format!("brokers = [\"127.0.0.1:{}\"]", broker.port);
     let orders = format!(
@@ -101,12 +101,12 @@ fn bridged(broker: &Server, nodes: u64) -> Cluster {
 }
 
 #[test]
-fn orders_become_tasks_and_their_outcomes_are_told() {
+fn records_become_tasks_and_outcomes_are_published() {
     const TASKS: u64 = 300;
-    let Some(broker) = server::kafka() else {
+    let Some(broker) = external_servers::kafka() else {
         return;
     };
-    make_topics(&broker, &["orders", "orders.rejected", "outcomes"]);
+    create_topics(&broker, &["orders", "orders.rejected", "outcomes"]);
     let receiver = Receiver::start();
     let cluster = bridged(&broker, 1).start();
     let mut client = cluster.client(1);
@@ -120,7 +120,7 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
             Some(order.as_bytes()),
         );
     }
-    // What is no order is set aside, and holds nothing up.
+    // Invalid records are dead-lettered and do not block the others.
     let bad: [(&str, Option<&[u8]>); 4] = [
         ("deleted", None),
         ("text", Some(b"hello")),
@@ -139,25 +139,25 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
         (orders["passed"] == TASKS && orders["rejected"] == bad.len()).then_some(())
     });
 
-    let letters = consume(&broker, "orders.rejected");
-    assert_eq!(letters.len(), bad.len());
-    for letter in letters {
+    let dead_letters = consume(&broker, "orders.rejected");
+    assert_eq!(dead_letters.len(), bad.len());
+    for letter in dead_letters {
         let sent = bad
             .iter()
             .find(|(key, _)| letter.key() == Some(key.as_bytes()));
         let (key, value) = sent.unwrap();
-        assert_eq!(letter.payload(), *value, "{key}: as it came");
+        assert_eq!(letter.payload(), *value, "{key}: payload is unchanged");
         let headers = letter.headers().unwrap();
         let reason = headers.iter().find(|header| header.key == "horolog-reason");
         assert!(!reason.unwrap().value.unwrap().is_empty(), "{key}");
     }
     let expected: BTreeSet<String> = (0..TASKS).map(|n| format!("{APP}/o-{n}")).collect();
-    let told = wait_for("all outcomes to be told", || {
-        let told = consume(&broker, "outcomes");
-        (told.len() as u64 >= 2 * TASKS).then_some(told)
+    let published = wait_for("all outcomes to be published", || {
+        let published = consume(&broker, "outcomes");
+        (published.len() as u64 >= 2 * TASKS).then_some(published)
     });
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for message in told {
+    for message in published {
         let event: Value = serde_json::from_slice(message.payload().unwrap()).unwrap();
         let subject = event["subject"].as_str().unwrap();
         assert_eq!(message.key(), Some(subject.as_bytes()));
@@ -172,7 +172,7 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
         "in order"
     );
 
-    // Paused, it keeps its place.
+    // A paused source keeps its offset.
     let paused = client.post("/v1/bridges/orders/pause", &json!({ "reason": "sale" }));
     assert_eq!(paused.unwrap().status, 200);
     let late = order(7, now_ms(), &receiver.url).to_string();
@@ -181,12 +181,12 @@ fn orders_become_tasks_and_their_outcomes_are_told() {
     let resumed = client.post("/v1/bridges/orders/resume", &json!({}));
     assert_eq!(resumed.unwrap().status, 200);
     wait_for("the late one", || {
-        let answer = client.get(&format!("/v1/tasks/{APP}/late")).ok()?;
-        answer.is_ok().then_some(())
+        let response = client.get(&format!("/v1/tasks/{APP}/late")).ok()?;
+        response.is_ok().then_some(())
     });
 }
 
-/// How many records of each partition the group has committed.
+/// Returns the consumer group's committed offset for each partition.
 fn committed(broker: &Server) -> BTreeMap<i32, i64> {
     let consumer: BaseConsumer = config(broker).set("group.id", "horolog").create().unwrap();
     let mut all = TopicPartitionList::new();
@@ -208,16 +208,16 @@ fn committed(broker: &Server) -> BTreeMap<i32, i64> {
 #[ignore = "soak"]
 fn soak_a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
     const RECORDS: u64 = 100_000;
-    const BAD_EACH: u64 = 1_000;
-    let Some(mut broker) = server::kafka() else {
+    const BAD_EVERY: u64 = 1_000;
+    let Some(mut broker) = external_servers::kafka() else {
         return;
     };
-    make_topics(&broker, &["orders", "orders.rejected", "outcomes"]);
+    create_topics(&broker, &["orders", "orders.rejected", "outcomes"]);
     let producer: Producer = config(&broker).create().unwrap();
     let due = now_ms() + 86_400_000;
     for n in 0..RECORDS {
         let order = order(n, due, closed_url()).to_string();
-        let value = if n % BAD_EACH == 0 { "bad" } else { &order };
+        let value = if n % BAD_EVERY == 0 { "bad" } else { &order };
         while producer.in_flight_count() > 50_000 {
             producer.poll(seconds(1));
         }
@@ -237,12 +237,12 @@ fn soak_a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
     }
 
     let mut cluster = bridged(&broker, 3).start();
-    let good = RECORDS - RECORDS / BAD_EACH;
+    let good = RECORDS - RECORDS / BAD_EVERY;
     let tasks = |cluster: &Cluster| {
         let mut clients = cluster.clients().into_iter();
         clients.find_map(|mut client| count(&mut client, "scheduled"))
     };
-    let mut looked = 0;
+    let mut checked = 0;
     for kill in 1..=4 {
         wait_for_count("tasks", good * kill / 5, || tasks(&cluster).unwrap_or(0));
         match kill {
@@ -257,44 +257,44 @@ fn soak_a_hundred_thousand_records_while_nodes_and_broker_are_killed() {
                 cluster.node(leader).start();
             }
         }
-        // What is committed is a task, or was set aside.
+        // Every record below a committed offset has become a task or was dead-lettered.
         let committed = committed(&broker);
         cluster.wait_ready();
         let mut client = cluster.client(1);
         for (partition, offset) in committed {
             let below = keys[&partition].range(..offset).rev().take(200);
-            for (_, key) in below.filter(|(_, key)| !is_bad(key, BAD_EACH)) {
-                let answer = client.get(&format!("/v1/tasks/{APP}/{key}")).unwrap();
+            for (_, key) in below.filter(|(_, key)| !is_bad(key, BAD_EVERY)) {
+                let response = client.get(&format!("/v1/tasks/{APP}/{key}")).unwrap();
                 assert_eq!(
-                    answer.status, 200,
+                    response.status, 200,
                     "{key}, committed up to {partition}/{offset}"
                 );
-                looked += 1;
+                checked += 1;
             }
         }
     }
     assert!(
-        looked > 500,
-        "offsets were committed while it ran: {looked}"
+        checked > 500,
+        "offsets were committed while it ran: {checked}"
     );
     wait_for_count("tasks", good, || tasks(&cluster).unwrap_or(0));
     let mut client = cluster.client(1);
-    let bridge = wait_for("the last batch to be noted", || {
+    let bridge = wait_for("the last batch's offsets to be stored", || {
         let bridge = bridge(&mut client, "orders")?;
-        let places = bridge["places"].as_object()?.values();
-        let places = places.filter_map(|place| place.as_str()?.parse::<u64>().ok());
-        (places.sum::<u64>() == RECORDS).then_some(bridge)
+        let offsets = bridge["places"].as_object()?.values();
+        let offsets = offsets.filter_map(|offset| offset.as_str()?.parse::<u64>().ok());
+        (offsets.sum::<u64>() == RECORDS).then_some(bridge)
     });
     eprintln!("{bridge}");
     assert_eq!(tasks(&cluster), Some(good), "each task once");
-    let letters: BTreeSet<Vec<u8>> = consume(&broker, "orders.rejected")
+    let dead_letters: BTreeSet<Vec<u8>> = consume(&broker, "orders.rejected")
         .iter()
         .map(|letter| letter.key().unwrap().to_vec())
         .collect();
-    assert_eq!(letters.len() as u64, RECORDS / BAD_EACH);
+    assert_eq!(dead_letters.len() as u64, RECORDS / BAD_EVERY);
 }
 
-fn is_bad(key: &str, each: u64) -> bool {
+fn is_bad(key: &str, every: u64) -> bool {
     let number: u64 = key.trim_start_matches("o-").parse().unwrap();
-    number.is_multiple_of(each)
+    number.is_multiple_of(every)
 }

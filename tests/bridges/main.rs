@@ -1,23 +1,23 @@
-//! Bridges to other systems, against the real servers. Each test says that it is skipped where its server
-//! is not installed.
+//! Integration tests of the bridges against real Kafka, Redis, SQL and S3 servers. A test is
+//! skipped with a notice if its server is not installed.
 #![cfg(any(feature = "kafka", feature = "redis", feature = "s3", feature = "sql"))]
-#![allow(dead_code)] // reason: each system uses its part of what tests stand on
+#![allow(dead_code)] // reason: each feature uses only part of the shared test support
 
-#[cfg(feature = "s3")]
-mod bucket;
+#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
+mod doc_examples;
+mod external_servers;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(all(feature = "kafka", feature = "redis"))]
-mod old;
+mod legacy_coexistence;
 #[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
 mod outage;
-#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
-mod page;
 #[cfg(feature = "redis")]
 mod redis;
-mod server;
-mod shown;
+#[cfg(feature = "s3")]
+mod s3_backups;
 #[cfg(feature = "sql")]
 mod sql;
+mod status;
 #[path = "../support/mod.rs"]
 mod support;

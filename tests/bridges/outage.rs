@@ -1,42 +1,45 @@
-//! The servers behind three sinks freeze and die, one after the other, while tasks are called.
+//! Freezes and kills the servers behind three sinks, one after another, while tasks are being
+//! delivered.
 
 use rdkafka::Message as _;
 use redis::Commands as _;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::kafka::{consume, make_topics};
-use super::server::{self};
-use super::shown::wait_healthy;
+use super::external_servers::{self};
+use super::kafka::{consume, create_topics};
 use super::sql::{Database, digits};
+use super::status::wait_healthy;
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
-use crate::support::work::{APP, list, submit_all, task};
+use crate::support::tasks::{APP, list, submit_all, task};
 use crate::support::{now_ms, wait_for};
 
-/// Each of so many tasks is due long after the test.
-const LATER_EACH: u64 = 50;
+/// Every n-th task is due long after the test ends.
+const FAR_FUTURE_EVERY: u64 = 50;
 
 /// `just bridges "-- --ignored --nocapture outage"`: 50,000 outcomes.
 #[test]
 #[ignore = "soak"]
-fn soak_fifty_thousand_outcomes_reach_three_servers_that_die() {
+fn soak_sinks_catch_up_after_outages() {
     outage(50_000, 90);
 }
 
 #[test]
-fn outcomes_reach_three_servers_that_die() {
+fn sinks_catch_up_after_outages() {
     outage(350, 7);
 }
 
 /// Runs `tasks` in seven phases, whose due times span `within` seconds in total.
 fn outage(tasks: u64, within: u64) {
-    let servers = server::kafka().zip(server::redis()).zip(server::postgres());
+    let servers = external_servers::kafka()
+        .zip(external_servers::redis())
+        .zip(external_servers::postgres());
     let Some(((mut kafka, mut redis), mut postgres)) = servers else {
         return;
     };
-    make_topics(&kafka, &["outcomes"]);
+    create_topics(&kafka, &["outcomes"]);
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", postgres.port);
     let mut cluster = Cluster::new(3).set("HOROLOG_FEED_KEEP", "1d");
     let settings = format!(
@@ -63,8 +66,8 @@ fn outage(tasks: u64, within: u64) {
         node.args.extend(config);
     }
     drop(Database::connect(&url));
-    let made = binary().args(["bridge", "create"]).arg(&file).output();
-    assert!(made.unwrap().status.success());
+    let output = binary().args(["bridge", "create"]).arg(&file).output();
+    assert!(output.unwrap().status.success());
 
     let receiver = Receiver::start();
     let cluster = cluster.start();
@@ -72,20 +75,23 @@ fn outage(tasks: u64, within: u64) {
     let per_phase = tasks.div_ceil(7);
     let (mut numbers, mut calls) = (0..tasks, 0);
     let mut run_phase = || {
-        let begin = now_ms();
+        let start = now_ms();
         let phase: Vec<u64> = numbers.by_ref().take(per_phase as usize).collect();
         let numbered = |n: &u64| {
-            let delay = match n % LATER_EACH {
+            let delay = match n % FAR_FUTURE_EVERY {
                 0 => 86_400_000,
                 _ => n % per_phase * 1_000 * within / tasks,
             };
-            task(&format!("t-{n}"), begin + delay, &receiver.url)
+            task(&format!("t-{n}"), start + delay, &receiver.url)
         };
         let mut client = cluster.client(1);
         for batch in phase.chunks(1_000) {
             submit_all(&mut client, &batch.iter().map(numbered).collect::<Vec<_>>());
         }
-        for n in phase.iter().filter(|n| n.is_multiple_of(2 * LATER_EACH)) {
+        for n in phase
+            .iter()
+            .filter(|n| n.is_multiple_of(2 * FAR_FUTURE_EVERY))
+        {
             client
                 .delete(&format!("/v1/tasks/{APP}/t-{n}"))
                 .unwrap()
@@ -93,7 +99,7 @@ fn outage(tasks: u64, within: u64) {
         }
         calls += phase
             .iter()
-            .filter(|n| !n.is_multiple_of(LATER_EACH))
+            .filter(|n| !n.is_multiple_of(FAR_FUTURE_EVERY))
             .count();
         receiver.wait_tasks(calls);
     };
@@ -107,18 +113,18 @@ fn outage(tasks: u64, within: u64) {
         run_phase();
     }
     eprintln!("lateness p50, p99, max: {:?} ms", receiver.lateness_ms());
-    receiver.assert_sound();
+    receiver.assert_timely_and_ordered();
 
     let expected = wait_for("the end of all tasks", || {
         let tasks = list(&mut client, "");
-        let is_over = |task: &Value| task["stage"] == "done" || task["attempt"] == 0;
-        tasks.values().all(is_over).then_some(tasks)
+        let is_settled = |task: &Value| task["stage"] == "done" || task["attempt"] == 0;
+        tasks.values().all(is_settled).then_some(tasks)
     });
     assert_eq!(expected.len() as u64, tasks);
 
     let mut database = Database::connect(&url);
     wait_for("the table to be equal", || {
-        let rows = database.ask(
+        let rows = database.query(
             "SELECT task_id, stage, CAST(due_at AS TEXT), CAST(attempt AS TEXT), \
              CAST(finished_at AS TEXT) FROM horolog_tasks"
                 .into(),
@@ -141,11 +147,11 @@ fn outage(tasks: u64, within: u64) {
             .map(|id| format!("task:{APP}:{id}"))
             .collect();
         let stages: Vec<Option<u8>> = redis.mget(keys).ok()?;
-        let old = |task: &Value| if task["stage"] == "scheduled" { 0 } else { 2 };
+        let legacy_stage = |task: &Value| if task["stage"] == "scheduled" { 0 } else { 2 };
         let same = expected
             .values()
             .zip(stages)
-            .all(|(task, stage)| stage == Some(old(task)));
+            .all(|(task, stage)| stage == Some(legacy_stage(task)));
         let size: usize = redis::cmd("DBSIZE").query(&mut redis).ok()?;
         (same && size == expected.len()).then_some(())
     });
@@ -159,7 +165,7 @@ fn outage(tasks: u64, within: u64) {
         .map(|(id, task)| (id.clone(), kinds(task)))
         .collect();
     wait_for("every outcome in the topic", || {
-        let mut told: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut published: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for message in consume(&kafka, "outcomes") {
             let event: Value = serde_json::from_slice(message.payload().unwrap()).unwrap();
             let id = event["subject"]
@@ -167,14 +173,14 @@ fn outage(tasks: u64, within: u64) {
                 .split('/')
                 .next_back()?
                 .to_owned();
-            let kinds = told.entry(id).or_default();
+            let kinds = published.entry(id).or_default();
             let kind = event["data"]["kind"].as_str()?.to_owned();
-            // What may come again comes again in the same order.
+            // Delivery is at least once, but duplicates keep their order.
             if !kinds.contains(&kind) {
                 kinds.push(kind);
             }
         }
-        (told == expected).then_some(())
+        (published == expected).then_some(())
     });
     for name in ["topic", "stages", "table"] {
         wait_healthy(&mut client, name);

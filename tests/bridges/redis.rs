@@ -1,18 +1,18 @@
-//! Redis in both directions, against a server.
+//! Tests of the Redis sources and sinks against a real server.
 
 use redis::{Commands as _, Connection};
 use serde_json::{Value, json};
 
-use super::server::{self, Server};
-use super::shown::{bridge, count, wait_healthy};
+use super::external_servers::{self, Server};
+use super::status::{bridge, count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
-use crate::support::work::{APP, task};
+use crate::support::tasks::{APP, task};
 use crate::support::{now_ms, wait_for};
 
 pub fn connect(server: &Server) -> Connection {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}", server.port)).unwrap();
-    // One that has just begun to listen may still be loading its data.
+    // A server that has just started listening may still be loading its data.
     wait_for("Redis to answer", || {
         let mut redis = client.get_connection().ok()?;
         redis::cmd("PING").exec(&mut redis).ok().map(|()| redis)
@@ -45,15 +45,15 @@ fn cluster_at(servers: &[&Server]) -> Cluster {
         )
 }
 
-/// The old number of a task's stage.
+/// Returns a task's legacy stage code from Redis.
 fn stage(redis: &mut Connection, id: &str) -> Option<i64> {
     redis.get(format!("task:{APP}:{id}")).unwrap()
 }
 
 #[test]
-fn messages_become_tasks_whose_stages_can_be_looked_up() {
+fn messages_become_tasks_and_stages_are_published() {
     const EACH: u64 = 300;
-    let Some(mut server) = server::redis() else {
+    let Some(mut server) = external_servers::redis() else {
         return;
     };
     let mut redis = connect(&server);
@@ -88,13 +88,16 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
         (events >= 2 * EACH).then_some(())
     });
 
-    // Read once more, they are the same tasks. A list has nothing to be read again.
+    // Replaying a stream is idempotent and creates no new tasks. A list cannot be replayed.
     let mut from = |name: &str, from: &str| {
         let path = format!("/v1/bridges/{name}/from");
         client.post(&path, &json!({ "from": from })).unwrap().status
     };
-    let asked = [("stream", "yesterday"), ("list", "oldest"), ("stages", "x")];
-    assert_eq!(asked.map(|(name, place)| from(name, place)), [422; 3]);
+    let invalid = [("stream", "yesterday"), ("list", "oldest"), ("stages", "x")];
+    assert_eq!(
+        invalid.map(|(name, position)| from(name, position)),
+        [422; 3]
+    );
     assert_eq!(from("stream", "oldest"), 200);
     wait_for("the stream to be read again", || {
         let stream = bridge(&mut client, "stream")?;
@@ -102,12 +105,12 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
     });
     assert_eq!(count(&mut client, "done"), Some(2 * EACH));
 
-    // The server goes, and comes back with what it had.
+    // The server dies and restarts with its data.
     server.kill();
     let mut far = task("far", now_ms() + 86_400_000, &receiver.url);
     far["labels"] = json!({ "order": "17" });
     assert_eq!(client.post("/v1/tasks", &far).unwrap().status, 201);
-    wait_for("the bridge to say what is wrong", || {
+    wait_for("the bridge to report an error", || {
         bridge(&mut client, "stages")?["error"]
             .as_str()
             .map(str::to_owned)
@@ -127,8 +130,8 @@ fn messages_become_tasks_whose_stages_can_be_looked_up() {
 }
 
 #[test]
-fn old_cron_nodes_are_understood_and_served() {
-    let Some(server) = server::redis() else {
+fn exchanges_messages_with_legacy_cron_nodes() {
+    let Some(server) = external_servers::redis() else {
         return;
     };
     let mut redis = connect(&server);
@@ -160,12 +163,12 @@ fn old_cron_nodes_are_understood_and_served() {
     ];
     let _: () = redis.lpush("node-1", &messages).unwrap();
     wait_for("two runs", || (receiver.count() == 2).then_some(()));
-    wait_for("the others to be set aside", || {
+    wait_for("the other messages to be dead-lettered", || {
         let rejected: Vec<String> = redis.lrange("{node-1}:rejected", 0, -1).unwrap();
         (rejected == ["nonsense", "shop.unknown"]).then_some(())
     });
 
-    // And a node of the old platform is sent its message at the instant.
+    // In the other direction, a legacy node receives its message at the due time.
     let mut task = task("handed", now_ms() + 500, "");
     let message = json!({ "taskId": "shop.report", "targetNode": "node-2" });
     task["target"] = json!({ "invoke": "node_2.send", "params": message });
@@ -178,11 +181,11 @@ fn old_cron_nodes_are_understood_and_served() {
     assert_eq!(serde_json::from_str::<Value>(&sent[0]).unwrap(), message);
 }
 
-/// Nodes that are held at an older feature level could not read what bridges write into the log.
+/// Nodes pinned to an older feature level could not read the events that bridges write to the log.
 #[test]
-fn a_cluster_at_an_older_level_says_so_and_goes_on() {
+fn bridges_wait_for_feature_level() {
     const LEVEL: &str = "HOROLOG_CLUSTER_FEATURE_LEVEL";
-    let Some(server) = server::redis() else {
+    let Some(server) = external_servers::redis() else {
         return;
     };
     let mut redis = connect(&server);
@@ -194,18 +197,21 @@ fn a_cluster_at_an_older_level_says_so_and_goes_on() {
     client
         .post("/v1/tasks", &task("a", now_ms(), &receiver.url))
         .unwrap();
-    wait_for("a task as ever", || {
+    wait_for("a normal task to finish", || {
         (count(&mut client, "done")? == 1).then_some(())
     });
     wait_for("the reason", || {
-        let said = cluster.nodes[0].said();
-        let said = said
+        let log = cluster.nodes[0].logs();
+        let log = log
             .lines()
-            .filter(|line| line.contains("it is tried again"));
-        (said.filter(|line| line.contains("level")).count() >= 4).then_some(())
+            .filter(|line| line.contains("bridge failed and will be restarted"));
+        (log.filter(|line| line.contains("level")).count() >= 4).then_some(())
     });
     let waiting: u64 = redis.llen("orders").unwrap();
-    assert_eq!(waiting, 1, "nothing is taken that could not be noted");
+    assert_eq!(
+        waiting, 1,
+        "no message is consumed while its offset cannot be stored"
+    );
 
     cluster.node(1).terminate();
     cluster.node(1).env.retain(|(name, _)| name != LEVEL);
@@ -215,11 +221,11 @@ fn a_cluster_at_an_older_level_says_so_and_goes_on() {
     });
 }
 
-/// Lists, streams and stages in a cluster of Redis, where each key has a server of its own.
+/// Tests lists, streams and stages on Redis Cluster, where keys are spread over servers.
 #[test]
-fn a_cluster_of_three_servers() {
+fn works_with_redis_cluster() {
     const EACH: u64 = 50;
-    let Some(servers) = server::redis_cluster() else {
+    let Some(servers) = external_servers::redis_cluster() else {
         return;
     };
     for server in &servers {

@@ -1,19 +1,20 @@
-//! Databases in both directions: each gets the same outbox, and the same table of tasks.
+//! Tests of the SQL outbox source, the table sink and the importers, on SQLite, PostgreSQL and
+//! MariaDB.
 
 use serde_json::{Value, json};
 use sqlx::{AnyConnection, AssertSqlSafe, Connection as _, Row as _};
 use std::collections::BTreeMap;
 
-use super::server;
-use super::shown::{count, wait_healthy};
+use super::external_servers;
+use super::status::{count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
 use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
-use crate::support::work::{APP, list, task};
+use crate::support::tasks::{APP, list, task};
 use crate::support::{now_ms, wait_for};
 
-/// A connection of the test's own.
+/// The test's own blocking database connection.
 pub struct Database {
     runtime: tokio::runtime::Runtime,
     connection: AnyConnection,
@@ -26,7 +27,7 @@ impl Database {
             .enable_all()
             .build()
             .unwrap();
-        // A database that has just begun to listen may still be getting ready.
+        // A database that has just started listening may not be ready yet.
         let connection = wait_for("the database", || {
             runtime.block_on(AnyConnection::connect(url)).ok()
         });
@@ -36,8 +37,8 @@ impl Database {
         }
     }
 
-    /// All columns of all rows, as text.
-    pub fn ask(&mut self, sql: String) -> Vec<Vec<Option<String>>> {
+    /// Runs a query and returns all rows as text.
+    pub fn query(&mut self, sql: String) -> Vec<Vec<Option<String>>> {
         let rows = sqlx::query(AssertSqlSafe(sql)).fetch_all(&mut self.connection);
         let rows = self.runtime.block_on(rows).unwrap();
         let row = |row: &sqlx::any::AnyRow| (0..row.len()).map(|n| row.get(n)).collect();
@@ -45,13 +46,13 @@ impl Database {
     }
 }
 
-/// Of an instant, up to its second: they are the same however a database writes it.
+/// Returns a timestamp's digits up to the second, which are the same in every database's format.
 pub fn digits(text: &str) -> String {
     text.chars().filter(char::is_ascii_digit).take(14).collect()
 }
 
-/// What a database calls text: MySQL has a word of its own.
-fn text(url: &str, column: &str) -> String {
+/// Returns SQL that casts a column to text. MySQL calls the type `CHAR`.
+fn cast_to_text(url: &str, column: &str) -> String {
     let kind = if url.starts_with("mysql") {
         "CHAR"
     } else {
@@ -60,7 +61,7 @@ fn text(url: &str, column: &str) -> String {
     format!("CAST({column} AS {kind})")
 }
 
-fn in_both_directions(url: &str) {
+fn check_outbox_and_table(url: &str) {
     const TASKS: u64 = 600;
     let receiver = Receiver::start();
     let settings = format!(
@@ -81,13 +82,13 @@ fn in_both_directions(url: &str) {
     cluster.nodes[0].args = vec!["--config".into(), file.display().to_string()];
     let horolog = |verb: &str| {
         let output = binary().args(["bridge", verb]).arg(&file).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.success(), said, output)
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        (output.status.success(), printed, output)
     };
     drop(Database::connect(url));
     let (ok, _, output) = horolog("create");
     assert!(ok, "{output:?}");
-    assert!(horolog("create").0, "twice does no harm");
+    assert!(horolog("create").0, "create is idempotent");
 
     let mut database = Database::connect(url);
     let insert = match url.starts_with("postgres") {
@@ -110,8 +111,11 @@ fn in_both_directions(url: &str) {
         write(&task);
     }
     write(&json!({ "hello": 1 }));
-    let (ok, said, output) = horolog("check");
-    assert!(ok && said.contains("would be submitted as"), "{output:?}");
+    let (ok, printed, output) = horolog("check");
+    assert!(
+        ok && printed.contains("would be submitted as"),
+        "{output:?}"
+    );
 
     let cluster = cluster.start();
     let mut client = cluster.client(1);
@@ -120,8 +124,8 @@ fn in_both_directions(url: &str) {
         (done == TASKS && count(&mut client, "scheduled")? == TASKS / 3).then_some(())
     });
     let rejected = wait_for("the outbox to be empty", || {
-        let left = database.ask(format!("SELECT {} FROM outbox", text(url, "id")));
-        let rejected = || database.ask("SELECT reason FROM outbox_rejected".into());
+        let left = database.query(format!("SELECT {} FROM outbox", cast_to_text(url, "id")));
+        let rejected = || database.query("SELECT reason FROM outbox_rejected".into());
         left.is_empty().then(rejected)
     });
     assert!(
@@ -138,9 +142,9 @@ fn in_both_directions(url: &str) {
         "labels",
         "log_index",
     ];
-    let columns = columns.map(|column| text(url, column)).join(", ");
+    let columns = columns.map(|column| cast_to_text(url, column)).join(", ");
     let rows = |database: &mut Database| -> BTreeMap<String, Vec<Option<String>>> {
-        let rows = database.ask(format!("SELECT {columns} FROM horolog_tasks"));
+        let rows = database.query(format!("SELECT {columns} FROM horolog_tasks"));
         rows.into_iter()
             .map(|row| (row[0].clone().unwrap(), row))
             .collect()
@@ -165,35 +169,35 @@ fn in_both_directions(url: &str) {
 }
 
 #[test]
-fn sqlite() {
+fn outbox_and_table_on_sqlite() {
     let dir = tempfile::tempdir().unwrap();
-    in_both_directions(&format!(
+    check_outbox_and_table(&format!(
         "sqlite:{}/tasks.db?mode=rwc",
         dir.path().display()
     ));
 }
 
 #[test]
-fn postgres() {
-    let Some(server) = server::postgres() else {
+fn outbox_and_table_on_postgres() {
+    let Some(server) = external_servers::postgres() else {
         return;
     };
-    in_both_directions(&format!(
+    check_outbox_and_table(&format!(
         "postgres://postgres@127.0.0.1:{}/postgres",
         server.port
     ));
 }
 
 #[test]
-fn mariadb() {
-    let Some(server) = server::mariadb() else {
+fn outbox_and_table_on_mariadb() {
+    let Some(server) = external_servers::mariadb() else {
         return;
     };
-    in_both_directions(&format!("mysql://root@127.0.0.1:{}/test", server.port));
+    check_outbox_and_table(&format!("mysql://root@127.0.0.1:{}/test", server.port));
 }
 
-/// What a Quartz scheduler keeps, with the table of jobs beside it, and what XXL-JOB keeps.
-const OLD: &[&str] = &[
+/// Fixtures of legacy schedulers: Quartz with its job table, XXL-JOB, and a plain task table.
+const LEGACY_TABLES: &[&str] = &[
     "CREATE TABLE QRTZ_JOB_DETAILS (sched_name VARCHAR(120), job_name VARCHAR(200), \
      job_group VARCHAR(200), job_class_name VARCHAR(250), is_nonconcurrent BOOLEAN)",
     "CREATE TABLE QRTZ_TRIGGERS (sched_name VARCHAR(120), trigger_name VARCHAR(200), \
@@ -230,13 +234,13 @@ const OLD: &[&str] = &[
     "INSERT INTO old_tasks VALUES (2, '2030-01-02 09:00:00+01', '$URL/b', NULL)",
 ];
 
-fn imports(url: &str) {
+fn check_imports(url: &str) {
     let mut database = Database::connect(url);
     if url.starts_with("mysql") {
-        database.ask("ALTER DATABASE test CHARACTER SET utf8mb4".into());
+        database.query("ALTER DATABASE test CHARACTER SET utf8mb4".into());
     }
-    for statement in OLD {
-        database.ask(statement.replace("$URL", closed_url()));
+    for statement in LEGACY_TABLES {
+        database.query(statement.replace("$URL", closed_url()));
     }
     let cluster = Cluster::new(1).start();
     let mut client = cluster.client(1);
@@ -245,8 +249,8 @@ fn imports(url: &str) {
         let mut command = binary();
         let command = command.args(["import", "--server", &server]).args(args);
         let output = command.output().unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(said).unwrap())
+        let printed = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(printed).unwrap())
     };
     let quartz = [
         "--quartz",
@@ -258,14 +262,14 @@ fn imports(url: &str) {
         "--queue",
         "jobs",
     ];
-    let (ok, said) = import(&[&quartz[..], &["--dry-run"]].concat());
+    let (ok, printed) = import(&[&quartz[..], &["--dry-run"]].concat());
     assert!(
-        ok && said.contains("next: ") && said.contains("day 20"),
-        "{said}"
+        ok && printed.contains("next: ") && printed.contains("day 20"),
+        "{printed}"
     );
     assert!(
-        said.contains("not carried over: shop.over: it has run out"),
-        "{said}"
+        printed.contains("not imported: shop.over: the trigger is exhausted"),
+        "{printed}"
     );
     assert!(
         client.get("/v1/schedules").unwrap().json()["schedules"]
@@ -274,11 +278,11 @@ fn imports(url: &str) {
             .is_empty()
     );
     for _ in 0..2 {
-        // What is left out is said each time, and nothing is made twice.
-        let (ok, said) = import(&quartz);
+        // The import is idempotent, and reports the skipped entries each time.
+        let (ok, printed) = import(&quartz);
         assert!(
-            !ok && said.contains("2 schedules are there, 1 were refused"),
-            "{said}"
+            !ok && printed.contains("2 schedules imported, 1 rejected"),
+            "{printed}"
         );
     }
     let schedule = client.get("/v1/schedules/shop.nightly").unwrap().json();
@@ -286,8 +290,8 @@ fn imports(url: &str) {
     assert_eq!(schedule["overlap"], "queue_one");
     assert_eq!(schedule["target"]["queue"], "jobs", "{schedule}");
     assert!(schedule["paused"].is_object(), "{schedule}");
-    let (ok, said) = import(&["--xxl-job", url, "--call", closed_url()]);
-    assert!(ok, "{said}");
+    let (ok, printed) = import(&["--xxl-job", url, "--call", closed_url()]);
+    assert!(ok, "{printed}");
     let schedule = client
         .get("/v1/schedules/shop-executor.job-3")
         .unwrap()
@@ -295,34 +299,34 @@ fn imports(url: &str) {
     assert_eq!(schedule["target"]["url"], closed_url(), "{schedule}");
 
     let query = "SELECT 'shop' AS app, id, due_at, url, labels FROM old_tasks ORDER BY id";
-    let (ok, said) = import(&["--sql", url, "--query", query]);
-    assert!(ok && said.contains("2 created"), "{said}");
+    let (ok, printed) = import(&["--sql", url, "--query", query]);
+    assert!(ok && printed.contains("2 created"), "{printed}");
     let task = client.get("/v1/tasks/shop/1").unwrap().json();
     assert_eq!(task["due_at"], "2030-01-01T08:00:00.000Z");
     assert_eq!(task["labels"]["order"], "1");
 }
 
 #[test]
-fn old_tables_are_imported_from_sqlite() {
+fn imports_legacy_tables_from_sqlite() {
     let dir = tempfile::tempdir().unwrap();
-    imports(&format!("sqlite:{}/old.db?mode=rwc", dir.path().display()));
+    check_imports(&format!("sqlite:{}/old.db?mode=rwc", dir.path().display()));
 }
 
 #[test]
-fn old_tables_are_imported_from_postgres() {
-    let Some(server) = server::postgres() else {
+fn imports_legacy_tables_from_postgres() {
+    let Some(server) = external_servers::postgres() else {
         return;
     };
-    imports(&format!(
+    check_imports(&format!(
         "postgres://postgres@127.0.0.1:{}/postgres",
         server.port
     ));
 }
 
 #[test]
-fn old_tables_are_imported_from_mariadb() {
-    let Some(server) = server::mariadb() else {
+fn imports_legacy_tables_from_mariadb() {
+    let Some(server) = external_servers::mariadb() else {
         return;
     };
-    imports(&format!("mysql://root@127.0.0.1:{}/test", server.port));
+    check_imports(&format!("mysql://root@127.0.0.1:{}/test", server.port));
 }

@@ -1,4 +1,4 @@
-//! Named calendars: schedules do not run on their days, and say which one was the reason.
+//! Named calendars: schedules skip the excluded times and record which calendar excluded them.
 
 use serde_json::{Value, json};
 
@@ -8,20 +8,20 @@ use crate::support::{now_ms, wait_for};
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn put(name: &str, calendar: &Value) -> crate::support::http::Answer {
+fn put(name: &str, calendar: &Value) -> crate::support::http::HttpResponse {
     shared().send("PUT", &format!("/v1/calendars/{name}"), &[], calendar)
 }
 
-fn schedule(id: &str, more: Value) -> Value {
+fn schedule(id: &str, extra: Value) -> Value {
     let target = json!({ "http": { "url": receiver().url(&format!("/{id}")) } });
-    super::task::with(json!({ "id": id, "target": target }), more)
+    super::task_helpers::with(json!({ "id": id, "target": target }), extra)
 }
 
 fn fires(id: &str) -> Vec<Value> {
-    let told = shared()
+    let response = shared()
         .get(&format!("/v1/schedules/{id}/fires"))
         .expect(200);
-    told.json()["fires"].as_array().unwrap().clone()
+    response.json()["fires"].as_array().unwrap().clone()
 }
 
 fn frozen_now() -> Value {
@@ -29,36 +29,39 @@ fn frozen_now() -> Value {
 }
 
 #[test]
-fn a_calendar_has_versions_and_is_kept_while_schedules_observe_it() {
+fn calendar_is_versioned_and_undeletable_while_in_use() {
     let node = shared();
     let days = json!({ "zone": "Europe/Berlin", "dates": ["12-25"], "note": "public holidays" });
-    let made = put("c-life", &days).expect(201).json();
+    let created = put("c-life", &days).expect(201).json();
     assert_eq!(
-        (&made["version"], &made["dates"]),
+        (&created["version"], &created["dates"]),
         (&json!(1), &json!(["12-25"]))
     );
     assert_eq!(
         put("c-life", &days).expect(200).json()["version"],
         1,
-        "the same again"
+        "an identical PUT keeps the version"
     );
-    let more = |version: u32| json!({ "dates": ["12-25", "12-26"], "version": version });
-    put("c-life", &more(7)).problem(412);
-    assert_eq!(put("c-life", &more(1)).expect(200).json()["version"], 2);
-    let back = node.post("/v1/calendars/c-life/revert", &json!({ "version": 1 }));
-    let back = back.expect(200).json();
+    let at_version = |version: u32| json!({ "dates": ["12-25", "12-26"], "version": version });
+    put("c-life", &at_version(7)).problem(412);
     assert_eq!(
-        (&back["version"], &back["note"]),
+        put("c-life", &at_version(1)).expect(200).json()["version"],
+        2
+    );
+    let reverted = node.post("/v1/calendars/c-life/revert", &json!({ "version": 1 }));
+    let reverted = reverted.expect(200).json();
+    assert_eq!(
+        (&reverted["version"], &reverted["note"]),
         (&json!(3), &json!("public holidays"))
     );
     let history = node.get("/v1/calendars/c-life/history").expect(200).json();
-    let whys = history["versions"]
+    let change_types = history["versions"]
         .as_array()
         .unwrap()
         .iter()
         .map(|version| &version["why"]);
     assert_eq!(
-        whys.collect::<Vec<_>>(),
+        change_types.collect::<Vec<_>>(),
         ["reverted to 1", "changed", "created"]
     );
 
@@ -66,38 +69,38 @@ fn a_calendar_has_versions_and_is_kept_while_schedules_observe_it() {
         let calendars = json!({ "calendars": { "except": [name] }, "crons": ["@daily"] });
         schedule("c.life", calendars)
     };
-    let refused = node
+    let rejected = node
         .post("/v1/schedules", &observing("c-none"))
         .problem(422);
     assert!(
-        refused.contains("there is no calendar \"c-none\""),
-        "{refused}"
+        rejected.contains("no calendar named \"c-none\""),
+        "{rejected}"
     );
     node.post("/v1/schedules", &observing("c-life")).expect(201);
     let shown = node.get("/v1/calendars/c-life").expect(200).json();
     assert_eq!(shown["schedules"], json!(["c.life"]));
-    let refused = node.delete("/v1/calendars/c-life").problem(409);
-    assert!(refused.contains("c.life"), "{refused}");
+    let rejected = node.delete("/v1/calendars/c-life").problem(409);
+    assert!(rejected.contains("c.life"), "{rejected}");
     node.patch("/v1/schedules/c.life", &json!({ "calendars": null }))
         .expect(200);
     node.delete("/v1/calendars/c-life").expect(200);
     node.get("/v1/calendars/c-life").problem(404);
-    // What was observed then is gone, so there is no way back to it.
-    let back = node.post("/v1/schedules/c.life/revert", &json!({ "version": 1 }));
-    assert!(back.problem(422).contains("c-life"));
+    // Version 1 refers to the deleted calendar, so it cannot be restored.
+    let reverted = node.post("/v1/schedules/c.life/revert", &json!({ "version": 1 }));
+    assert!(reverted.problem(422).contains("c-life"));
 }
 
 #[test]
-fn what_a_calendar_excludes_is_skipped_with_a_line_that_names_it() {
+fn records_skipped_occurrence_with_calendar_name() {
     let node = shared();
     put("c-freeze", &frozen_now()).expect(201);
     let calendars = json!({ "calendars": { "except": ["c-freeze"] }, "every": "1s" });
     node.post("/v1/schedules", &schedule("c.freeze", calendars))
         .expect(201);
-    let skipped = wait_for("an occurrence that is skipped", || fires("c.freeze").pop());
-    let told = ["outcome", "reason", "calendar"].map(|member| &skipped[member]);
-    assert_eq!(told, ["skipped", "calendar", "c-freeze"]);
-    // The freeze is over: the next occurrences run, and nothing is left out.
+    let skipped = wait_for("a skipped occurrence", || fires("c.freeze").pop());
+    let fields = ["outcome", "reason", "calendar"].map(|field| &skipped[field]);
+    assert_eq!(fields, ["skipped", "calendar", "c-freeze"]);
+    // After the freeze is removed, later occurrences run and none is lost.
     put("c-freeze", &json!({ "note": "over" })).expect(200);
     wait_for("a run", || {
         let fires = fires("c.freeze");
@@ -118,7 +121,7 @@ fn what_a_calendar_excludes_is_skipped_with_a_line_that_names_it() {
 }
 
 #[test]
-fn previews_leave_out_what_calendars_exclude_and_say_what_moves() {
+fn preview_shows_excluded_and_moved_occurrences() {
     let node = shared();
     put("c-weekend", &json!({ "weekdays": ["SAT", "SUN"] })).expect(201);
     put(
@@ -128,20 +131,20 @@ fn previews_leave_out_what_calendars_exclude_and_say_what_moves() {
     .expect(201);
     let on = |id: &str, cron: &str, then: &str| {
         let calendars = json!({ "except": ["c-weekend", "c-easter"], "then": then });
-        let more = json!({ "crons": [cron], "zone": "Europe/Berlin", "calendars": calendars });
-        node.post("/v1/schedules", &schedule(id, more))
+        let extra = json!({ "crons": [cron], "zone": "Europe/Berlin", "calendars": calendars });
+        node.post("/v1/schedules", &schedule(id, extra))
     };
     let next = |id: &str| {
         let path = format!("/v1/schedules/{id}/next?count=1&from=2027-03-25T12:00:00Z");
         node.get(&path).expect(200).json()
     };
     on("c.daily", "0 9 * * *", "skip").expect(201);
-    let told = next("c.daily");
+    let preview = next("c.daily");
     assert_eq!(
-        told["fires"][0]["planned"], "2027-03-30T07:00:00.000Z",
-        "{told:#}"
+        preview["fires"][0]["planned"], "2027-03-30T07:00:00.000Z",
+        "{preview:#}"
     );
-    assert_eq!(told["excluded"][0]["calendar"], "c-easter");
+    assert_eq!(preview["excluded"][0]["calendar"], "c-easter");
     on("c.monthly", "0 9 26 3 *", "next_day").expect(201);
     let fire = &next("c.monthly")["fires"][0];
     assert_eq!(
@@ -152,9 +155,9 @@ fn previews_leave_out_what_calendars_exclude_and_say_what_moves() {
             "c-easter"
         ]
     );
-    let refused = on("c.often", "*/5 * * * *", "next_day").problem(422);
-    assert!(refused.contains("at most 24 times a day"), "{refused}");
-    // A change is compared as calendars leave it.
+    let rejected = on("c.often", "*/5 * * * *", "next_day").problem(422);
+    assert!(rejected.contains("at most 24 times a day"), "{rejected}");
+    // A dry run compares the occurrences that remain after calendar exclusions.
     let path =
         "/v1/schedules/c.daily?dry_run=true&from=2027-03-25T12:00:00Z&to=2027-04-01T00:00:00Z";
     let plain = json!({ "crons": ["0 9 * * *"], "zone": "Europe/Berlin" });
@@ -166,7 +169,7 @@ fn previews_leave_out_what_calendars_exclude_and_say_what_moves() {
 }
 
 #[test]
-fn the_command_line_makes_shows_and_removes_calendars() {
+fn cli_creates_shows_and_removes_calendars() {
     let node = shared();
     let days = [
         "--date",
@@ -177,9 +180,9 @@ fn the_command_line_makes_shows_and_removes_calendars() {
         "22:00-06:00",
     ];
     let put = [&["calendar", "put", "c-cli"], &days[..], &["--json"]].concat();
-    let made = node.cli(&put).json();
-    assert_eq!(made, node.get("/v1/calendars/c-cli").json());
-    assert_eq!(made["dates"], json!(["12-25", "2027-05-06"]));
+    let created = node.cli(&put).json();
+    assert_eq!(created, node.get("/v1/calendars/c-cli").json());
+    assert_eq!(created["dates"], json!(["12-25", "2027-05-06"]));
     let url = receiver().url("/c-cli");
     let create = [
         "schedule",
@@ -195,9 +198,12 @@ fn the_command_line_makes_shows_and_removes_calendars() {
     let created = node.cli(&create);
     assert_eq!(created.code, Some(0), "{created:?}");
     let never = ["schedule", "update", "c.cli", "--cron", "0 23 * * *"];
-    let refused = node.cli(&never);
-    assert!(refused.err.contains("calendars exclude"), "{refused:?}");
-    // Another change leaves it as it is.
+    let rejected = node.cli(&never);
+    assert!(
+        rejected.stderr.contains("calendars exclude"),
+        "{rejected:?}"
+    );
+    // An unrelated update keeps the calendars.
     let update = ["schedule", "update", "c.cli", "--overlap", "skip", "--json"];
     assert_eq!(
         node.cli(&update).json()["calendars"]["except"],
@@ -205,17 +211,17 @@ fn the_command_line_makes_shows_and_removes_calendars() {
     );
     let shown = node.cli(&["calendar", "show", "c-cli"]);
     assert!(
-        shown.out.contains("22:00-06:00") && shown.out.contains("c.cli"),
+        shown.stdout.contains("22:00-06:00") && shown.stdout.contains("c.cli"),
         "{shown:?}"
     );
-    let refused = node.cli(&["calendar", "remove", "c-cli"]);
-    assert_eq!(refused.code, Some(1));
-    assert!(refused.err.contains("c.cli"), "{refused:?}");
+    let rejected = node.cli(&["calendar", "remove", "c-cli"]);
+    assert_eq!(rejected.code, Some(1));
+    assert!(rejected.stderr.contains("c.cli"), "{rejected:?}");
     assert_eq!(node.cli(&["schedule", "delete", "c.cli"]).code, Some(0));
     assert_eq!(node.cli(&["calendar", "remove", "c-cli"]).code, Some(0));
     assert_eq!(
         node.cli(&["calendar", "put", "c-cli"]).code,
         Some(2),
-        "nothing is in it"
+        "an empty calendar is a usage error"
     );
 }

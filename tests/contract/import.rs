@@ -1,8 +1,8 @@
-//! `horolog import`: resumable, with refused lines apart.
+//! `horolog import`: resuming, and writing rejected lines to a separate file.
 
 use serde_json::{Value, json};
 
-use super::task::{task, with};
+use super::task_helpers::{task, with};
 use crate::support::node::shared;
 use crate::support::ports::closed_url;
 
@@ -16,17 +16,17 @@ fn tasks(n: usize) -> String {
     (0..n).map(|n| format!("{}\n", line(n))).collect()
 }
 
-/// A folder, and the words that import a file of it.
-struct Folder(tempfile::TempDir);
+/// A temporary directory with the input, state and rejects files of an import.
+struct ImportDir(tempfile::TempDir);
 
-impl Folder {
+impl ImportDir {
     fn path(&self, name: &str) -> String {
         self.0.path().join(name).to_str().unwrap().to_owned()
     }
 
     fn import(&self, file: &str, status: i32) -> (Value, String) {
         let (file, state, rejects) = (self.path(file), self.path("state"), self.path("rejects"));
-        let words = [
+        let args = [
             "import",
             &file,
             "--state",
@@ -35,9 +35,12 @@ impl Folder {
             &rejects,
             "--json",
         ];
-        let ran = shared().cli(&words);
-        assert_eq!(ran.code, Some(status), "{ran:?}");
-        (serde_json::from_str(&ran.out).unwrap_or_default(), ran.err)
+        let output = shared().cli(&args);
+        assert_eq!(output.code, Some(status), "{output:?}");
+        (
+            serde_json::from_str(&output.stdout).unwrap_or_default(),
+            output.stderr,
+        )
     }
 }
 
@@ -46,38 +49,38 @@ fn counts(skipped: u64, created: u64, existed: u64, rejected: u64) -> Value {
 }
 
 #[test]
-fn a_second_run_tries_what_was_refused_and_skips_the_rest() {
-    let dir = Folder(tempfile::tempdir().unwrap());
+fn second_run_retries_only_rejected_lines() {
+    let dir = ImportDir(tempfile::tempdir().unwrap());
     let (file, state) = (dir.path("tasks"), dir.path("state"));
     let bad = "{ no json\n\n{\"app\":\"i-all\",\"target\":{}}\n{\"app\":\"i-all\",\"id\":\"x\",\"nonsense\":1}\n";
     std::fs::write(&file, tasks(1_100) + bad).unwrap();
-    let (first, told) = dir.import("tasks", 1);
+    let (first, stderr) = dir.import("tasks", 1);
     assert_eq!(first, counts(0, 1_100, 0, 3));
-    assert!(told.contains("line 1103: it has no id"), "{told}");
+    assert!(stderr.contains("line 1103: the task has no id"), "{stderr}");
     let rejects = std::fs::read_to_string(dir.path("rejects")).unwrap();
     assert_eq!(rejects, bad.replace("\n\n", "\n"));
 
-    // One of them is mended in its place, and more have come.
+    // Fix one rejected line in place and append a new task.
     let (more, new) = (tasks(1_101), tasks(1_102));
-    let (mended, new) = (more.lines().last().unwrap(), new.lines().last().unwrap());
-    let mended = bad.replace("{ no json", mended);
-    std::fs::write(&file, format!("{}{mended}{new}\n", tasks(1_100))).unwrap();
+    let (fixed, new) = (more.lines().last().unwrap(), new.lines().last().unwrap());
+    let fixed = bad.replace("{ no json", fixed);
+    std::fs::write(&file, format!("{}{fixed}{new}\n", tasks(1_100))).unwrap();
     assert_eq!(dir.import("tasks", 1).0, counts(1_100, 2, 0, 2));
 
     std::fs::write(dir.path("tuesday"), tasks(3).replace("i-all", "i-tuesday")).unwrap();
-    let (_, told) = dir.import("tuesday", 1);
-    assert!(told.contains("tuesday has other lines"), "{told}");
+    let (_, stderr) = dir.import("tuesday", 1);
+    assert!(stderr.contains("tuesday has different lines"), "{stderr}");
     shared().get("/v1/tasks/i-tuesday/t-0").problem(404);
 
-    // A note of the version before, which knew a number only, and is behind as after a crash.
+    // A state file in the older format, which holds only a line count. It lags, as after a crash.
     std::fs::write(&state, "1000\n").unwrap();
     assert_eq!(dir.import("tasks", 1).0, counts(1_000, 0, 102, 2));
     assert_eq!(dir.import("tasks", 1).0, counts(1_102, 0, 0, 2));
 }
 
 #[test]
-fn an_array_is_taken_and_a_table_is_refused_once() {
-    let dir = Folder(tempfile::tempdir().unwrap());
+fn accepts_json_array_and_rejects_csv() {
+    let dir = ImportDir(tempfile::tempdir().unwrap());
     let lines = tasks(3).replace("i-all", "i-array");
     let items: Vec<Value> = lines
         .lines()
@@ -88,6 +91,9 @@ fn an_array_is_taken_and_a_table_is_refused_once() {
     assert_eq!(dir.import("array", 0).0, counts(0, 3, 0, 0));
 
     std::fs::write(dir.path("table"), "app,id,url\n".repeat(50)).unwrap();
-    let (_, told) = dir.import("table", 1);
-    assert!(told.contains("CSV") && told.lines().count() <= 3, "{told}");
+    let (_, stderr) = dir.import("table", 1);
+    assert!(
+        stderr.contains("CSV") && stderr.lines().count() <= 3,
+        "{stderr}"
+    );
 }

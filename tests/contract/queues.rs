@@ -1,15 +1,15 @@
-//! Queues: workers fetch tasks, extend their leases and say how it ended.
+//! Job queues: workers lease tasks, extend their leases and report outcomes.
 
 use serde_json::{Value, json};
 
-use crate::support::http::Answer;
+use crate::support::http::HttpResponse;
 use crate::support::node::{Node, shared};
 use crate::support::now_ms;
 
-fn submit(queue: &str, id: &str, more: &Value) {
+fn submit(queue: &str, id: &str, extra: &Value) {
     let mut target = json!({ "queue": queue, "payload": { "id": id } });
     let mut task = json!({ "app": queue, "id": id, "retry": { "attempts": 3, "backoff": { "fixed": "10ms" } } });
-    for (name, value) in more.as_object().into_iter().flatten() {
+    for (name, value) in extra.as_object().into_iter().flatten() {
         match name.as_str() {
             "key" | "priority" | "timeout" => target[name] = value.clone(),
             _ => task[name] = value.clone(),
@@ -19,13 +19,13 @@ fn submit(queue: &str, id: &str, more: &Value) {
     shared().post("/v1/tasks", &task).expect(201);
 }
 
-fn fetch(worker: &str, queue: &str, more: &Value) -> Vec<Value> {
+fn fetch(worker: &str, queue: &str, extra: &Value) -> Vec<Value> {
     let mut request = json!({ "worker": worker, "queues": [queue], "max": 10, "wait": "30s" });
-    for (name, value) in more.as_object().into_iter().flatten() {
+    for (name, value) in extra.as_object().into_iter().flatten() {
         request[name] = value.clone();
     }
-    let answer = shared().post("/v1/leases", &request).expect(200).json();
-    answer["tasks"].as_array().unwrap().clone()
+    let response = shared().post("/v1/leases", &request).expect(200).json();
+    response["tasks"].as_array().unwrap().clone()
 }
 
 fn ids(tasks: &[Value]) -> Vec<&str> {
@@ -35,17 +35,17 @@ fn ids(tasks: &[Value]) -> Vec<&str> {
         .collect()
 }
 
-fn settle(task: &Value, how: &Value) -> Value {
-    let mut one = json!({ "lease": task["lease"] });
-    for (name, value) in how.as_object().into_iter().flatten() {
-        one[name] = value.clone();
+fn settle(task: &Value, outcome: &Value) -> Value {
+    let mut entry = json!({ "lease": task["lease"] });
+    for (name, value) in outcome.as_object().into_iter().flatten() {
+        entry[name] = value.clone();
     }
-    let request = json!({ "leases": [one] });
-    let answer = shared()
+    let request = json!({ "leases": [entry] });
+    let response = shared()
         .post("/v1/leases/settle", &request)
         .expect(200)
         .json();
-    answer["leases"][0].clone()
+    response["leases"][0].clone()
 }
 
 fn stage(app: &str, id: &str) -> Value {
@@ -57,7 +57,7 @@ fn stage(app: &str, id: &str) -> Value {
 }
 
 #[test]
-fn a_worker_fetches_a_task_and_says_how_it_ended() {
+fn worker_leases_extends_and_settles_task() {
     let queue = "q-mail";
     submit(queue, "a", &json!({ "key": "customer-7" }));
     let first = fetch("w-1", queue, &Value::Null).remove(0);
@@ -71,11 +71,11 @@ fn a_worker_fetches_a_task_and_says_how_it_ended() {
     let extend = |lease: &Value, progress: Value| {
         let request =
             json!({ "worker": "w-1", "leases": [{ "lease": lease, "progress": progress }] });
-        let answer = shared()
+        let response = shared()
             .post("/v1/leases/extend", &request)
             .expect(200)
             .json();
-        answer["leases"][0].clone()
+        response["leases"][0].clone()
     };
     let extended = extend(&first["lease"], json!({ "row": 400 }));
     assert!(
@@ -84,9 +84,12 @@ fn a_worker_fetches_a_task_and_says_how_it_ended() {
     );
 
     let failed = json!({ "ok": false, "error": "no connection", "progress": { "row": 500 } });
-    let told = settle(&first, &failed);
-    assert!(told["lost"].is_null() && told["stage"] != "done", "{told}");
-    // The next one may have begun already.
+    let settled = settle(&first, &failed);
+    assert!(
+        settled["lost"].is_null() && settled["stage"] != "done",
+        "{settled}"
+    );
+    // The next attempt may already have started.
     let lost = extend(&first["lease"], Value::Null)["lost"].clone();
     assert!(
         lost == "this attempt has ended" || lost == "another attempt began",
@@ -96,32 +99,32 @@ fn a_worker_fetches_a_task_and_says_how_it_ended() {
     let second = fetch("w-2", queue, &Value::Null).remove(0);
     assert_eq!(second["attempt"], 2);
     assert_eq!(second["progress"], json!({ "row": 500 }));
-    let number = |task: &Value| task["fence"].as_str().unwrap().parse::<u64>().unwrap();
-    assert!(number(&second) > number(&first));
+    let fence_of = |task: &Value| task["fence"].as_str().unwrap().parse::<u64>().unwrap();
+    assert!(fence_of(&second) > fence_of(&first));
     assert_eq!(
         settle(&first, &Value::Null)["lost"],
         "another attempt began"
     );
     for _ in 0..2 {
         let done = settle(&second, &json!({ "result": "sent" }));
-        assert_eq!(done["stage"], "done", "also when it is said again: {done}");
+        assert_eq!(done["stage"], "done", "settling is idempotent: {done}");
     }
     let path = format!("/v1/tasks/{queue}/a");
-    let told = shared().get(&format!("{path}/explain")).expect(200).text();
+    let explanation = shared().get(&format!("{path}/explain")).expect(200).text();
     for part in [
         "w-1 fetched attempt 1",
         "no connection",
         r#"{\"row\":500}"#,
         "w-2 fetched",
     ] {
-        assert!(told.contains(part), "{part} in {told}");
+        assert!(explanation.contains(part), "{part} in {explanation}");
     }
     let attempts = shared().get(&format!("{path}/attempts")).expect(200).json();
     assert_eq!(attempts["attempts"][1]["answer"], "sent", "{attempts}");
 }
 
 #[test]
-fn a_worker_that_waits_has_a_task_at_its_instant_and_not_before() {
+fn long_poll_returns_task_when_due() {
     let queue = "q-instant";
     for n in 0..5 {
         let due = now_ms() + 400;
@@ -131,13 +134,13 @@ fn a_worker_that_waits_has_a_task_at_its_instant_and_not_before() {
         assert_eq!(ids(&tasks), [format!("t{n}")]);
         settle(&tasks[0], &Value::Null);
     }
-    let begun = now_ms();
+    let started = now_ms();
     assert!(fetch("w", queue, &json!({ "wait": "300ms" })).is_empty());
-    assert!(now_ms() - begun >= 300);
+    assert!(now_ms() - started >= 300);
 }
 
 #[test]
-fn keys_take_turns_and_higher_priorities_go_first() {
+fn leases_round_robin_by_key_then_by_priority() {
     let queue = "q-turns";
     for (id, key, priority) in [
         ("a1", "a", 5),
@@ -154,7 +157,7 @@ fn keys_take_turns_and_higher_priorities_go_first() {
 }
 
 #[test]
-fn limits_hold_for_the_queue_and_for_each_key() {
+fn enforces_queue_and_per_key_limits() {
     let queue = "q-limits";
     let path = format!("/v1/queues/{queue}");
     let limits = json!({ "concurrency": 4, "per_key": {
@@ -166,10 +169,10 @@ fn limits_hold_for_the_queue_and_for_each_key() {
         submit(queue, &format!("big{n}"), &json!({ "key": "big" }));
     }
     let fourth = json!({ "app": queue, "target": { "queue": queue, "key": "big" } });
-    let why = shared().post("/v1/tasks", &fourth).problem(429);
+    let detail = shared().post("/v1/tasks", &fourth).problem(429);
     assert!(
-        why.contains("as many tasks waiting as it may have"),
-        "{why}"
+        detail.contains("has reached its limit of waiting tasks"),
+        "{detail}"
     );
 
     let tasks = fetch("w", queue, &Value::Null);
@@ -189,10 +192,10 @@ fn limits_hold_for_the_queue_and_for_each_key() {
     shared()
         .send("PUT", &path, &headers, &json!({}))
         .expect(200);
-    let why = shared()
+    let detail = shared()
         .send("PUT", &path, &headers, &json!({}))
         .problem(412);
-    assert!(why.contains("changed since"), "{why}");
+    assert!(detail.contains("have changed; read them again"), "{detail}");
 
     let pause = format!("{path}/pause");
     shared()
@@ -207,7 +210,7 @@ fn limits_hold_for_the_queue_and_for_each_key() {
 }
 
 #[test]
-fn what_is_given_back_costs_no_attempt() {
+fn released_lease_costs_no_attempt() {
     let queue = "q-back";
     for id in ["a", "b"] {
         submit(queue, id, &json!({ "retry": { "attempts": 1 } }));
@@ -217,7 +220,7 @@ fn what_is_given_back_costs_no_attempt() {
     assert_eq!(
         fetch("back-1", queue, &request),
         tasks,
-        "the answer may have been lost"
+        "a repeated request returns the same leases"
     );
     assert_eq!(
         settle(&tasks[0], &json!({ "release": true }))["stage"],
@@ -226,18 +229,18 @@ fn what_is_given_back_costs_no_attempt() {
     let gone = shared().delete("/v1/workers/back-1");
     assert_eq!(gone.expect(200).json()["released"], 1);
     let again = json!({ "worker": "back-1", "queues": [queue] });
-    let why = shared().post("/v1/leases", &again).problem(410);
-    assert!(why.contains("under another name"), "{why}");
+    let detail = shared().post("/v1/leases", &again).problem(410);
+    assert!(detail.contains("use a new worker name"), "{detail}");
     let tasks = fetch("w-2", queue, &Value::Null);
     assert_eq!(tasks.len(), 2);
     for task in &tasks {
         let failed = settle(task, &json!({ "ok": false }));
-        assert_eq!(failed["stage"], "dead", "its only attempt: {failed}");
+        assert_eq!(failed["stage"], "dead", "one attempt was allowed: {failed}");
     }
 }
 
 #[test]
-fn a_cancelled_task_is_lost_to_its_worker() {
+fn cancel_revokes_lease() {
     let queue = "q-cancel";
     submit(queue, "ready", &Value::Null);
     submit(queue, "running", &Value::Null);
@@ -250,16 +253,16 @@ fn a_cancelled_task_is_lost_to_its_worker() {
     assert_eq!(ids(&tasks), ["running"]);
     cancel("running");
     let request = json!({ "worker": "w", "leases": [{ "lease": tasks[0]["lease"] }] });
-    let answer = shared()
+    let response = shared()
         .post("/v1/leases/extend", &request)
         .expect(200)
         .json();
-    assert_eq!(answer["leases"][0]["lost"], "cancelled");
+    assert_eq!(response["leases"][0]["lost"], "cancelled");
     assert_eq!(settle(&tasks[0], &Value::Null)["lost"], "cancelled");
 }
 
 #[test]
-fn a_worker_that_falls_silent_loses_its_task() {
+fn lease_expires_without_heartbeats() {
     let queue = "q-silent";
     submit(queue, "a", &Value::Null);
     submit(
@@ -278,17 +281,20 @@ fn a_worker_that_falls_silent_loses_its_task() {
     );
     shared().wait_stage(queue, "expires", "dead");
     let path = format!("/v1/tasks/{queue}/a/explain");
-    let told = shared().get(&path).expect(200).text();
-    assert!(told.contains("w-1 has fallen silent"), "{told}");
+    let explanation = shared().get(&path).expect(200).text();
+    assert!(
+        explanation.contains("w-1 has fallen silent"),
+        "{explanation}"
+    );
 }
 
 #[test]
-fn a_schedule_and_a_method_can_be_for_workers() {
+fn schedule_can_target_queue_with_invoke() {
     let queue = "q-methods";
     let schedule = json!({ "id": "q-methods.nightly", "every": "1h", "params": { "n": 1 },
         "target": { "queue": queue, "invoke": "demoTask.demoMethod(\"a\", true, 2L)" } });
-    let made = shared().post("/v1/schedules", &schedule).expect(201).json();
-    assert_eq!(made["target"]["queue"], queue, "{made}");
+    let created = shared().post("/v1/schedules", &schedule).expect(201).json();
+    assert_eq!(created["target"]["queue"], queue, "{created}");
     shared()
         .post("/v1/schedules/q-methods.nightly/run", &json!({}))
         .expect(200);
@@ -302,10 +308,10 @@ fn a_schedule_and_a_method_can_be_for_workers() {
 }
 
 #[test]
-fn bad_requests_say_what_to_change() {
+fn rejects_invalid_requests_with_advice() {
     let node = shared();
-    let post = |path: &str, body: Value| -> Answer { node.post(path, &body) };
-    for (answer, advice) in [
+    let post = |path: &str, body: Value| -> HttpResponse { node.post(path, &body) };
+    for (response, advice) in [
         (
             post("/v1/leases", json!({ "worker": "", "queues": ["a"] })),
             "`worker`",
@@ -337,7 +343,7 @@ fn bad_requests_say_what_to_change() {
                 "/v1/tasks",
                 json!({ "app": "a", "target": { "queue": "q", "http": { "url": "http://a/" } } }),
             ),
-            "one of them",
+            "either `http` or `queue`, not both",
         ),
         (
             post(
@@ -351,7 +357,7 @@ fn bad_requests_say_what_to_change() {
                 "/v1/tasks",
                 json!({ "app": "a", "target": { "invoke": "a.b", "key": "k" } }),
             ),
-            "go with `queue`",
+            "require `queue`",
         ),
         (
             node.send("PUT", "/v1/queues/a", &[], &json!({ "rate": "5" })),
@@ -362,8 +368,8 @@ fn bad_requests_say_what_to_change() {
             "`lease`",
         ),
     ] {
-        let why = answer.problem(if answer.status == 400 { 400 } else { 422 });
-        assert!(why.contains(advice), "{advice} in {why}");
+        let detail = response.problem(if response.status == 400 { 400 } else { 422 });
+        assert!(detail.contains(advice), "{advice} in {detail}");
     }
     let settled = node.post(
         "/v1/leases/settle",
@@ -376,14 +382,14 @@ fn bad_requests_say_what_to_change() {
 }
 
 #[test]
-fn tasks_of_queues_stand_in_every_list() {
+fn queue_tasks_appear_in_task_lists() {
     let queue = "q-lists";
     submit(queue, "taken", &Value::Null);
     let taken = fetch("w", queue, &Value::Null);
     submit(queue, "waits", &json!({ "due_at": now_ms() - 60_000 }));
     let listed = |path: &str| {
-        let answer = shared().get(path).expect(200).json();
-        let tasks = answer["tasks"].as_array().unwrap().clone();
+        let response = shared().get(path).expect(200).json();
+        let tasks = response["tasks"].as_array().unwrap().clone();
         let own = tasks.iter().filter(|task| task["app"] == queue);
         own.map(|task| task["id"].as_str().unwrap().to_owned())
             .collect::<Vec<_>>()
@@ -396,7 +402,7 @@ fn tasks_of_queues_stand_in_every_list() {
 }
 
 #[test]
-fn a_paused_application_keeps_its_tasks_from_workers() {
+fn paused_application_is_not_leased() {
     let queue = "q-paused";
     submit(queue, "a", &Value::Null);
     let app = |verb: &str| {
@@ -410,27 +416,27 @@ fn a_paused_application_keeps_its_tasks_from_workers() {
 }
 
 #[test]
-fn a_token_for_an_application_has_only_its_tasks() {
+fn scoped_token_leases_only_own_tasks() {
     let node = Node::single(&[("HOROLOG_API_TOKEN", "operator")]);
-    let ask = |method: &str, path: &str, token: &str, body: &Value| {
+    let send_as = |method: &str, path: &str, token: &str, body: &Value| {
         let bearer = format!("Bearer {token}");
         node.send(method, path, &[("authorization", bearer.as_str())], body)
     };
     for app in ["shop", "bank"] {
         let task = json!({ "app": app, "id": "a", "target": { "queue": "q" } });
-        ask("POST", "/v1/tasks", "operator", &task).expect(201);
+        send_as("POST", "/v1/tasks", "operator", &task).expect(201);
     }
     let wanted = json!({ "name": "worker", "role": "manage", "apps": ["shop"] });
-    let made = ask("POST", "/v1/tokens", "operator", &wanted)
+    let created = send_as("POST", "/v1/tokens", "operator", &wanted)
         .expect(201)
         .json();
-    let token = made["token"].as_str().unwrap();
+    let token = created["token"].as_str().unwrap();
     let request = json!({ "worker": "w", "queues": ["q"], "max": 9, "wait": "30s" });
-    let tasks = ask("POST", "/v1/leases", token, &request)
+    let tasks = send_as("POST", "/v1/leases", token, &request)
         .expect(200)
         .json();
     let tasks = tasks["tasks"].as_array().unwrap();
     assert_eq!(tasks.len(), 1);
     assert_eq!(tasks[0]["app"], "shop");
-    ask("PUT", "/v1/queues/q", token, &json!({})).problem(403);
+    send_as("PUT", "/v1/queues/q", token, &json!({})).problem(403);
 }

@@ -1,15 +1,15 @@
-//! `POST /v1/tasks`: identity, comparison, values, defaults, bounds.
+//! `POST /v1/tasks`: idempotency, value formats, defaults, validation and limits.
 
 use serde_json::{Value, json};
 
-use super::task::{millis, path, task, with};
+use super::task_helpers::{millis, path, task, with};
 use crate::support::node::shared;
 use crate::support::ports::closed_url;
 use crate::support::receiver::{Reply, receiver};
 use crate::support::{http, now_ms};
 
 #[test]
-fn new_is_201_same_is_200_other_is_409() {
+fn new_is_201_repeat_is_200_conflict_is_409() {
     let node = shared();
     let sent = with(
         task("s-same", "order-17", closed_url()),
@@ -19,35 +19,35 @@ fn new_is_201_same_is_200_other_is_409() {
     assert_eq!(first.header("location"), Some("/v1/tasks/s-same/order-17"));
     assert!(first.index() > 0);
     assert!(first.header("etag").is_some());
-    let made = first.json();
+    let created = first.json();
     assert_eq!(
-        (&made["stage"], &made["attempt"]),
+        (&created["stage"], &created["attempt"]),
         (&json!("scheduled"), &json!(0))
     );
-    assert_eq!(made["index"], first.index());
+    assert_eq!(created["index"], first.index());
 
     let again = node.post("/v1/tasks", &sent).expect(200);
     assert!(again.index() > first.index(), "decided later in the log");
-    assert_eq!(again.json(), made, "the first due time stands");
+    assert_eq!(again.json(), created, "the first due time is kept");
     assert_eq!(again.header("etag"), first.header("etag"));
 
-    // Spelled differently it is still the same delay, and the order of members is nothing.
+    // The same delay in another notation is the same task.
     for delay in [json!(3_600_000), json!("60m"), json!("3600s")] {
         let same = with(sent.clone(), json!({ "delay": delay }));
         node.post("/v1/tasks", &same).expect(200);
     }
-    // So it is with what is said that would be so anyway.
+    // Spelling out default values also gives the same task.
     for spelled in [
         json!({ "retry": { "attempts": 10, "jitter": 0.1 } }),
         json!({ "accept_timeout": "1h", "labels": {}, "expires_at": null }),
         json!({ "target": { "http": { "url": closed_url(), "method": "POST", "timeout": "10s", "headers": {} } } }),
-        json!({ "retry": made["retry"], "target": made["target"] }),
+        json!({ "retry": created["retry"], "target": created["target"] }),
     ] {
         let same = node.post("/v1/tasks", &with(sent.clone(), spelled));
-        assert_eq!(same.expect(200).json(), made);
+        assert_eq!(same.expect(200).json(), created);
     }
-    let other = |more: Value| {
-        node.post("/v1/tasks", &with(sent.clone(), more))
+    let other = |extra: Value| {
+        node.post("/v1/tasks", &with(sent.clone(), extra))
             .problem(409)
     };
     other(json!({ "delay": "2h" }));
@@ -58,31 +58,31 @@ fn new_is_201_same_is_200_other_is_409() {
     let mut at = sent.clone();
     at.as_object_mut().unwrap().remove("delay");
     node.post("/v1/tasks", &at).problem(409);
-    at["due_at"] = made["due_at"].clone();
+    at["due_at"] = created["due_at"].clone();
     node.post("/v1/tasks", &at).problem(409);
     assert_eq!(
         node.task("s-same", "order-17"),
-        made,
-        "nothing of that had an effect"
+        created,
+        "the rejected submits had no effect"
     );
 }
 
 #[test]
-fn a_problem_of_a_write_says_where_it_was_decided() {
+fn rejected_write_reports_log_index() {
     let node = shared();
     let sent = with(task("s-index", "a", closed_url()), json!({ "delay": "1h" }));
     let first = node.post("/v1/tasks", &sent).expect(201).index();
     let changed = with(sent.clone(), json!({ "delay": "2h" }));
-    let refused = node.post("/v1/tasks", &changed);
-    refused.problem(409);
-    assert!(refused.index() > first);
+    let rejected = node.post("/v1/tasks", &changed);
+    rejected.problem(409);
+    assert!(rejected.index() > first);
     let missing = node.delete(&path("s-index", "nobody"));
     missing.problem(404);
     assert!(missing.index() > first);
 }
 
 #[test]
-fn the_answer_to_a_repeated_submit_shows_the_task_as_it_is() {
+fn repeated_submit_returns_current_state() {
     let node = shared();
     let sent = with(task("s-now", "a", closed_url()), json!({ "delay": "1h" }));
     node.submit(&sent);
@@ -94,7 +94,7 @@ fn the_answer_to_a_repeated_submit_shows_the_task_as_it_is() {
 }
 
 #[test]
-fn an_id_is_planned_anew_as_the_refusal_says() {
+fn replace_final_reuses_id_of_finished_task() {
     let node = shared();
     let url = receiver().on("/anew", |n| Reply::Status(if n == 0 { 410 } else { 200 }));
     let sent = |body: &str| {
@@ -115,7 +115,7 @@ fn an_id_is_planned_anew_as_the_refusal_says() {
     let former = node.get("/v1/tasks/s-anew/a/events").expect(200).json()["past"].clone();
     assert_eq!(former[0]["task"]["stage"], "dead");
 
-    // In a batch too; what has not ended is left as it is.
+    // `replace` also works in a batch, and never replaces an unfinished task.
     let later = with(sent("third"), json!({ "delay": "1h", "replace": "final" }));
     let body = format!(
         "{later}\n{}\n",
@@ -123,8 +123,8 @@ fn an_id_is_planned_anew_as_the_refusal_says() {
     );
     let ndjson = [("content-type", "application/x-ndjson")];
     let path = "/v1/tasks/batch";
-    let answer = http::send(node.http, "POST", path, &ndjson, body.as_bytes()).expect(200);
-    let lines = answer.text();
+    let response = http::send(node.http, "POST", path, &ndjson, body.as_bytes()).expect(200);
+    let lines = response.text();
     let statuses = lines.lines().map(|line| {
         let line: Value = serde_json::from_str(line).unwrap();
         line["status"].as_u64().unwrap()
@@ -135,7 +135,7 @@ fn an_id_is_planned_anew_as_the_refusal_says() {
 }
 
 #[test]
-fn a_missing_id_becomes_a_uuid_of_version_7() {
+fn generates_uuid_v7_for_missing_id() {
     let node = shared();
     let mut sent = with(task("s-uuid", "x", closed_url()), json!({ "delay": "1h" }));
     sent.as_object_mut().unwrap().remove("id");
@@ -147,14 +147,14 @@ fn a_missing_id_becomes_a_uuid_of_version_7() {
         ids[0] < ids[1] && ids[1] < ids[2],
         "ordered by time: {ids:?}"
     );
-    let made = ids[0].get_timestamp().unwrap().to_unix().0;
-    assert!(made.abs_diff(now_ms() / 1_000) < 60);
+    let created_secs = ids[0].get_timestamp().unwrap().to_unix().0;
+    assert!(created_secs.abs_diff(now_ms() / 1_000) < 60);
 }
 
 #[test]
-fn instants_have_two_spellings_and_one_form() {
+fn normalises_timestamps() {
     let node = shared();
-    for (n, (given, answered)) in [
+    for (n, (given, canonical)) in [
         (
             json!("2099-01-31T10:30:00+01:00"),
             "2099-01-31T09:30:00.000Z",
@@ -177,7 +177,7 @@ fn instants_have_two_spellings_and_one_form() {
             task("s-instant", &id, closed_url()),
             json!({ "due_at": given, "expires_at": given }),
         );
-        assert_eq!(node.submit(&sent)["due_at"], answered, "{given}");
+        assert_eq!(node.submit(&sent)["due_at"], canonical, "{given}");
     }
     for given in [
         json!("tomorrow"),
@@ -201,9 +201,9 @@ fn instants_have_two_spellings_and_one_form() {
 }
 
 #[test]
-fn durations_have_many_spellings_and_one_form() {
+fn normalises_durations() {
     let node = shared();
-    for (n, (given, answered)) in [
+    for (n, (given, canonical)) in [
         (json!("1h30m"), "1h30m"),
         (json!(5_400_000), "1h30m"),
         (json!("90m"), "1h30m"),
@@ -219,11 +219,11 @@ fn durations_have_many_spellings_and_one_form() {
     .enumerate()
     {
         let id = format!("d{n}");
-        let more =
+        let extra =
             json!({ "delay": "1h", "retry": { "max_age": given, "backoff": { "fixed": given } } });
-        let made = node.submit(&with(task("s-span", &id, closed_url()), more));
-        assert_eq!(made["retry"]["max_age"], answered, "{given}");
-        assert_eq!(made["retry"]["backoff"]["fixed"], answered, "{given}");
+        let created = node.submit(&with(task("s-span", &id, closed_url()), extra));
+        assert_eq!(created["retry"]["max_age"], canonical, "{given}");
+        assert_eq!(created["retry"]["backoff"]["fixed"], canonical, "{given}");
     }
     for given in [
         json!("1w"),
@@ -243,7 +243,7 @@ fn durations_have_many_spellings_and_one_form() {
             json!({ "delay": given }),
         );
         if given.is_null() {
-            // JSON's null is absence.
+            // A JSON null means that the field is absent.
             continue;
         }
         let detail = node.post("/v1/tasks", &sent).problem(422);
@@ -252,52 +252,52 @@ fn durations_have_many_spellings_and_one_form() {
 }
 
 #[test]
-fn due_at_and_delay_say_when() {
+fn due_at_or_delay_sets_due_time() {
     let node = shared();
     let before = now_ms();
-    let made = node.submit(&with(
+    let created = node.submit(&with(
         task("s-when", "delay", closed_url()),
         json!({ "delay": "10m" }),
     ));
-    let due = millis(&made["due_at"]);
+    let due = millis(&created["due_at"]);
     assert!(
         (before + 600_000..=now_ms() + 600_000).contains(&due),
-        "{made}"
+        "{created}"
     );
-    assert_eq!(due, millis(&made["created_at"]) + 600_000);
+    assert_eq!(due, millis(&created["created_at"]) + 600_000);
     let both = with(
         task("s-when", "both", closed_url()),
         json!({ "delay": 1, "due_at": 0 }),
     );
     node.post("/v1/tasks", &both).problem(422);
-    // Neither: now.
-    let made = node.submit(&task("s-when", "neither", closed_url()));
-    assert_eq!(made["due_at"], made["created_at"]);
+    // With neither field, the task is due now.
+    let created = node.submit(&task("s-when", "neither", closed_url()));
+    assert_eq!(created["due_at"], created["created_at"]);
 }
 
 #[test]
 fn defaults_are_filled_in() {
     let node = shared();
-    let made = node.submit(&with(
+    let created = node.submit(&with(
         task("s-default", "a", closed_url()),
         json!({ "delay": "1h" }),
     ));
-    let http = &made["target"]["http"];
+    let http = &created["target"]["http"];
     assert_eq!(http["method"], "POST");
     assert_eq!(http["timeout"], "10s");
     assert_eq!(
-        made["retry"],
+        created["retry"],
         json!({ "attempts": 10, "jitter": 0.1, "max_age": null,
             "backoff": { "exponential": { "first": "1s", "factor": 2.0, "max": "10m" } } })
     );
-    assert_eq!(made["labels"], json!({}));
-    for member in ["finished_at", "outcome", "error", "owner"] {
+    assert_eq!(created["labels"], json!({}));
+    for field in ["finished_at", "outcome", "error", "owner"] {
         assert!(
-            made.get(member).is_some_and(Value::is_null),
-            "{member} in {made}"
+            created.get(field).is_some_and(Value::is_null),
+            "{field} in {created}"
         );
     }
-    assert!(made["shard"].is_u64());
+    assert!(created["shard"].is_u64());
 }
 
 #[test]
@@ -323,14 +323,14 @@ fn secret_headers_are_masked() {
             "{path}"
         );
     }
-    // The hidden values still count when contents are compared.
+    // Masked values still count when a repeated submit is compared.
     let mut other = sent.clone();
     other["target"]["http"]["headers"]["Authorization"] = json!("Bearer other");
     node.post("/v1/tasks", &other).problem(409);
 }
 
 #[test]
-fn bodies_come_back_as_they_were_written() {
+fn bodies_round_trip() {
     let node = shared();
     for (id, body) in [
         ("text", json!({ "body": "tä\n\"x\"" })),
@@ -341,15 +341,15 @@ fn bodies_come_back_as_they_were_written() {
         for (name, value) in body.as_object().unwrap() {
             sent["target"]["http"][name] = value.clone();
         }
-        let made = node.submit(&sent);
+        let created = node.submit(&sent);
         for (name, value) in body.as_object().unwrap() {
-            assert_eq!(&made["target"]["http"][name], value);
+            assert_eq!(&created["target"]["http"][name], value);
         }
     }
 }
 
 #[test]
-fn names_are_checked_and_kept_to_the_byte() {
+fn validates_and_preserves_app_and_id() {
     let node = shared();
     let delayed = |app: &str, id: &str| with(task(app, id, closed_url()), json!({ "delay": "1h" }));
     let (app, id) = ("A".repeat(64), "i".repeat(128));
@@ -377,9 +377,9 @@ fn names_are_checked_and_kept_to_the_byte() {
 }
 
 #[test]
-fn what_is_not_acceptable_is_named() {
+fn validation_error_names_field() {
     let node = shared();
-    for (more, named) in [
+    for (extra, field) in [
         (json!({ "dleay": "1s" }), "dleay"),
         (json!({ "retry": { "attempts": 0 } }), "retry.attempts"),
         (json!({ "retry": { "jitter": -1 } }), "retry.jitter"),
@@ -418,9 +418,9 @@ fn what_is_not_acceptable_is_named() {
         (json!({ "labels": { "": "x" } }), "labels"),
         (json!({ "labels": { "k": 7 } }), "labels"),
     ] {
-        let sent = with(task("s-bad", "a", closed_url()), more);
+        let sent = with(task("s-bad", "a", closed_url()), extra);
         let detail = node.post("/v1/tasks", &sent).problem(422);
-        assert!(detail.contains(named), "{named}: {detail}");
+        assert!(detail.contains(field), "{field}: {detail}");
     }
     node.get("/v1/tasks/s-bad/a").problem(404);
     let raw = |body: &[u8], kind: &str| {
@@ -439,7 +439,7 @@ fn what_is_not_acceptable_is_named() {
 }
 
 #[test]
-fn a_large_task_is_413_and_the_client_sees_it() {
+fn oversized_task_gets_413() {
     let node = shared();
     let head = r#"{"app":"s-large","id":"a","delay":"1h","target":{"http":{"url":"URL","body":""#;
     let head = head.replace("URL", closed_url()).into_bytes();

@@ -1,4 +1,4 @@
-//! `horolog top`: one page in a pipe, and a screen of its own in a terminal.
+//! `horolog top`: a single page when piped, and a full-screen view in a terminal.
 
 use serde_json::json;
 use std::io::{Read as _, Write as _};
@@ -6,49 +6,51 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use super::task::task;
+use super::task_helpers::task;
 use crate::support::node::{Node, shared};
 use crate::support::process::{Process, SpawnGuarded};
 use crate::support::receiver::receiver;
 use crate::support::{skip, wait_for};
 
 #[test]
-fn in_a_pipe_it_prints_one_page_and_ends() {
-    // Of its own: it shows the busiest applications only.
+fn prints_one_page_when_piped() {
+    // Use a dedicated node, because `top` shows only the busiest applications.
     let node = Node::single(&[]);
     let url = receiver().url("/top");
     node.post("/v1/tasks", &task("top-app", "a", &url))
         .expect(201);
-    let ran = node.cli(&["top"]);
-    assert_eq!(ran.code, Some(0), "{ran:?}");
+    let output = node.cli(&["top"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     assert!(
-        ran.out.contains("node 1 leads   1 of 1 nodes alive"),
-        "{ran:?}"
+        output
+            .stdout
+            .contains("leader: node 1   1 of 1 nodes alive"),
+        "{output:?}"
     );
-    assert!(!ran.out.contains('\x1b'));
+    assert!(!output.stdout.contains('\x1b'));
     assert!(
-        ran.out.lines().all(|line| line.chars().count() <= 80),
-        "{ran:?}"
+        output.stdout.lines().all(|line| line.chars().count() <= 80),
+        "{output:?}"
     );
-    let told = node.cli(&["top", "--json"]).json();
+    let report = node.cli(&["top", "--json"]).json();
     assert_eq!(
-        (&told["leader"], &told["nodes"][0]["answers"]),
+        (&report["leader"], &report["nodes"][0]["answers"]),
         (&json!(1), &json!(true))
     );
-    let apps = told["apps"].as_array().unwrap();
-    assert!(apps.iter().any(|app| app["app"] == "top-app"), "{told:#}");
-    assert!(told["nodes"][0]["disk_free_bytes"].as_u64().unwrap() > 0);
+    let apps = report["apps"].as_array().unwrap();
+    assert!(apps.iter().any(|app| app["app"] == "top-app"), "{report:#}");
+    assert!(report["nodes"][0]["disk_free_bytes"].as_u64().unwrap() > 0);
 }
 
-/// A terminal in which a shell runs `horolog top` and then says how that ended.
+/// A pseudo-terminal in which a shell runs `horolog top` and then prints its exit status.
 struct Terminal {
     child: Process,
-    shown: Arc<Mutex<Vec<u8>>>,
+    screen: Arc<Mutex<Vec<u8>>>,
     dir: tempfile::TempDir,
 }
 
 impl Terminal {
-    /// `None`: this machine has no `script`, which makes the terminal.
+    /// Returns `None` if `script`, which provides the pseudo-terminal, is not installed.
     fn open(node: &Node) -> Option<Terminal> {
         let dir = tempfile::tempdir().unwrap();
         let run = format!(
@@ -64,15 +66,15 @@ impl Terminal {
         script.env("TERM", "xterm").env("SHELL", "/bin/sh");
         let piped = script.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = piped.spawn_guarded().ok()?;
-        let shown = Arc::new(Mutex::new(Vec::new()));
-        let (mut out, sink) = (child.stdout.take().unwrap(), Arc::clone(&shown));
+        let screen = Arc::new(Mutex::new(Vec::new()));
+        let (mut out, sink) = (child.stdout.take().unwrap(), Arc::clone(&screen));
         std::thread::spawn(move || {
             let mut bytes = [0; 4_096];
             while let Ok(count @ 1..) = out.read(&mut bytes) {
                 sink.lock().unwrap().extend(&bytes[..count]);
             }
         });
-        Some(Terminal { child, shown, dir })
+        Some(Terminal { child, screen, dir })
     }
 
     fn press(&mut self, keys: &[u8]) {
@@ -81,15 +83,15 @@ impl Terminal {
     }
 
     fn text(&self) -> String {
-        String::from_utf8_lossy(&self.shown.lock().unwrap()).into_owned()
+        String::from_utf8_lossy(&self.screen.lock().unwrap()).into_owned()
     }
 
-    /// Waits until the newest page says something.
-    fn wait(&self, what: &str) -> String {
-        wait_for(what, || {
+    /// Waits until the latest frame contains `expected` and returns the frame.
+    fn wait(&self, expected: &str) -> String {
+        wait_for(expected, || {
             let text = self.text();
             let page = text.rsplit("\x1b[H").next()?.to_owned();
-            page.contains(what).then_some(page)
+            page.contains(expected).then_some(page)
         })
     }
 
@@ -97,13 +99,15 @@ impl Terminal {
         std::fs::read_to_string(Path::new(self.dir.path()).join(name)).unwrap_or_default()
     }
 
-    /// It has ended so, and left the terminal as it was.
+    /// Asserts that `top` exited with status 0 and restored the terminal.
     fn assert_restored(&mut self) {
-        wait_for("the end", || self.text().contains("ended 0").then_some(()));
+        wait_for("top to exit", || {
+            self.text().contains("ended 0").then_some(())
+        });
         let text = self.text();
         let (_, after) = text
             .rsplit_once("\x1b[?1049l")
-            .expect("the first screen is back");
+            .expect("the main screen is restored");
         assert!(after.contains("ended 0"));
         assert!(text.contains("\x1b[?25h") && text.contains("\x1b[?7h"));
         let _ = self.child.wait();
@@ -112,7 +116,7 @@ impl Terminal {
 }
 
 #[test]
-fn in_a_terminal_it_takes_keys_and_sizes_and_leaves_it_as_it_was() {
+fn handles_keys_and_resize_and_restores_terminal() {
     let node = shared();
     let Some(mut terminal) = Terminal::open(node) else {
         return skip("script", "apt-get install bsdutils");
@@ -126,7 +130,7 @@ fn in_a_terminal_it_takes_keys_and_sizes_and_leaves_it_as_it_was() {
     terminal.wait("sort: waiting");
     terminal.press(b"p");
     terminal.wait("PAUSED");
-    // An arrow key is no escape.
+    // An arrow key must not be taken for Escape.
     terminal.press(b"\x1b[A");
     let tty = terminal.file("tty");
     let resize = ["-F", tty.trim(), "cols", "120", "rows", "40"];
@@ -143,7 +147,7 @@ fn in_a_terminal_it_takes_keys_and_sizes_and_leaves_it_as_it_was() {
 }
 
 #[test]
-fn ctrl_c_and_a_signal_leave_the_terminal_as_it_was() {
+fn restores_terminal_on_ctrl_c_and_sigterm() {
     let node = shared();
     for signal in [false, true] {
         let Some(mut terminal) = Terminal::open(node) else {

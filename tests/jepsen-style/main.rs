@@ -1,63 +1,63 @@
-//! The fault harness: it disturbs real processes, heals them, and holds what clients and receivers
-//! saw against what is promised.
+//! Jepsen-style fault-injection harness. It runs a workload against real processes, injects faults,
+//! heals the cluster, and checks the recorded history against the documented guarantees.
 //!
 //! ```text
-//! seed ─► plan ─► site (processes, behind wires) ◄─ work (clients) ─► history.ndjson
-//!           │        │                                 sink ────────► sink.ndjson
-//!           └──────► fault, fault, fault … ─────────────────────────► faults.ndjson
-//!                    heal ─► logs, status ─► checks ─► verdicts.json, report.html
+//! seed ─► plan ─► cluster (processes behind proxies) ◄─ workload ─► history.ndjson
+//!           │        │                                  sink ─────► sink.ndjson
+//!           └──────► fault, fault, fault … ───────────────────────► faults.ndjson
+//!                    heal ─► logs, status ─► checkers ─► verdicts.json, report.html
 //! ```
 //!
-//! Everything a run leaves is in `jepsen-runs/<seed>`. What an operation's end means is in
-//! `work/call.rs`; what makes a run dishonest, and so fail, in `run.rs`: a fault that could not be
-//! installed, a fault or a kind of operation that never happened.
+//! A run writes all its artefacts to `jepsen-runs/<seed>`. `workload/client.rs` defines when an
+//! operation counts as ok, failed or unknown. `runner.rs` also fails a run that tested too little:
+//! a fault could not be injected, or a fault or a kind of operation never occurred.
 //!
-//! * `cargo test --test jepsen-style`: three short, fixed runs.
-//! * `just jepsen --minutes 60 --seed 7 --nemesis kill,pause`: a long one.
-//! * `just seeded-bugs`: whether it notices mistakes that are made on purpose.
+//! * `cargo test --test jepsen-style`: three short runs with fixed seeds.
+//! * `just jepsen --minutes 60 --seed 7 --nemesis kill,pause`: a long run.
+//! * `just seeded-bugs`: checks that the tests catch deliberately injected bugs.
 
-#![allow(clippy::disallowed_methods)] // Outside the product there is only the machine's clock.
+#![allow(clippy::disallowed_methods)] // The harness has no injected clock, so it reads the system clock.
 
 #[path = "../support/mod.rs"]
 mod support;
 
-mod bugs;
-mod chance;
 mod check;
-mod checkers;
+mod checker_tests;
+mod client_driver;
 mod clients;
-mod disks;
-mod driver;
 mod fault;
-mod heal;
-mod machine;
-mod net;
+mod fault_plan;
+mod loop_disk;
+mod netns_network;
 mod options;
-mod plan;
-mod record;
+mod recording;
+mod recovery;
 mod report;
-mod run;
-mod sink;
-mod site;
-mod sums;
+mod rng;
+mod run_ledger;
+mod runner;
+mod seeded_bug_trials;
+mod stall_monitor;
+mod tcp_proxy;
+mod test_cluster;
 mod verdict;
-mod wires;
-mod work;
+mod webhook_sink;
+mod workload;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use fault_plan::Plan;
 use options::Options;
-use plan::Plan;
 
-/// What a long run is asked for.
-const ASKED: &str = "JEPSEN";
+/// Environment variable that holds the options of a long run.
+const OPTIONS_VAR: &str = "JEPSEN";
 
-/// As many runs as are asked for; goes on after one that failed.
+/// Runs `options.runs` consecutive seeds, and reports all failures at the end.
 #[track_caller]
-fn hold(options: Options) {
+fn run_seeds(options: Options) {
     let seeds = options.seed..options.seed.saturating_add(options.runs);
     let failed = seeds.filter_map(|seed| {
-        hold_one(Options {
+        run_seed(Options {
             seed,
             ..options.clone()
         })
@@ -67,20 +67,20 @@ fn hold(options: Options) {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-fn hold_one(options: Options) -> Result<(), String> {
+fn run_seed(options: Options) -> Result<(), String> {
     let plan = Plan::new(options);
     println!(
         "--- {}: just jepsen {}",
-        sums::tested(),
-        plan.options.shown()
+        run_ledger::tested_build(),
+        plan.options.to_args()
     );
-    let run = || run::run(&plan);
+    let run = || runner::run(&plan);
     let outcome = catch_unwind(AssertUnwindSafe(run)).map_err(|_| {
-        sums::enter_broken(&plan);
-        format!("seed {} broke off", plan.options.seed)
+        run_ledger::append_aborted(&plan);
+        format!("seed {} aborted", plan.options.seed)
     })?;
     for verdict in &outcome.verdicts {
-        let word = match (verdict.ok, verdict.undecided) {
+        let status = match (verdict.ok, verdict.undecided) {
             (true, 0) => "ok       ",
             (true, _) => "undecided",
             (false, _) => "FAILED   ",
@@ -89,27 +89,27 @@ fn hold_one(options: Options) -> Result<(), String> {
             0 => String::new(),
             n => format!(" ({n} undecided)"),
         };
-        println!("{word} {}{undecided}: {}", verdict.name, verdict.text);
+        println!("{status} {}{undecided}: {}", verdict.name, verdict.text);
     }
     let page = outcome.dir.join("report.html");
     println!("--- {}", page.display());
     match outcome.is_ok() {
         true => Ok(()),
         false => Err(format!(
-            "seed {} failed; see {}; again: {}",
+            "seed {} failed; see {}; to reproduce: {}",
             plan.options.seed,
             page.display(),
-            outcome.repeat
+            outcome.repro_command
         )),
     }
 }
 
-fn fixed(text: &str) {
-    hold(Options::parse(text, 1).unwrap());
+fn run_fixed(text: &str) {
+    run_seeds(Options::parse(text, 1).unwrap());
 }
 
-/// The families of the run that damages storage.
-const STORAGE: [&str; 7] = [
+/// Fault families of the storage and clock test.
+const STORAGE_FAMILIES: [&str; 7] = [
     "bitrot",
     "disk",
     "full-disk",
@@ -120,64 +120,71 @@ const STORAGE: [&str; 7] = [
 ];
 
 #[test]
-fn faults_of_storage_and_clocks() {
-    fixed(&format!(
+fn survives_storage_and_clock_faults() {
+    run_fixed(&format!(
         "--seconds 0 --seed 3 --nemesis {}",
-        STORAGE.join(",")
+        STORAGE_FAMILIES.join(",")
     ));
 }
 
-/// One fault of every family that the other two runs leave out.
+/// Injects one fault of every family that the other two fixed runs do not cover.
 #[test]
-fn faults_of_networks_load_and_membership() {
-    let elsewhere =
-        |f: &&str| STORAGE.contains(f) || ["snapshot", fault::NETNS, "kill"].contains(f);
-    let families: Vec<&str> = fault::families().filter(|f| !elsewhere(f)).collect();
-    fixed(&format!(
+fn survives_network_load_and_membership_faults() {
+    let is_covered_elsewhere =
+        |f: &&str| STORAGE_FAMILIES.contains(f) || ["snapshot", fault::NETNS, "kill"].contains(f);
+    let families: Vec<&str> = fault::families()
+        .filter(|f| !is_covered_elsewhere(f))
+        .collect();
+    run_fixed(&format!(
         "--seconds 0 --seed 1 --nemesis {}",
         families.join(",")
     ));
 }
 
-/// With a log that is purged at once: who was away is sent a snapshot. And over networks where
-/// packets are really lost, between nodes that show themselves with credentials.
+/// Purges the log aggressively, so that a lagging node needs a snapshot. Nodes run in network
+/// namespaces, with real packet loss and with authentication enabled.
 #[test]
-fn snapshots_and_networks() {
-    fixed("--seconds 0 --seed 2 --nemesis snapshot,netns,kill");
+fn survives_snapshots_and_packet_loss() {
+    run_fixed("--seconds 0 --seed 2 --nemesis snapshot,netns,kill");
 }
 
-/// What all runs so far add up to.
+/// Prints the totals of all recorded runs.
 #[test]
-#[ignore = "a table for people; see `just jepsen-ledger`"]
+#[ignore = "prints a report; see `just jepsen-ledger`"]
 fn sums() {
-    print!("{}", sums::Sums::of(&sums::rows()).shown());
+    print!(
+        "{}",
+        run_ledger::LedgerTotals::from_rows(&run_ledger::rows()).to_markdown()
+    );
 }
 
-/// The checkers again, over a folder that a run left: `JEPSEN_FOLDER=jepsen-runs/7`.
+/// Reruns the checkers on the directory of an earlier run: `JEPSEN_FOLDER=jepsen-runs/7`.
 #[test]
-#[ignore = "judges a folder that it is told"]
+#[ignore = "checks the run directory in JEPSEN_FOLDER"]
 fn again() {
-    let folder = std::env::var("JEPSEN_FOLDER").expect("JEPSEN_FOLDER says which folder");
+    let folder = std::env::var("JEPSEN_FOLDER").expect("JEPSEN_FOLDER must name a run directory");
     let verdicts = check::check(folder.as_ref(), check::Clock::Real);
     let failed = verdicts.iter().filter(|verdict| !verdict.ok).count();
     for verdict in verdicts {
         println!("{} {}: {}", verdict.ok, verdict.name, verdict.text);
     }
-    assert_eq!(failed, 0, "checkers that found something");
+    assert_eq!(failed, 0, "number of failed checkers");
 }
 
-/// As long and with what it is told: `JEPSEN="--minutes 60 --seed 7 --nemesis kill,pause"`.
+/// Runs with options from the environment: `JEPSEN="--minutes 60 --seed 7 --nemesis kill,pause"`.
 #[test]
-#[ignore = "runs for as long as it is told; see `just jepsen`"]
+#[ignore = "long-running; see `just jepsen`"]
 fn long() {
-    let asked = std::env::var(ASKED).unwrap_or_default();
+    let args = std::env::var(OPTIONS_VAR).unwrap_or_default();
     let seed = support::now_us();
-    hold(Options::parse(&asked, seed).unwrap_or_else(|error| panic!("{ASKED}: {error}")));
+    run_seeds(Options::parse(&args, seed).unwrap_or_else(|error| panic!("{OPTIONS_VAR}: {error}")));
 }
 
-/// The table of which mistake is caught by what: see `bugs.rs` and `just seeded-bugs`.
+/// Prints which test catches each seeded bug; see `seeded_bug_trials.rs` and `just seeded-bugs`.
 #[test]
-#[ignore = "breaks the product on purpose, and takes an hour"]
+#[ignore = "injects bugs into the product and takes an hour"]
 fn seeded_bugs() {
-    bugs::table(&std::env::var(bugs::ASKED).unwrap_or_default());
+    seeded_bug_trials::print_table(
+        &std::env::var(seeded_bug_trials::SELECTION_VAR).unwrap_or_default(),
+    );
 }

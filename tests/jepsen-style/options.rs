@@ -1,30 +1,32 @@
-//! What a run is asked for: `--minutes 60 --seed 7 --runs 10 --nemesis kill,pause --keep`, and
-//! `--bug name` of nodes that are broken on purpose.
+//! Options of a harness run: `--minutes 60 --seed 7 --runs 10 --nemesis kill,pause --keep`, and
+//! `--bug name` to enable a seeded bug in the nodes.
 
 use crate::fault;
 
-/// Which families there are is drawn with the seed.
+/// `--nemesis` value that chooses the fault families at random from the seed.
 pub const RANDOM: &str = "random";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
-    /// How long faults go on, each at least once; a run takes longer by forming, healing and checking.
-    /// 0: one fault of each family.
+    /// Duration of the fault phase, in which every fault occurs at least once. Start-up, recovery
+    /// and checking take extra time. 0 injects one fault of each family.
     pub seconds: u64,
     pub seed: u64,
-    /// Families of faults; or `RANDOM` alone.
+    /// Fault families, or `RANDOM` alone.
     pub nemeses: Vec<String>,
-    /// So many runs, each with the next seed.
+    /// Number of runs, with consecutive seeds.
     pub runs: u64,
-    /// Keep data directories even when all is well.
+    /// Whether to keep the data directories of a run that passed.
     pub keep: bool,
-    /// The mistake that the nodes make, in a build that can make them.
+    /// Seeded bug to enable in the nodes; needs a build with the `seeded-bugs` feature.
     pub bug: Option<String>,
 }
 
 impl Options {
+    /// Parses the options in `text`; `seed` is the default seed.
+    ///
     /// # Errors
-    /// What is not understood, and what would be.
+    /// A message that names the invalid option and the valid choices.
     pub fn parse(text: &str, seed: u64) -> Result<Options, String> {
         let mut options = Options {
             seconds: 600,
@@ -56,7 +58,8 @@ impl Options {
                 "--nemesis" => options.nemeses = value.split(',').map(str::to_owned).collect(),
                 _ => {
                     return Err(format!(
-                        "{word} is not known; there are --minutes, --seconds, --seed, --runs, --nemesis, --bug, --keep"
+                        "unknown option {word}; expected --minutes, --seconds, --seed, --runs, \
+                         --nemesis, --bug or --keep"
                     ));
                 }
             }
@@ -66,26 +69,27 @@ impl Options {
         for name in options.nemeses.iter().filter(|_| !is_random) {
             if !known.contains(&name.as_str()) {
                 return Err(format!(
-                    "--nemesis {name}: there are {RANDOM} alone, {}",
+                    "--nemesis {name}: expected {RANDOM} alone, or any of {}",
                     known.join(", ")
                 ));
             }
         }
         let has = |name: &str| options.nemeses.iter().any(|n| n == name);
-        if let Some(wired) = fault::WIRED
+        if let Some(proxy_family) = fault::PROXY_FAMILIES
             .iter()
             .find(|name| has(name) && has(fault::NETNS))
         {
             return Err(format!(
-                "--nemesis {wired},{}: one is of wires, the other of networks without; choose one",
+                "--nemesis {proxy_family},{}: the first needs the TCP proxies, which the second \
+                 bypasses; choose one",
                 fault::NETNS
             ));
         }
         Ok(options)
     }
 
-    /// The words that ask for the same run.
-    pub fn shown(&self) -> String {
+    /// Returns the arguments that reproduce this run.
+    pub fn to_args(&self) -> String {
         let bug = self.bug.as_ref();
         format!(
             "--seconds {} --seed {} --nemesis {}{}",
@@ -98,12 +102,12 @@ impl Options {
 }
 
 #[test]
-fn options_are_understood_and_shown() {
-    let asked = "--minutes 2 --seed 7 --nemesis kill,pause --bug own-clock";
-    let options = Options::parse(asked, 1).unwrap();
+fn parses_and_formats_options() {
+    let args = "--minutes 2 --seed 7 --nemesis kill,pause --bug own-clock";
+    let options = Options::parse(args, 1).unwrap();
     assert_eq!((options.seconds, options.seed), (120, 7));
-    assert_eq!(Options::parse(&options.shown(), 1).unwrap(), options);
-    for (bad, named) in [
+    assert_eq!(Options::parse(&options.to_args(), 1).unwrap(), options);
+    for (bad, expected) in [
         ("--nemesis flood", "partition"),
         ("--nemesis random,kill", "alone"),
         ("--nemesis netns,kill,wire", "choose one"),
@@ -112,6 +116,6 @@ fn options_are_understood_and_shown() {
         ("--hours 2", "--minutes"),
     ] {
         let error = Options::parse(bad, 1).unwrap_err();
-        assert!(error.contains(named), "{bad}: {error}");
+        assert!(error.contains(expected), "{bad}: {error}");
     }
 }

@@ -1,25 +1,26 @@
-//! The report: `verdicts.json`, and one page that needs nothing but a browser.
+//! Writes the report of a run: `verdicts.json` and a self-contained HTML page.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 
-use crate::plan::Plan;
-use crate::record;
-use crate::run::Outcome;
-use crate::sums;
+use crate::fault_plan::Plan;
+use crate::recording;
+use crate::run_ledger;
+use crate::runner::RunOutcome;
 
 const WIDTH: f64 = 1_200.0;
-/// A row of the timeline of faults.
-const ROW: f64 = 16.0;
-const PLOT: f64 = 260.0;
-/// Points of the plot; more are thinned out, the latest are kept.
+/// Height of one row of the fault timeline, in pixels.
+const ROW_HEIGHT: f64 = 16.0;
+const PLOT_HEIGHT: f64 = 260.0;
+/// Approximate limit on plotted deliveries. Larger runs are sampled, but deliveries more than a
+/// second late are always plotted.
 const POINTS_MAX: usize = 6_000;
 
-/// Writes both, and a line in the ledger of all runs.
-pub fn write(outcome: &Outcome, plan: &Plan, skipped: &BTreeMap<String, String>) {
-    let (dir, happened) = (&outcome.dir, &outcome.happened);
+/// Writes `verdicts.json` and `report.html`, and appends the run to the ledger.
+pub fn write(outcome: &RunOutcome, plan: &Plan, skipped: &BTreeMap<String, String>) {
+    let (dir, fault_counts) = (&outcome.dir, &outcome.fault_counts);
     let verdicts: Vec<Value> = outcome
         .verdicts
         .iter()
@@ -30,29 +31,29 @@ pub fn write(outcome: &Outcome, plan: &Plan, skipped: &BTreeMap<String, String>)
             })
         })
         .collect();
-    let history = record::read(&dir.join("history.ndjson"));
-    let sink = record::read(&dir.join("sink.ndjson"));
-    let faults = record::read(&dir.join("faults.ndjson"));
+    let history = recording::read(&dir.join("history.ndjson"));
+    let sink = recording::read(&dir.join("sink.ndjson"));
+    let faults = recording::read(&dir.join("faults.ndjson"));
     let all = json!({
-        "seed": plan.options.seed, "ok": outcome.is_ok(), "repeat": outcome.repeat,
-        "verdicts": verdicts, "happened": happened, "skipped": skipped,
-        "operations": operations(&history), "deliveries": sink.len(),
+        "seed": plan.options.seed, "ok": outcome.is_ok(), "repeat": outcome.repro_command,
+        "verdicts": verdicts, "happened": fault_counts, "skipped": skipped,
+        "operations": count_operations(&history), "deliveries": sink.len(),
     });
     fs::write(dir.join("verdicts.json"), format!("{all:#}\n")).unwrap();
-    // What a broken build does says nothing about the product.
+    // Runs with a seeded bug say nothing about the product, so they stay out of the ledger.
     if plan.options.bug.is_none() {
-        enter(outcome, plan, &history, skipped);
+        append_to_ledger(outcome, plan, &history, skipped);
     }
 
     let mut page = String::from(HEAD);
-    let title = if outcome.is_ok() { "held" } else { "FAILED" };
+    let title = if outcome.is_ok() { "passed" } else { "FAILED" };
     let seed = plan.options.seed;
     let _ = write!(
         page,
-        "<h1>Seed {seed}: {title}</h1><p>Again: <code>{}</code></p>",
-        escape(&outcome.repeat)
+        "<h1>Seed {seed}: {title}</h1><p>To reproduce: <code>{}</code></p>",
+        escape(&outcome.repro_command)
     );
-    page.push_str("<h2>Verdicts</h2><table><tr><th>check<th><th>looked at<th>undecided<th>");
+    page.push_str("<h2>Verdicts</h2><table><tr><th>checker<th><th>checked<th>undecided<th>");
     for v in &outcome.verdicts {
         let (class, word) = if v.ok {
             ("ok", "ok")
@@ -72,8 +73,8 @@ pub fn write(outcome: &Outcome, plan: &Plan, skipped: &BTreeMap<String, String>)
     page.push_str(&timeline(&faults, &sink));
     page.push_str(&lateness(&sink));
     page.push_str("<h2>Operations</h2><table><tr><th>kind<th>ok<th>fail<th>unknown");
-    for (f, ends) in operations(&history) {
-        let count = |end: &str| ends.get(end).copied().unwrap_or(0);
+    for (f, completions) in count_operations(&history) {
+        let count = |end: &str| completions.get(end).copied().unwrap_or(0);
         let _ = write!(
             page,
             "<tr><td>{f}<td>{}<td>{}<td>{}",
@@ -83,16 +84,16 @@ pub fn write(outcome: &Outcome, plan: &Plan, skipped: &BTreeMap<String, String>)
         );
     }
     page.push_str("</table><h2>Faults</h2><table><tr><th>fault<th>times");
-    for (name, times) in happened {
+    for (name, times) in fault_counts {
         let _ = write!(page, "<tr><td>{name}<td>{times}");
     }
-    for (name, why) in skipped {
-        let _ = write!(page, "<tr><td>{name}<td>skipped: {}", escape(why));
+    for (name, reason) in skipped {
+        let _ = write!(page, "<tr><td>{name}<td>skipped: {}", escape(reason));
     }
     let _ = write!(
         page,
         "</table><h2>Plan</h2><pre>{}</pre>",
-        escape(&format!("{:#}", plan.shown()))
+        escape(&format!("{:#}", plan.to_json()))
     );
     fs::write(dir.join("report.html"), page).unwrap();
 }
@@ -103,20 +104,25 @@ td,th{border:1px solid #ccc;padding:2px 8px;text-align:left;vertical-align:top}p
 white-space:pre-wrap}.ok{background:#cfc}.bad{background:#fbb}svg{display:block;background:#fafafa}\
 text{font-size:10px}</style>";
 
-/// What the run adds to what was ever tried.
-fn enter(outcome: &Outcome, plan: &Plan, history: &[Value], skipped: &BTreeMap<String, String>) {
+/// Appends a summary of the run to the ledger of all runs.
+fn append_to_ledger(
+    outcome: &RunOutcome,
+    plan: &Plan,
+    history: &[Value],
+    skipped: &BTreeMap<String, String>,
+) {
     let t = |op: Option<&Value>| op.and_then(|op| op["t"].as_u64()).unwrap_or(0);
     let undecided: u64 = outcome.verdicts.iter().map(|v| v.undecided).sum();
     let checked: u64 = outcome.verdicts.iter().map(|v| v.checked).sum();
-    let wrong = outcome.verdicts.iter().filter(|v| !v.ok);
-    let violations: Vec<&str> = wrong.map(|v| v.name).collect();
+    let failed = outcome.verdicts.iter().filter(|v| !v.ok);
+    let violations: Vec<&str> = failed.map(|v| v.name).collect();
     let skipped: Vec<&String> = skipped.keys().collect();
-    sums::enter(&json!({
-        "seed": plan.options.seed, "options": plan.options.shown(), "ok": outcome.is_ok(),
-        "commit": sums::tested(), "checkout": sums::checkout(), "began_us": t(history.first()),
+    run_ledger::append(&json!({
+        "seed": plan.options.seed, "options": plan.options.to_args(), "ok": outcome.is_ok(),
+        "commit": run_ledger::tested_build(), "checkout": run_ledger::checkout(), "began_us": t(history.first()),
         "seconds": (t(history.last()) - t(history.first())) / 1_000_000,
         "checked": checked, "undecided": undecided, "violations": violations,
-        "faults": outcome.happened, "skipped": skipped, "operations": operations(history),
+        "faults": outcome.fault_counts, "skipped": skipped, "operations": count_operations(history),
     }));
 }
 
@@ -126,8 +132,8 @@ fn escape(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-/// How each kind of operation ended.
-fn operations(history: &[Value]) -> BTreeMap<String, BTreeMap<String, u64>> {
+/// Counts the completions of each kind of operation by type.
+fn count_operations(history: &[Value]) -> BTreeMap<String, BTreeMap<String, u64>> {
     let mut counts: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
     for op in history.iter().filter(|op| op["type"] != "invoke") {
         let word = |name: &str| op[name].as_str().unwrap_or("?").to_owned();
@@ -144,7 +150,8 @@ fn number(value: &Value, name: &str) -> f64 {
     value[name].as_f64().unwrap_or(0.0)
 }
 
-/// Bars of faults over dots of deliveries: across the run, and down by lateness on a log scale.
+/// Renders an SVG timeline with faults as bars, above a scatter plot of delivery lateness on a log
+/// scale.
 fn timeline(faults: &[Value], sink: &[Value]) -> String {
     let times = || faults.iter().chain(sink).map(|line| number(line, "t"));
     let from = times().fold(f64::INFINITY, f64::min);
@@ -153,33 +160,35 @@ fn timeline(faults: &[Value], sink: &[Value]) -> String {
     let mut families: Vec<&str> = faults.iter().filter_map(|f| f["what"].as_str()).collect();
     families.sort_unstable();
     families.dedup();
-    let top = families.len() as f64 * ROW;
-    let mut svg = format!("<svg width={WIDTH} height={}>", top + PLOT + 20.0);
+    let top = families.len() as f64 * ROW_HEIGHT;
+    let mut svg = format!("<svg width={WIDTH} height={}>", top + PLOT_HEIGHT + 20.0);
     for (row, family) in families.iter().enumerate() {
-        let y = row as f64 * ROW;
-        let mut begun: Option<&Value> = None;
+        let y = row as f64 * ROW_HEIGHT;
+        let mut open_fault: Option<&Value> = None;
         for fault in faults.iter().filter(|fault| fault["what"] == *family) {
-            match (fault["phase"].as_str(), begun) {
+            match (fault["phase"].as_str(), open_fault) {
                 (Some("end"), Some(begin)) => {
                     let (a, b) = (x(number(begin, "t")), x(number(fault, "t")));
                     let title = escape(&format!("{} {}", begin["nodes"], begin["detail"]));
                     let _ = write!(
                         svg,
                         "<rect x={a:.1} y={:.1} width={:.1} height={:.1} fill=#c66><title>{title}</title></rect>\
-                         <rect x={a:.1} y={top} width={:.1} height={PLOT} fill=#c66 opacity=.08 />",
+                         <rect x={a:.1} y={top} width={:.1} height={PLOT_HEIGHT} fill=#c66 opacity=.08 />",
                         y + 2.0,
                         (b - a).max(1.0),
-                        ROW - 4.0,
+                        ROW_HEIGHT - 4.0,
                         (b - a).max(1.0)
                     );
-                    begun = None;
+                    open_fault = None;
                 }
-                _ => begun = Some(fault),
+                _ => open_fault = Some(fault),
             }
         }
         let _ = write!(svg, "<text x=2 y={:.1}>{family}</text>", y + 12.0);
     }
-    let y = |late_ms: f64| top + PLOT - ((late_ms.max(1.0)).log10() / 5.0 * PLOT).min(PLOT);
+    let y = |late_ms: f64| {
+        top + PLOT_HEIGHT - ((late_ms.max(1.0)).log10() / 5.0 * PLOT_HEIGHT).min(PLOT_HEIGHT)
+    };
     for (label, ms) in [
         ("1 ms", 1.0),
         ("10 ms", 10.0),
@@ -210,11 +219,14 @@ fn timeline(faults: &[Value], sink: &[Value]) -> String {
             );
         }
     }
-    svg.push_str("</svg><p>Down: lateness (blue: first attempts, brown: later ones, which wait for their back-off). Across: time.</p>");
+    svg.push_str(
+        "</svg><p>Vertical: lateness (blue: first attempts; brown: retries, which include their \
+         back-off). Horizontal: time.</p>",
+    );
     svg
 }
 
-/// Percentiles of first attempts.
+/// Renders the lateness percentiles of first attempts.
 fn lateness(sink: &[Value]) -> String {
     let first = sink.iter().filter(|delivery| delivery["attempt"] == 1);
     let mut late: Vec<f64> = first
@@ -227,7 +239,7 @@ fn lateness(sink: &[Value]) -> String {
             .unwrap_or(0.0)
     };
     format!(
-        "<p>{} first attempts; lateness p50 {:.1}, p90 {:.1}, p99 {:.1}, most {:.1} ms.</p>",
+        "<p>{} first attempts; lateness p50 {:.1}, p90 {:.1}, p99 {:.1}, max {:.1} ms.</p>",
         late.len(),
         at(50),
         at(90),

@@ -1,26 +1,32 @@
-//! What the harness itself says of a run, in the words of the checkers.
+//! Builds verdicts for the harness's own checks, in the same form as the checkers' verdicts.
 
 pub use crate::check::Verdict;
 
-/// Findings that are printed; the rest is counted.
+/// Maximum number of violations to print; the rest are only counted.
 const SHOWN_MAX: usize = 10;
 
 impl Verdict {
-    /// A verdict over so many things, of which these are wrong.
-    pub fn of(name: &'static str, checked: u64, wrong: Vec<String>, well: String) -> Verdict {
-        let more = wrong.len().saturating_sub(SHOWN_MAX);
-        let mut shown: Vec<String> = wrong.iter().take(SHOWN_MAX).cloned().collect();
-        if more > 0 {
-            shown.push(format!("… and {more} more"));
+    /// Creates a verdict over `checked` items. It passes, with `summary` as its text, if there are
+    /// no violations and `checked` is not 0.
+    pub fn from_violations(
+        name: &'static str,
+        checked: u64,
+        violations: Vec<String>,
+        summary: String,
+    ) -> Verdict {
+        let omitted = violations.len().saturating_sub(SHOWN_MAX);
+        let mut shown: Vec<String> = violations.iter().take(SHOWN_MAX).cloned().collect();
+        if omitted > 0 {
+            shown.push(format!("… and {omitted} more"));
         }
         Verdict {
             name,
-            ok: wrong.is_empty() && checked > 0,
+            ok: violations.is_empty() && checked > 0,
             undecided: 0,
             checked,
-            text: match (wrong.is_empty(), checked) {
-                (true, 0) => "nothing was looked at".into(),
-                (true, _) => well,
+            text: match (violations.is_empty(), checked) {
+                (true, 0) => "nothing was checked".into(),
+                (true, _) => summary,
                 _ => shown.join("\n"),
             },
         }

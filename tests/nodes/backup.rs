@@ -1,17 +1,19 @@
-//! Backups: made from a running cluster, and the beginning of another one.
+//! Backing up a running cluster and restoring the backup as a new cluster.
 
 mod files;
 mod offline;
 mod resume;
 
-use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
+use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
-use crate::support::ledger::{create, definition};
 use crate::support::load::StopOnDrop;
 use crate::support::node::{Node, binary};
 use crate::support::receiver::Receiver;
-use crate::support::work::{APP, list, metric, read, spread, stages_of, submit_surely, task};
+use crate::support::run_history::{create, definition};
+use crate::support::tasks::{
+    APP, list, metric, read, stages_of, submit_spread, submit_until_acked, task,
+};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::fs;
@@ -22,34 +24,34 @@ use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use tempfile::tempdir;
 
-/// A backup at feature level 7; `src/state/format.rs` lists its contents.
+/// A backup at feature level 7; `src/state/format_tests.rs` lists its contents.
 const GOLDEN: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/src/state/fixtures/backup-1.bin"
 );
-/// The fences of a restored cluster start here.
+/// The fencing tokens of a restored cluster start here.
 const RESTORED_FENCES: u64 = 1 << 50;
 
-/// A command line of `horolog backup`.
+/// Runs `horolog backup` with `args`.
 fn backup(args: &[&str]) -> Output {
     binary().arg("backup").args(args).output().unwrap()
 }
 
 #[track_caller]
-fn done(output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+fn assert_success(output: &Output) -> String {
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{error}");
-    said
+    assert!(output.status.success(), "{stdout}{error}");
+    stdout
 }
 
 #[track_caller]
-fn arrives(receiver: &Receiver, id: &str) {
-    wait_for(id, || receiver.times().get(id).copied());
+fn wait_delivered(receiver: &Receiver, id: &str) {
+    wait_for(id, || receiver.delivery_counts().get(id).copied());
 }
 
 #[track_caller]
-fn fails(output: &Output, expected: &str) {
+fn assert_fails(output: &Output, expected: &str) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(
         !output.status.success() && error.contains(expected),
@@ -60,9 +62,9 @@ fn fails(output: &Output, expected: &str) {
 /// Runs a command against `node`, and returns its output.
 #[track_caller]
 fn succeed(node: &Node, args: &[&str]) -> String {
-    let ran = node.cli(args);
-    assert_eq!(ran.code, Some(0), "{}", ran.err);
-    ran.out
+    let output = node.cli(args);
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    output.stdout
 }
 
 fn utf8(path: &Path) -> &str {
@@ -79,7 +81,7 @@ fn save(node: &Node, dir: &Path) -> String {
 /// Restores `file` and starts a node on it. Also returns the report of the restore.
 fn start_restored(root: &Path, file: &str) -> (Node, Value) {
     let mut node = Node::new(root, 1);
-    let report = done(&backup(&[
+    let report = assert_success(&backup(&[
         "restore",
         file,
         "--dir",
@@ -91,10 +93,10 @@ fn start_restored(root: &Path, file: &str) -> (Node, Value) {
     (node, serde_json::from_str(&report).unwrap())
 }
 
-/// Submits a task that is due now and stays overdue until somebody leases it.
+/// Submits a queue task that is due now. It stays overdue until a worker leases it.
 fn enqueue(node: &Node, app: &str, id: &str) {
     let task = json!({ "app": app, "id": id, "target": { "queue": "jobs" } });
-    submit_surely(&mut node.client(), &task);
+    submit_until_acked(&mut node.client(), &task);
 }
 
 fn stage(node: &Node, key: &str) -> Value {
@@ -109,35 +111,35 @@ fn wait_stage(node: &Node, key: &str, expected: &str) {
 }
 
 #[test]
-fn a_backup_begins_a_cluster_in_which_nothing_runs_until_it_may() {
-    moves_to_another_cluster(0);
+fn restored_cluster_runs_nothing_until_resumed() {
+    backup_and_restore(0);
 }
 
 #[test]
 #[ignore = "takes minutes: `just backup`"]
 fn soak_backup_of_a_million_tasks_under_load() {
-    moves_to_another_cluster(1_000_000);
+    backup_and_restore(1_000_000);
 }
 
-/// Waiting tasks of another application, in batches.
-fn fill(cluster: &Cluster, far: u64) {
+/// Submits `count` tasks that are due in a day for the application `far`, in batches.
+fn fill(cluster: &Cluster, count: u64) {
     const BATCH: u64 = 20_000;
-    for begin in (0..far).step_by(BATCH as usize) {
-        let tasks = (begin..far.min(begin + BATCH)).map(|n| {
+    for begin in (0..count).step_by(BATCH as usize) {
+        let tasks = (begin..count.min(begin + BATCH)).map(|n| {
             let due = now_ms() + 86_400_000 + n;
-            let mut far = task(
+            let mut filler = task(
                 &format!("far-{n}"),
                 due,
                 crate::support::ports::closed_url(),
             );
-            far["app"] = "far".into();
-            far
+            filler["app"] = "far".into();
+            filler
         });
-        spread(cluster.clients(), &tasks.collect::<Vec<_>>());
+        submit_spread(cluster.clients(), &tasks.collect::<Vec<_>>());
     }
 }
 
-/// Submits tasks for later until told to stop; how many were acknowledged.
+/// Submits future tasks until `stop` is set, counting the acknowledged ones.
 fn load(mut client: Client, acknowledged: &AtomicU64, stop: &AtomicBool) {
     for n in 0.. {
         if stop.load(SeqCst) {
@@ -149,30 +151,30 @@ fn load(mut client: Client, acknowledged: &AtomicU64, stop: &AtomicBool) {
             crate::support::ports::closed_url(),
         );
         one["app"] = "load".into();
-        submit_surely(&mut client, &one);
+        submit_until_acked(&mut client, &one);
         acknowledged.fetch_add(1, SeqCst);
     }
 }
 
-fn moves_to_another_cluster(far: u64) {
+fn backup_and_restore(filler_count: u64) {
     const WAITING: u64 = 40;
     let receiver = Receiver::start();
     let url = &receiver.url;
     let mut old = Cluster::new(3).start();
-    submit_surely(&mut old.client(1), &task("called", now_ms(), url));
+    submit_until_acked(&mut old.client(1), &task("called", now_ms(), url));
     wait_stage(old.node(1), "test/called", "done");
     create(
         &mut old.client(1),
         &definition("test.tick", "1s", url, json!({})),
     );
-    fill(&old, far);
+    fill(&old, filler_count);
     let due = now_ms() + 86_400_000;
     let tasks: Vec<_> = (0..WAITING)
         .map(|n| task(&format!("due-{n}"), due + n, url))
         .collect();
-    spread(old.clients(), &tasks);
+    submit_spread(old.clients(), &tasks);
     let later = task("later", due + 3_600_000, url);
-    submit_surely(&mut old.client(2), &later);
+    submit_until_acked(&mut old.client(2), &later);
 
     let file = old.root().join("backup");
     let file = file.to_str().unwrap();
@@ -186,7 +188,7 @@ fn moves_to_another_cluster(far: u64) {
         let known = acknowledged.load(SeqCst);
         let saved = backup(&["save", file, "--server", &server]);
         drop(guard);
-        done(&saved);
+        assert_success(&saved);
         known
     });
     let saved = now_ms();
@@ -196,7 +198,7 @@ fn moves_to_another_cluster(far: u64) {
             .into_iter()
             .find(|run| run.due_ms > saved + 1_000)
     });
-    done(&backup(&["check", file, "--deep"]));
+    assert_success(&backup(&["check", file, "--deep"]));
     let before = list(&mut old.client(1), "");
     old.nodes.iter_mut().for_each(Node::kill);
     let new_calls = || {
@@ -207,11 +209,11 @@ fn moves_to_another_cluster(far: u64) {
     let mut new = Cluster::new(0);
     let mut first = Node::new(new.root(), 7);
     let dir = first.dir.to_str().unwrap().to_owned();
-    let told = done(&backup(&[
+    let report = assert_success(&backup(&[
         "restore", file, "--dir", &dir, "--id", "7", "--json",
     ]));
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!(told["missed"][0]["schedule"], "test.tick", "{told}");
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["missed"][0]["schedule"], "test.tick", "{report}");
     first.start();
     for id in 1..=2 {
         let mut node = Node::new(new.root(), id);
@@ -220,13 +222,13 @@ fn moves_to_another_cluster(far: u64) {
         new.nodes.push(node);
     }
     new.nodes.push(first);
-    wait_for("nodes that have it all", || new.agreed_leader());
+    wait_for("the new nodes to agree on a leader", || new.agreed_leader());
     new.wait_ready();
 
-    // What is due falls due, and is not called.
+    // Overdue tasks are triggered but not delivered until the application is resumed.
     let mut client = new.client(7);
     let filter = json!({ "app": APP, "due_from": due, "due_to": due + WAITING });
-    wait_for("what is overdue", || {
+    wait_for("the overdue tasks to be triggered", || {
         client
             .post(
                 "/v1/tasks/bulk",
@@ -250,17 +252,17 @@ fn moves_to_another_cluster(far: u64) {
         let stages = stages_of(client, app);
         stages.get("scheduled").copied().unwrap_or_default()
     };
-    assert_eq!(scheduled(&mut client, "far"), far);
+    assert_eq!(scheduled(&mut client, "far"), filler_count);
     assert!(scheduled(&mut client, "load") >= known);
     let mut other = task("other", now_ms(), url);
     other["app"] = "other".into();
-    submit_surely(&mut client, &other);
-    arrives(&receiver, "other");
+    submit_until_acked(&mut client, &other);
+    wait_delivered(&receiver, "other");
     assert!(new_calls().all(|call| call.app == "other"));
 
     let output = succeed(&new.nodes[0], &["backup", "resume", "--pace", "100/s"]);
     assert!(
-        output.contains("test runs again, with 1 schedules"),
+        output.contains("test resumed, with 1 schedules"),
         "{output}"
     );
     let mut slots: Vec<u64> = (0..WAITING)
@@ -271,7 +273,7 @@ fn moves_to_another_cluster(far: u64) {
     assert!(slots.is_sorted_by(|a, b| a + 10 <= *b), "{slots:?}");
     receiver.assert_never_early();
     assert_eq!(read(&mut client, "later").json()["stage"], "scheduled");
-    wait_for("its schedule", || {
+    wait_for("a run of the restored schedule", || {
         new_calls().find(|call| call.id.starts_with("tick"))
     });
     assert_same_state(&new);

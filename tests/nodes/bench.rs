@@ -1,4 +1,4 @@
-//! `horolog bench` from end to end: a short run with a real node, whose books must balance.
+//! `horolog bench` end to end: a short run against a real node, whose task counts must reconcile.
 
 use serde_json::Value;
 use std::net::TcpListener;
@@ -13,7 +13,7 @@ fn bench(args: &str) -> Output {
 }
 
 #[test]
-fn a_short_run_counts_and_says_so() {
+fn short_run_writes_consistent_report() {
     let dir = tempfile::tempdir().expect("a folder");
     let out = dir.path().join("figures.json");
     let args = format!(
@@ -21,30 +21,33 @@ fn a_short_run_counts_and_says_so() {
         dir.path().display(),
         out.display()
     );
-    let ran = bench(&args);
-    let talk = String::from_utf8_lossy(&ran.stderr);
-    let report: Value = serde_json::from_slice(&ran.stdout).expect(&talk);
+    let output = bench(&args);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let report: Value = serde_json::from_slice(&output.stdout).expect(&stderr);
     let written = std::fs::read_to_string(&out).expect("the file");
     assert_eq!(
         serde_json::from_str::<Value>(&written).ok().as_ref(),
         Some(&report)
     );
 
-    // A busy machine may miss the rate; the report must then say so, and nothing else.
+    // A busy machine may miss the target rate. That is the only problem that the report may list.
     let problems = report["problems"].as_array().expect("problems");
     for problem in problems {
-        assert!(problem.to_string().contains("were sent in time"), "{talk}");
+        assert!(
+            problem.to_string().contains("were sent in time"),
+            "{stderr}"
+        );
     }
-    assert_eq!(report["valid"], problems.is_empty(), "{talk}");
-    assert_eq!(ran.status.success(), problems.is_empty(), "{talk}");
+    assert_eq!(report["valid"], problems.is_empty(), "{stderr}");
+    assert_eq!(output.status.success(), problems.is_empty(), "{stderr}");
     assert_eq!(report["facts"]["version"], env!("CARGO_PKG_VERSION"));
     for fact in ["cores", "kernel", "memory_bytes", "disk", "at", "build"] {
         assert!(!report["facts"][fact].is_null(), "{fact}");
     }
-    let books = &report["books"][0];
-    assert_eq!(books["balanced"], true);
-    assert_eq!(books["submitted"], books["pending"]);
-    assert!(books["submitted"].as_u64() > Some(0), "{books}");
+    let counts = &report["books"][0];
+    assert_eq!(counts["balanced"], true);
+    assert_eq!(counts["submitted"], counts["pending"]);
+    assert!(counts["submitted"].as_u64() > Some(0), "{counts}");
 
     let figures = report["figures"].as_array().expect("figures");
     let closed = figures.iter().find(|f| f["id"] == "S1").expect("S1");
@@ -57,31 +60,31 @@ fn a_short_run_counts_and_says_so() {
         assert!(figures.iter().any(|f| f["id"] == floor), "{floor}");
     }
 
-    // Nothing but the figures is left behind.
+    // The results file is the only file left behind.
     assert_eq!(
         std::fs::read_dir(dir.path()).expect("the folder").count(),
         1
     );
 }
 
-/// Before it sends anything to a server whose nodes it would have to kill.
+/// A benchmark that kills nodes must reject `--server` before it sends any request.
 #[test]
-fn what_needs_nodes_of_its_own_refuses_a_running_server() {
+fn failover_bench_rejects_external_server() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
     server.set_nonblocking(true).expect("a listener");
     let address = server.local_addr().expect("its address");
-    let ran = bench(&format!("submit failover --server http://{address}"));
-    let talk = String::from_utf8_lossy(&ran.stderr);
-    assert_eq!(ran.status.code(), Some(1), "{talk}");
+    let output = bench(&format!("submit failover --server http://{address}"));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(
-        talk.contains("failover") && talk.contains("leave out --server"),
-        "{talk}"
+        stderr.contains("failover") && stderr.contains("leave out --server"),
+        "{stderr}"
     );
-    assert!(server.accept().is_err(), "nobody has connected");
+    assert!(server.accept().is_err(), "no connection was made");
 }
 
 #[test]
-fn wrong_usage_is_status_2() {
+fn usage_error_exits_with_2() {
     for args in [
         "nonsense",
         "submit --rate 0",

@@ -1,16 +1,16 @@
-//! `examples/embedded.rs` beside two nodes of the binary, which have no handlers: what it registers is
-//! called in it alone, whoever owns the task, and waits while it is gone.
+//! Runs `examples/embedded.rs` in a cluster with two plain nodes. Its handlers run only on the
+//! embedded node, whichever node owns the task, and their tasks wait while that node is down.
 //!
-//! The program is this test binary itself, started again with a variable that says so.
+//! The host program is this test binary, restarted with an environment variable set.
 
-#[allow(dead_code)] // Its `main` is for itself: `run` is called here.
+#[allow(dead_code)] // The example's `main` is unused, because the test calls `run`.
 #[path = "../../examples/embedded.rs"]
 mod program;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::{Node, without_settings};
+use crate::support::tasks::submit_until_acked;
 use crate::support::wait_for;
-use crate::support::work::submit_surely;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -19,11 +19,11 @@ const PROGRAM: &str = "EMBEDDED_PROGRAM";
 /// The node with the handlers.
 const EMBEDDED: u64 = 3;
 
-/// Does nothing unless it is the program.
+/// Entry point of the host program. Does nothing unless `PROGRAM` is set.
 #[test]
 #[ignore = "entry point of a subprocess"]
-#[allow(clippy::disallowed_methods)] // The parent says so this way.
-fn the_program() {
+#[allow(clippy::disallowed_methods)] // The parent passes its settings through the environment.
+fn host_program() {
     if std::env::var(PROGRAM).is_ok() {
         program::run(None).unwrap();
     }
@@ -33,7 +33,7 @@ fn embedded(node: &Node) -> Command {
     let mut command = without_settings(Command::new(std::env::current_exe().unwrap()));
     command
         .args([
-            "embedded::the_program",
+            "embedded::host_program",
             "--exact",
             "--ignored",
             "--nocapture",
@@ -47,8 +47,8 @@ fn embedded(node: &Node) -> Command {
     command
 }
 
-fn get(client: &mut Client, id: &str, what: &str) -> Value {
-    let path = format!("/v1/tasks/shop/{id}{what}");
+fn get(client: &mut Client, id: &str, suffix: &str) -> Value {
+    let path = format!("/v1/tasks/shop/{id}{suffix}");
     client.query(&path).json()
 }
 
@@ -56,11 +56,11 @@ fn get(client: &mut Client, id: &str, what: &str) -> Value {
 fn submit(client: &mut Client, id: &str, invoke: &str) {
     let retry = json!({ "attempts": 3, "backoff": { "fixed": "50ms" } });
     let task = json!({ "app": "shop", "id": id, "target": { "invoke": invoke }, "retry": retry });
-    let answer = submit_surely(client, &task);
-    assert_eq!(answer.json()["target"]["invoke"], invoke);
+    let response = submit_until_acked(client, &task);
+    assert_eq!(response.json()["target"]["invoke"], invoke);
 }
 
-/// Waits until a task is in a stage; gives its attempts.
+/// Waits until a task is in `stage` and returns its attempts.
 #[track_caller]
 fn attempts(client: &mut Client, id: &str, stage: &str) -> Vec<Value> {
     wait_for(&format!("{id} to be {stage}"), || {
@@ -70,28 +70,31 @@ fn attempts(client: &mut Client, id: &str, stage: &str) -> Vec<Value> {
     attempts["attempts"].as_array().unwrap().clone()
 }
 
-fn story(client: &mut Client, id: &str) -> String {
+fn explain(client: &mut Client, id: &str) -> String {
     get(client, id, "/explain")["sentences"].to_string()
 }
 
 #[test]
-fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
+fn handlers_run_on_embedded_node_or_wait_for_it() {
     let mut cluster = Cluster::new(3);
     cluster.node(EMBEDDED).embedded = Some(embedded);
     let mut cluster = cluster.start();
     let client = &mut cluster.client(1);
 
-    wait_for("its handlers to be known", || {
+    wait_for("the handlers to be advertised", || {
         let view = cluster.view(1);
         let nodes = view["nodes"].as_array().unwrap();
-        let of = |id: u64| nodes.iter().find(|node| node["id"] == id);
-        let (plain, embedded) = (&of(1)?["handlers"], &of(EMBEDDED)?["handlers"]);
+        let find_node = |id: u64| nodes.iter().find(|node| node["id"] == id);
+        let (plain, embedded) = (
+            &find_node(1)?["handlers"],
+            &find_node(EMBEDDED)?["handlers"],
+        );
         assert_eq!(plain, &json!([]));
         let names = json!(["clock.tick", "demoTask.demoMethod", "stock.take"]);
         (*embedded == names).then_some(())
     });
 
-    // Tasks of every owner.
+    // Enough tasks to cover every shard owner.
     let typed = r#"demoTask.demoMethod("a", 'b', true, 2L, 3D, 4)"#;
     let ids: Vec<String> = (0..12).map(|n| format!("typed-{n}")).collect();
     ids.iter().for_each(|id| submit(client, id, typed));
@@ -109,12 +112,15 @@ fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
     let tries = attempts(client, "never", "dead");
     assert_eq!(tries.len(), 1, "{tries:?}");
     assert_eq!(tries[0]["error"], "0 nails are none");
-    let told = story(client, "never");
-    assert!(told.contains("of no use to try again"), "{told}");
+    let explanation = explain(client, "never");
+    assert!(
+        explanation.contains("reported the failure as final"),
+        "{explanation}"
+    );
 
     let tick = json!({ "id": "shop.tick", "every": "1s", "target": { "invoke": "clock.tick" } });
-    let made = client.post("/v1/schedules", &tick).unwrap();
-    assert_eq!(made.status, 201, "{}", made.text());
+    let created = client.post("/v1/schedules", &tick).unwrap();
+    assert_eq!(created.status, 201, "{}", created.text());
     let run = wait_for("a run of the schedule", || {
         let fires = client.get("/v1/schedules/shop.tick/fires").unwrap().json();
         let fires = fires["fires"].as_array().unwrap().clone();
@@ -127,25 +133,32 @@ fn handlers_are_called_where_they_are_and_waited_for_while_they_are_not() {
     let path = "/v1/schedules/shop.tick/pause";
     assert!(client.post(path, &json!({})).unwrap().is_ok());
 
-    // Nobody has it: it waits, and says for what.
+    // While no node has the handler, the task waits and its explanation says why.
     cluster.node(EMBEDDED).kill();
     for id in [1, 2] {
         cluster.wait_seen_down(id, EMBEDDED);
     }
     submit(client, "waits", typed);
-    let told = wait_for("the reason", || {
-        Some(story(client, "waits")).filter(|told| told.contains("No live node has the handler"))
+    let explanation = wait_for("the reason", || {
+        Some(explain(client, "waits"))
+            .filter(|explanation| explanation.contains("No live node has the handler"))
     });
-    assert!(told.contains("`demoTask.demoMethod`"), "{told}");
+    assert!(
+        explanation.contains("`demoTask.demoMethod`"),
+        "{explanation}"
+    );
     assert_eq!(get(client, "waits", "")["stage"], "triggered");
     cluster.node(EMBEDDED).start();
     let last = attempts(client, "waits", "done").pop().unwrap();
     assert_eq!(last["node"], EMBEDDED, "{last}");
-    let told = story(client, "waits");
-    assert!(told.contains("until a node was there"), "{told}");
+    let explanation = explain(client, "waits");
+    assert!(
+        explanation.contains("until an eligible node was available"),
+        "{explanation}"
+    );
 
-    // A stop in good order ends the program.
+    // A graceful shutdown ends the host program.
     cluster.node(EMBEDDED).signal(Signal::INT);
-    let ended = cluster.node(EMBEDDED).exits();
-    assert!(ended.success(), "{ended}");
+    let status = cluster.node(EMBEDDED).wait_exit();
+    assert!(status.success(), "{status}");
 }

@@ -1,7 +1,7 @@
-//! The log under `kill -9`: a child process writes and says what was acknowledged, the parent
-//! kills it at a random moment, opens the log and looks for every acknowledged change.
+//! Crash test of the log under `kill -9`. A child process writes and prints each acknowledgement.
+//! The parent kills it at a random moment, reopens the log and checks every acknowledged change.
 //!
-//! The child is this test binary itself, started again with a variable that names the directory.
+//! The child is this test binary, restarted with an environment variable that names the directory.
 
 use crate::support::process::{Process, SpawnGuarded};
 use std::io::{BufRead, BufReader, Write};
@@ -10,26 +10,26 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use horolog::log::sim_disk::Dice;
-use horolog::log::{Done, EngineKind, Entry, Kind, LogStore, Position};
+use horolog::log::sim_disk::SplitMix64;
+use horolog::log::{EngineKind, Entry, LogEntryKind, LogPosition, LogStore, WriteCallback};
 
 const DIR: &str = "HOROLOG_LOG_CRASH_DIR";
 const ENGINE: &str = "HOROLOG_LOG_CRASH_ENGINE";
-/// The child purges so that it keeps about this many entries.
+/// The child purges the log down to about this many entries.
 const KEPT: u64 = 2_000;
 
 fn entry(index: u64) -> Entry {
-    let mut dice = Dice::new(index);
-    let payload: Vec<u8> = (0..dice.below(400)).map(|_| dice.roll() as u8).collect();
+    let mut rng = SplitMix64::new(index);
+    let payload: Vec<u8> = (0..rng.below(400)).map(|_| rng.next_u64() as u8).collect();
     Entry {
         at: at(index),
-        kind: Kind::Batch,
+        kind: LogEntryKind::Batch,
         payload: payload.into(),
     }
 }
 
-fn at(index: u64) -> Position {
-    Position {
+fn at(index: u64) -> LogPosition {
+    LogPosition {
         term: 1 + index / 1_000,
         node: 1,
         index,
@@ -48,17 +48,18 @@ struct Acknowledged {
     purge: Option<u64>,
 }
 
-/// Writes for ever. Does nothing unless it is the child.
+/// Entry point of the child, which writes until it is killed. Does nothing unless `DIR` and
+/// `ENGINE` are set.
 #[test]
 #[ignore = "entry point of a subprocess"]
-#[allow(clippy::disallowed_methods)] // The parent hands its settings down this way.
+#[allow(clippy::disallowed_methods)] // The parent passes its settings through the environment.
 fn child() {
     let (Ok(dir), Ok(engine)) = (std::env::var(DIR), std::env::var(ENGINE)) else {
         return;
     };
     let store = LogStore::open(Path::new(&dir), engine_of(&engine)).unwrap();
     let out = Arc::new(Mutex::new(std::io::stdout()));
-    let say = |kind: &'static str, index: u64| -> Done {
+    let report = |kind: &'static str, index: u64| -> WriteCallback {
         let out = out.clone();
         Box::new(move |result| {
             result.unwrap();
@@ -69,24 +70,24 @@ fn child() {
         })
     };
     let mut next = store.bounds().last.map_or(0, |last| last.index + 1);
-    let mut dice = Dice::new(next);
+    let mut rng = SplitMix64::new(next);
     loop {
-        let end = next + 1 + dice.below(8);
-        store.append((next..end).map(entry).collect(), say("entry", end - 1));
+        let end = next + 1 + rng.below(8);
+        store.append((next..end).map(entry).collect(), report("entry", end - 1));
         next = end;
-        store.note_committed(Some(at(next - 1)));
-        match dice.below(20) {
-            0 => store.save_vote(vote(next), say("vote", next)),
+        store.set_committed(Some(at(next - 1)));
+        match rng.below(20) {
+            0 => store.save_vote(vote(next), report("vote", next)),
             1 => {
-                // What follows a truncation is written again with the same bytes.
+                // The truncated entries are later rewritten with the same bytes.
                 let kept = next - 1;
                 store.append(
                     (next..next + 3).map(entry).collect(),
-                    say("entry", next - 1),
+                    report("entry", next - 1),
                 );
-                store.truncate_after(Some(kept), say("entry", kept));
+                store.truncate_after(Some(kept), report("entry", kept));
             }
-            2 if next > KEPT => store.purge(at(next - KEPT), say("purge", next - KEPT)),
+            2 if next > KEPT => store.purge(at(next - KEPT), report("purge", next - KEPT)),
             _ => {}
         }
     }
@@ -117,8 +118,9 @@ fn start(dir: &Path, engine: &str) -> Process {
         .unwrap()
 }
 
-/// Kills the child while it opens the log if `count` is 0. Else reads acknowledgements until `count` have come, kills the child, and reads what is left in the
-/// pipe: it was acknowledged too. The kill falls anywhere, since the child writes on meanwhile.
+/// Kills the child after `count` acknowledgements, or while it opens the log if `count` is 0. Then
+/// drains the pipe, because those writes were acknowledged too. The child keeps writing, so the
+/// kill hits an arbitrary point.
 fn kill_after(mut child: Process, count: u64, acknowledged: &mut Acknowledged) -> u64 {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut seen = 0;
@@ -130,13 +132,13 @@ fn kill_after(mut child: Process, count: u64, acknowledged: &mut Acknowledged) -
             continue;
         };
         let Ok(index) = index.parse() else { continue };
-        let place = match kind {
+        let slot = match kind {
             "entry" => &mut acknowledged.entry,
             "vote" => &mut acknowledged.vote,
             "purge" => &mut acknowledged.purge,
             _ => continue,
         };
-        *place = Some(index);
+        *slot = Some(index);
         seen += 1;
         if seen == count {
             child.kill().unwrap();
@@ -147,7 +149,7 @@ fn kill_after(mut child: Process, count: u64, acknowledged: &mut Acknowledged) -
     seen
 }
 
-/// Everything acknowledged is there, with the right bytes.
+/// Reopens the log and asserts that every acknowledged change is present and intact.
 fn check(dir: &Path, engine: &str, acknowledged: &Acknowledged, round: u32) {
     let store = LogStore::open(dir, engine_of(engine))
         .unwrap_or_else(|fault| panic!("round {round}: {fault}"));
@@ -160,7 +162,7 @@ fn check(dir: &Path, engine: &str, acknowledged: &Acknowledged, round: u32) {
     let purged = bounds.purged.map(|purged| purged.index);
     assert!(
         purged >= acknowledged.purge,
-        "round {round}: a purge came back"
+        "round {round}: an acknowledged purge was lost"
     );
     let first = purged.map_or(0, |purged| purged + 1);
     let read = store.read(0..u64::MAX, usize::MAX).unwrap();
@@ -183,15 +185,15 @@ fn check(dir: &Path, engine: &str, acknowledged: &Acknowledged, round: u32) {
 
 fn survives_kills(engine: &str, rounds: u32) {
     let dir = tempfile::tempdir().unwrap();
-    let mut dice = Dice::new(42);
+    let mut rng = SplitMix64::new(42);
     let mut acknowledged = Acknowledged::default();
     let mut total = 0;
     for round in 0..rounds {
         let child = start(dir.path(), engine);
-        // Some die while they are still opening the log.
-        let count = match dice.below(10) {
+        // Some children are killed while they are still opening the log.
+        let count = match rng.below(10) {
             0 => 0,
-            _ => 1 + dice.below(60),
+            _ => 1 + rng.below(60),
         };
         total += kill_after(child, count, &mut acknowledged);
         check(dir.path(), engine, &acknowledged, round);
@@ -204,7 +206,7 @@ fn survives_kills(engine: &str, rounds: u32) {
 }
 
 #[test]
-fn an_appended_log_survives_kill_9() {
+fn append_engine_survives_kill_9() {
     survives_kills("append", 25);
 }
 

@@ -1,36 +1,36 @@
-//! Real nodes: processes of the binary under test, alone or as a cluster, reached as users reach them.
+//! Black-box tests of real node processes, alone or in a cluster, through their public interfaces.
 //!
-//! One binary, so that what all of them stand on is compiled once, and tests that mostly wait run beside
-//! others. `cargo test --test nodes cluster::` runs one file.
+//! They form one test binary, so that the support code is compiled once and tests that mostly wait
+//! run in parallel with others. `cargo test --test nodes failover::` runs one file.
 
 #[path = "../support/mod.rs"]
 mod support;
 
+mod admin_operations;
 mod backup;
 mod bench;
-mod clocks;
-mod cluster;
-mod disk;
+mod change_feed;
+mod clock_skew;
+mod concurrent_clients;
+mod corruption;
+mod data_dir_damage;
+mod disk_full;
 mod embedded;
 mod endurance;
-mod far;
-mod feed;
-mod files;
+mod failover;
+mod join_with_snapshot;
 mod leases;
 mod log_crash;
-mod members;
+mod membership;
 mod mixed_timing;
-mod operating;
-mod peers;
-mod races;
-mod ready;
+mod overload;
+mod peer_connections;
+mod peer_tls;
+mod readiness;
 mod released;
 mod schedules;
-mod scrub;
-mod spread;
-mod stalled;
-mod strain;
+mod shard_ownership;
+mod stalled_disk;
 mod supervision;
-mod tls;
 mod upgrade;
 mod workers;

@@ -2,8 +2,8 @@
 
 use crate::support::cluster::Cluster;
 use crate::support::receiver::{Receiver, Reply};
-use crate::support::work::{submit_all, submit_surely, task};
-use crate::support::{now_ms, pass, wait_for};
+use crate::support::tasks::{submit_all, submit_until_acked, task};
+use crate::support::{now_ms, sleep_for, wait_for};
 use horolog::raft::Timing;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ fn start(leader: u64) -> Cluster {
         (moved.ok()?.json()["shards"]["owned"].as_object()?.len() == 3).then_some(())
     });
     // Outlasts the leases of earlier leaders, and the vote hold after the transfer.
-    pass(Timing::Steady.owner_lease() * 3 / 2);
+    sleep_for(Timing::Steady.owner_lease() * 3 / 2);
     cluster
 }
 
@@ -34,7 +34,7 @@ fn start(leader: u64) -> Cluster {
 fn fast_followers_wait_for_the_read_lease_of_a_steady_leader() {
     let (mut cluster, receiver) = (start(STEADY), Receiver::start());
     let write = |cluster: &Cluster, node, id| {
-        submit_surely(
+        submit_until_acked(
             &mut cluster.client(node),
             &task(id, now_ms(), &receiver.url),
         );
@@ -69,9 +69,9 @@ fn fast_followers_wait_for_the_read_lease_of_a_steady_leader() {
         cluster
             .nodes
             .iter()
-            .all(|node| node.said().contains(warning))
+            .all(|node| node.logs().contains(warning))
     );
-    let status = |cluster: &mut Cluster| cluster.node(2).cli(&["cluster", "status"]).out;
+    let status = |cluster: &mut Cluster| cluster.node(2).cli(&["cluster", "status"]).stdout;
     assert!(status(&mut cluster).contains("node 1 uses steady, node 2 uses fast"));
     let mut cluster = cluster.fast();
     assert!(cluster.node(STEADY).terminate().success());
@@ -103,10 +103,10 @@ fn steady_owner_stops_when_the_lease_of_a_fast_leader_ends() {
     cluster.node(2).pause();
     cluster.node(3).pause();
     // By now a fast leader on the other side of a partition would have moved the shards.
-    pass(Timing::Fast.owner_lease() * 2);
+    sleep_for(Timing::Fast.owner_lease() * 2);
     let before = calls();
     receiver.open("/gate");
-    pass(Timing::Fast.owner_lease() * 2);
+    sleep_for(Timing::Fast.owner_lease() * 2);
     assert_eq!(calls(), before, "calls began without a lease");
     cluster.node(2).resume();
     cluster.node(3).resume();

@@ -1,36 +1,36 @@
-//! Schedules as their users see them: real processes that fire on time, keep a ledger, lose their
-//! leader, and come back after everybody was down.
+//! Schedules on real nodes: firing on time, run history, leader failover, and catch-up after a full
+//! outage.
 //!
-//! Each test prints its figures: `cargo test --test nodes schedules:: -- --nocapture`.
+//! Each test prints its measurements: `cargo test --test nodes schedules:: -- --nocapture`.
 
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
-use crate::support::ledger::lines as ledger;
-use crate::support::ledger::{
-    Line, assert_repeats_explained, counts, create, definition, ok, proven,
-};
 use crate::support::node::binary;
 use crate::support::ports::closed_url;
-use crate::support::receiver::{OTHERWISE, Receiver, Reply};
-use crate::support::{now_ms, pass, seconds, wait_for};
+use crate::support::receiver::{ANY_TASK, Receiver, Reply};
+use crate::support::run_history::planned_runs;
+use crate::support::run_history::{
+    RunEntry, assert_repeats_explained, counts, create, definition, ok, wait_clean_audit,
+};
+use crate::support::{now_ms, seconds, sleep_for, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Runs `horolog schedule …` and returns what it printed, as JSON.
+/// Runs `horolog schedule ARGS` and returns its JSON output.
 #[track_caller]
-fn said(server: SocketAddr, words: &[&str]) -> Value {
+fn schedule_cli(server: SocketAddr, args: &[&str]) -> Value {
     let mut command = binary();
-    command.arg("schedule").args(words);
+    command.arg("schedule").args(args);
     command.args(["--json", "--server", &format!("http://{server}")]);
-    let ran = command.output().unwrap();
-    let told = String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success(), "{words:?}: {told}");
-    serde_json::from_slice(&ran.stdout).unwrap()
+    let output = command.output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{args:?}: {stderr}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[test]
-fn a_schedule_from_its_creation_to_its_end() {
+fn schedule_lifecycle() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(1).start();
     let server = cluster.node(1).http;
@@ -41,51 +41,51 @@ fn a_schedule_from_its_creation_to_its_end() {
         &receiver.url,
         json!({ "params": { "a": 1 } }),
     );
-    let made = create(client, &tick);
-    let born = now_ms();
+    let created = create(client, &tick);
+    let created_ms = now_ms();
     assert_eq!(
-        (&made["version"], &made["state"]),
+        (&created["version"], &created["state"]),
         (&json!(1), &json!("active"))
     );
     assert_eq!(
         ok(client.post("/v1/schedules", &tick))["version"],
         1,
-        "the same again"
+        "a repeated create is idempotent"
     );
     let other = definition("shop.tick", "2s", &receiver.url, json!({}));
     assert_eq!(client.post("/v1/schedules", &other).unwrap().status, 409);
     let wrong = json!({ "id": "shop.wrong", "crons": ["0 25 * * *"], "target": { "http": { "url": "http://a/" } } });
-    let refused = client.post("/v1/schedules", &wrong).unwrap();
+    let rejected = client.post("/v1/schedules", &wrong).unwrap();
     assert_eq!(
         (
-            refused.status,
-            refused.text().contains("crons[0], hour field")
+            rejected.status,
+            rejected.text().contains("crons[0], hour field")
         ),
         (422, true)
     );
     assert_eq!(client.get("/v1/schedules/shop.wrong").unwrap().status, 404);
 
     receiver.wait_tasks(3);
-    receiver.assert_sound();
-    let lines = ledger(client, "shop.tick");
+    receiver.assert_timely_and_ordered();
+    let lines = planned_runs(client, "shop.tick");
     assert!(
         lines
             .iter()
             .all(|line| line.outcome == "fired" || line.outcome == "late"),
         "{lines:?}"
     );
-    // The newest ones may have been decided ahead of their time.
-    wait_for("a run with its answer", || {
+    // The newest runs may have been planned ahead and not delivered yet.
+    wait_for("a run with a response", || {
         let runs = ok(client.get("/v1/runs?schedule=shop.tick&limit=10"));
         let mut runs = runs["runs"].as_array().unwrap().iter();
         runs.any(|run| run["attempts"][0]["status"] == 200)
             .then_some(())
     });
 
-    // Changed, on the version that was read only; and back again.
+    // An update must name the current version. Then revert it.
     let on = |version: u32, every: &str| {
-        let more = json!({ "version": version, "overlap": "skip" });
-        definition("shop.tick", every, &receiver.url, more).to_string()
+        let extra = json!({ "version": version, "overlap": "skip" });
+        definition("shop.tick", every, &receiver.url, extra).to_string()
     };
     let put = |client: &mut Client, query: &str, body: String| {
         let path = format!("/v1/schedules/shop.tick{query}");
@@ -115,15 +115,15 @@ fn a_schedule_from_its_creation_to_its_end() {
     let back = client.post("/v1/schedules/shop.tick/revert", &json!({ "version": 1 }));
     assert_eq!(ok(back)["version"], 3);
 
-    // Paused, its occurrences are skipped; it can be run by hand all the same.
+    // A paused schedule skips its occurrences but can still be run manually.
     let reason = json!({ "reason": "holidays" });
     let paused = ok(client.post("/v1/schedules/shop.tick/pause", &reason));
     assert_eq!(
         (&paused["state"], &paused["paused"]["reason"]),
         (&json!("paused"), &json!("holidays"))
     );
-    wait_for("a skipped one", || {
-        ledger(client, "shop.tick")
+    wait_for("a skipped occurrence", || {
+        planned_runs(client, "shop.tick")
             .iter()
             .any(|line| line.outcome == "skipped: paused")
             .then_some(())
@@ -138,7 +138,7 @@ fn a_schedule_from_its_creation_to_its_end() {
     let filled = ok(client.post("/v1/schedules/shop.tick/backfill", &backfill));
     assert_eq!(filled["fires"].as_array().unwrap().len(), 5);
     wait_for("the backfilled runs", || {
-        let arrived = receiver.times();
+        let arrived = receiver.delivery_counts();
         (arrived
             .keys()
             .filter(|id| id.split(':').nth(1).is_some_and(|tag| tag.len() == 16))
@@ -162,7 +162,7 @@ fn a_schedule_from_its_creation_to_its_end() {
             .len(),
         1
     );
-    let words = [
+    let args = [
         "create",
         "shop.nightly",
         "--cron",
@@ -172,29 +172,32 @@ fn a_schedule_from_its_creation_to_its_end() {
         "--url",
         closed_url(),
     ];
-    assert_eq!(said(server, &words)["state"], "active");
+    assert_eq!(schedule_cli(server, &args)["state"], "active");
     assert_eq!(
-        said(server, &["update", "shop.nightly", "--overlap", "skip"])["version"],
+        schedule_cli(server, &["update", "shop.nightly", "--overlap", "skip"])["version"],
         2
     );
-    let kept = said(server, &["get", "shop.nightly"]);
+    let kept = schedule_cli(server, &["get", "shop.nightly"]);
     assert_eq!(
         (&kept["zone"], &kept["crons"]),
         (&json!("Europe/Berlin"), &json!(["@daily"]))
     );
-    assert_eq!(said(server, &["fires", "shop.nightly"])["fires"], json!([]));
     assert_eq!(
-        said(server, &["list", "--group", "shop"])["schedules"]
+        schedule_cli(server, &["fires", "shop.nightly"])["fires"],
+        json!([])
+    );
+    assert_eq!(
+        schedule_cli(server, &["list", "--group", "shop"])["schedules"]
             .as_array()
             .unwrap()
             .len(),
         2
     );
     assert_eq!(
-        said(server, &["delete", "shop.nightly"])["state"],
+        schedule_cli(server, &["delete", "shop.nightly"])["state"],
         "deleted"
     );
-    let audit = proven(server, born + 5_000);
+    let audit = wait_clean_audit(server, created_ms + 5_000);
     assert!(audit["expected"].as_u64().unwrap() >= 4, "{audit:#}");
     assert_eq!(
         ok(client.delete("/v1/schedules/shop.tick"))["state"],
@@ -210,12 +213,12 @@ fn a_schedule_from_its_creation_to_its_end() {
 }
 
 #[test]
-fn runs_of_a_slow_receiver_never_overlap_and_targets_may_be_invoked() {
+fn skips_overlapping_runs_and_supports_invoke() {
     let receiver = Receiver::start();
     let cluster = Cluster::new(1).start();
     let client = &mut cluster.client(1);
     let slow = Reply::Status(200).after(seconds(2));
-    receiver.script(OTHERWISE, vec![slow]);
+    receiver.script(ANY_TASK, vec![slow]);
     create(
         client,
         &definition("a.slow", "1s", &receiver.url, json!({ "overlap": "skip" })),
@@ -225,11 +228,11 @@ fn runs_of_a_slow_receiver_never_overlap_and_targets_may_be_invoked() {
     for two in arrivals.windows(2) {
         assert!(
             two[1].at_us - two[0].at_us >= 2_000_000,
-            "two at once: {two:?}"
+            "runs overlap: {two:?}"
         );
     }
     wait_for("skipped occurrences", || {
-        (counts(&ledger(client, "a.slow")).get("skipped: overlap") >= Some(&2)).then_some(())
+        (counts(&planned_runs(client, "a.slow")).get("skipped: overlap") >= Some(&2)).then_some(())
     });
     let invoke = json!({ "invoke": "demoTask.run('a', 2L)", "url": receiver.url });
     create(
@@ -238,22 +241,22 @@ fn runs_of_a_slow_receiver_never_overlap_and_targets_may_be_invoked() {
     );
     wait_for("the invocation", || {
         receiver
-            .times()
+            .delivery_counts()
             .keys()
             .any(|id| id.starts_with("call:"))
             .then_some(())
     });
     let bad = json!({ "id": "a.bad", "every": "1s", "target": { "invoke": "run(1)", "url": receiver.url } });
-    let refused = client.post("/v1/schedules", &bad).unwrap();
+    let rejected = client.post("/v1/schedules", &bad).unwrap();
     assert!(
-        refused.status == 422 && refused.text().contains("bean.method"),
+        rejected.status == 422 && rejected.text().contains("bean.method"),
         "{}",
-        refused.text()
+        rejected.text()
     );
 }
 
 #[test]
-fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
+fn no_occurrence_lost_or_duplicated_across_outages() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let client = &mut cluster.client(1);
@@ -267,10 +270,10 @@ fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
         ("once", json!("once")),
         ("all", all),
     ] {
-        let more = json!({ "catch_up": catch_up, "misfire": "2s" });
+        let extra = json!({ "catch_up": catch_up, "misfire": "2s" });
         create(
             client,
-            &definition(&format!("down.{id}"), "1s", &receiver.url, more),
+            &definition(&format!("down.{id}"), "1s", &receiver.url, extra),
         );
     }
     receiver.wait_tasks(16);
@@ -280,7 +283,7 @@ fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
     cluster.wait_ready();
     cluster.node(old).start();
     cluster.wait_ready();
-    let audit = proven(cluster.nodes[0].http, killed + 4_000);
+    let audit = wait_clean_audit(cluster.nodes[0].http, killed + 4_000);
     println!(
         "after the kill of the leader: {} expected, none missing",
         audit["expected"]
@@ -290,64 +293,64 @@ fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
         node.kill();
     }
     let down = now_ms();
-    pass(seconds(7));
+    sleep_for(seconds(7));
     let back = now_ms();
     for node in &mut cluster.nodes {
         node.start();
     }
     cluster.wait_ready();
-    let audit = proven(cluster.nodes[1].http, back + 2_000);
+    let audit = wait_clean_audit(cluster.nodes[1].http, back + 2_000);
     println!(
         "after all were down: {} expected: {}",
         audit["expected"], audit["outcomes"]
     );
     let client = &mut cluster.client(2);
-    // What was planned while all were down, but for what was decided ahead of it
-    // or is still within the misfire threshold.
-    let within = |line: &Line| {
+    // Select the occurrences during the outage, except those planned before it or still within the
+    // misfire threshold.
+    let within = |line: &RunEntry| {
         let within = (down + 1_500..back - 2_000).contains(&line.planned_ms);
         within.then(|| line.outcome.clone())
     };
-    let mut ran = BTreeMap::new();
+    let mut by_policy = BTreeMap::new();
     for policy in ["skip", "once", "all"] {
-        let lines = ledger(client, &format!("down.{policy}"));
+        let lines = planned_runs(client, &format!("down.{policy}"));
         let missed: Vec<String> = lines.iter().filter_map(within).collect();
         assert!(missed.len() >= 3, "{missed:?}");
         let late: Vec<_> = lines.iter().filter(|line| line.outcome == "late").collect();
         println!("{policy}: {missed:?}");
-        ran.insert(policy, (missed, late.len()));
+        by_policy.insert(policy, (missed, late.len()));
     }
     assert!(
-        ran["skip"]
+        by_policy["skip"]
             .0
             .iter()
             .all(|outcome| outcome == "skipped: catch_up"),
-        "{ran:?}"
+        "{by_policy:?}"
     );
-    // The newest ones that were missed run; those may lie between the start and the first leader.
+    // The newest missed occurrences run. They may fall between the restart and the first election.
     assert!(
-        ran["once"]
+        by_policy["once"]
             .0
             .iter()
             .all(|o| o == "coalesced" || o == "late"),
-        "{ran:?}"
+        "{by_policy:?}"
     );
     assert!(
-        ran["once"].0.iter().filter(|o| *o == "late").count() <= 1,
-        "{ran:?}"
+        by_policy["once"].0.iter().filter(|o| *o == "late").count() <= 1,
+        "{by_policy:?}"
     );
     assert!(
-        ran["all"]
+        by_policy["all"]
             .0
             .iter()
             .all(|o| o == "skipped: catch_up" || o == "late"),
-        "{ran:?}"
+        "{by_policy:?}"
     );
     assert!(
-        ran["all"].0.iter().filter(|o| *o == "late").count() <= 3,
-        "{ran:?}"
+        by_policy["all"].0.iter().filter(|o| *o == "late").count() <= 3,
+        "{by_policy:?}"
     );
-    assert_eq!(ran["all"].0.len(), ran["once"].0.len());
+    assert_eq!(by_policy["all"].0.len(), by_policy["once"].0.len());
     // The states can be compared only once the log stops growing.
     for schedule in client.query("/v1/schedules").json()["schedules"]
         .as_array()
@@ -358,8 +361,9 @@ fn no_occurrence_is_missed_or_doubled_when_the_leader_dies_or_all_are_down() {
             client.delete(&path).ok().filter(|a| a.is_definite())
         });
     }
-    // Each occurrence is one task: a second arrival has a higher fence and its reason.
-    receiver.assert_sound();
+    // Each occurrence is one task. A duplicate delivery has a higher fencing token and a reason in
+    // the log.
+    receiver.assert_timely_and_ordered();
     assert_repeats_explained(client, &receiver);
-    crate::support::agree::assert_same_state(&cluster);
+    crate::support::consistency::assert_same_state(&cluster);
 }

@@ -1,15 +1,15 @@
-//! Workers and the nodes that give them tasks, both killed at random: each task ends once, and no key ever
-//! has more workers than it may have, by the workers' own records.
+//! Kills queue workers and nodes repeatedly. The workers' own records must show that no task
+//! completed twice and that no key exceeded its concurrency limit.
 //!
-//! `cargo test --test nodes workers::`: a short run. `cargo test --release --test nodes workers:: -- --ignored --nocapture`:
-//! 200,000 tasks, and workers in Python beside those here.
+//! Short run: `cargo test --test nodes workers::`. With 200,000 tasks and additional Python
+//! workers: `cargo test --release --test nodes workers:: -- --ignored --nocapture`.
 
-use crate::support::agree::assert_same_state;
 use crate::support::cluster::Cluster;
+use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
 use crate::support::process::{Process, SpawnGuarded};
-use crate::support::work::{APP, list, spread, wait_all_done};
-use crate::support::{now_ms, now_us, pass, seconds, wait_for};
+use crate::support::tasks::{APP, list, submit_spread, wait_all_done};
+use crate::support::{now_ms, now_us, seconds, sleep_for, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -19,60 +19,61 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const QUEUE: &str = "jobs";
-/// Workers that may have tasks for one key at once.
-const LIMIT: usize = 2;
+/// The per-key concurrency limit.
+const KEY_CONCURRENCY: usize = 2;
 
-/// That a worker had a task.
-struct Held {
+/// A worker's record of one lease.
+struct LeaseRecord {
     id: String,
     key: String,
     fence: u64,
     from_us: u64,
     to_us: u64,
-    /// It was told that this was the end of it.
+    /// Whether settling this lease completed the task.
     settled: bool,
 }
 
 struct Shared {
-    /// A worker dies after so many rounds.
-    life: u64,
+    /// Number of rounds after which a worker crashes.
+    rounds_per_life: u64,
     stop: AtomicBool,
-    names: AtomicU64,
-    records: Mutex<Vec<Held>>,
+    next_name: AtomicU64,
+    records: Mutex<Vec<LeaseRecord>>,
 }
 
-/// Asks any node until one answers; nothing once all is over.
-fn ask(clients: &mut [Client], shared: &Shared, path: &str, body: &Value) -> Option<Value> {
+/// Posts to each node in turn until one succeeds. Returns `None` once the test stops.
+fn post_any(clients: &mut [Client], shared: &Shared, path: &str, body: &Value) -> Option<Value> {
     let mut turn = now_ms() as usize;
     while !shared.stop.load(Ordering::Relaxed) {
         turn += 1;
         let client = &mut clients[turn % 3];
         match client.post(path, body) {
-            Ok(answer) if answer.is_ok() => return Some(answer.json()),
-            _ => pass(Duration::from_millis(20)),
+            Ok(response) if response.is_ok() => return Some(response.json()),
+            _ => sleep_for(Duration::from_millis(20)),
         }
     }
     None
 }
 
-/// A worker; now and then it dies with all that it has, and another one comes.
+/// Runs a worker that periodically abandons its leases, as in a crash, and continues under a new
+/// name.
 fn work(mut clients: Vec<Client>, shared: &Shared, max: u64) {
     let mut rounds = 0;
-    let fresh = || format!("w-{}", shared.names.fetch_add(1, Ordering::Relaxed));
+    let fresh = || format!("w-{}", shared.next_name.fetch_add(1, Ordering::Relaxed));
     let mut name = fresh();
     loop {
         rounds += 1;
         let request = json!({ "worker": name, "queues": [QUEUE], "max": max, "wait": "2s" });
-        let Some(answer) = ask(&mut clients, shared, "/v1/leases", &request) else {
+        let Some(response) = post_any(&mut clients, shared, "/v1/leases", &request) else {
             return;
         };
         let from_us = now_us();
-        let tasks = answer["tasks"].as_array().unwrap().clone();
+        let tasks = response["tasks"].as_array().unwrap().clone();
         if tasks.is_empty() {
             continue;
         }
-        pass(Duration::from_millis(1 + rounds % 9));
-        let dies = rounds % shared.life == 0;
+        sleep_for(Duration::from_millis(1 + rounds % 9));
+        let dies = rounds % shared.rounds_per_life == 0;
         let to_us = now_us();
         let ends: Vec<Value> = tasks
             .iter()
@@ -80,7 +81,7 @@ fn work(mut clients: Vec<Client>, shared: &Shared, max: u64) {
             .collect();
         let settled = match dies {
             true => None,
-            false => ask(
+            false => post_any(
                 &mut clients,
                 shared,
                 "/v1/leases/settle",
@@ -88,17 +89,17 @@ fn work(mut clients: Vec<Client>, shared: &Shared, max: u64) {
             ),
         };
         let held = tasks.iter().enumerate().map(|(n, task)| {
-            let text = |member: &str| task[member].as_str().unwrap().to_owned();
-            let told = settled
+            let text = |field: &str| task[field].as_str().unwrap().to_owned();
+            let final_stage = settled
                 .as_ref()
                 .map(|settled| &settled["leases"][n]["stage"]);
-            Held {
+            LeaseRecord {
                 id: text("id"),
                 key: text("key"),
                 fence: text("fence").parse().unwrap(),
                 from_us,
                 to_us,
-                settled: told.is_some_and(|stage| stage == "done"),
+                settled: final_stage.is_some_and(|stage| stage == "done"),
             }
         });
         shared.records.lock().unwrap().extend(held);
@@ -108,9 +109,10 @@ fn work(mut clients: Vec<Client>, shared: &Shared, max: u64) {
     }
 }
 
-/// A worker in Python. It is killed at any moment; what it has said until then is kept.
-fn foreign(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
-    let name = format!("p-{}", shared.names.fetch_add(1, Ordering::Relaxed));
+/// Starts a Python worker and collects the lease records that it prints. It may be killed at any
+/// moment.
+fn spawn_python_worker(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
+    let name = format!("p-{}", shared.next_name.fetch_add(1, Ordering::Relaxed));
     let nodes = cluster.nodes.iter().map(|node| node.http.to_string());
     let mut worker = Command::new("python3")
         .arg(concat!(
@@ -122,17 +124,18 @@ fn foreign(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
         .stdout(Stdio::piped())
         .spawn_guarded()
         .unwrap();
-    let said = BufReader::new(worker.stdout.take().unwrap());
+    let stdout = BufReader::new(worker.stdout.take().unwrap());
     let shared = shared.clone();
     std::thread::spawn(move || {
-        for line in said.lines().map_while(Result::ok) {
-            // The last one may be cut off.
-            let Ok(told) = serde_json::from_str::<(String, String, String, u64, u64, bool)>(&line)
+        for line in stdout.lines().map_while(Result::ok) {
+            // A kill may truncate the last line.
+            let Ok(record) =
+                serde_json::from_str::<(String, String, String, u64, u64, bool)>(&line)
             else {
                 return;
             };
-            let (id, key, fence, from_us, to_us, settled) = told;
-            shared.records.lock().unwrap().push(Held {
+            let (id, key, fence, from_us, to_us, settled) = record;
+            shared.records.lock().unwrap().push(LeaseRecord {
                 id,
                 key,
                 fence: fence.parse().unwrap(),
@@ -145,38 +148,38 @@ fn foreign(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
     worker
 }
 
-/// What a run is made of.
-struct Plan {
+/// The parameters of a test run.
+struct Scenario {
     tasks: u64,
-    /// Whom they are for. What a dead worker had blocks its keys until the lease ends.
+    /// Number of distinct keys. A crashed worker's leases block their keys until they expire.
     keys: u64,
     workers: u64,
-    /// In Python.
-    foreigners: usize,
-    /// Rounds.
-    life: u64,
-    /// How often a node is killed.
+    /// Number of additional Python workers.
+    python_workers: usize,
+    /// Number of rounds after which a worker crashes.
+    rounds_per_life: u64,
+    /// Number of node kills.
     kills: u64,
 }
 
-fn run(plan: &Plan) {
-    let Plan {
+fn run(scenario: &Scenario) {
+    let Scenario {
         tasks: count,
         keys,
         workers,
-        foreigners,
-        life,
+        python_workers,
+        rounds_per_life,
         kills,
-    } = *plan;
+    } = *scenario;
     let mut cluster = Cluster::new(3).fast().start();
-    let limits = json!({ "lease": "5s", "per_key": { "concurrency": LIMIT } });
+    let limits = json!({ "lease": "5s", "per_key": { "concurrency": KEY_CONCURRENCY } });
     let set = || {
         let body = limits.to_string();
         let path = format!("/v1/queues/{QUEUE}");
-        let answer = cluster
+        let response = cluster
             .client(1)
             .send("PUT", &path, "application/json", body.as_bytes());
-        answer.ok().filter(|answer| answer.is_ok())
+        response.ok().filter(|response| response.is_ok())
     };
     wait_for("the limits to be set", set);
     let task = |n: u64| {
@@ -185,13 +188,13 @@ fn run(plan: &Plan) {
     };
     let tasks: Vec<Value> = (0..count).map(task).collect();
     let shared = Arc::new(Shared {
-        life,
+        rounds_per_life,
         stop: AtomicBool::new(false),
-        names: AtomicU64::new(0),
+        next_name: AtomicU64::new(0),
         records: Mutex::default(),
     });
-    let begun = now_ms();
-    let crew: Vec<_> = (0..workers)
+    let started = now_ms();
+    let threads: Vec<_> = (0..workers)
         .map(|n| {
             let (clients, shared) = (cluster.clients(), shared.clone());
             let max = 1 + n * 3;
@@ -199,36 +202,38 @@ fn run(plan: &Plan) {
         })
         .collect();
     for piece in tasks.chunks(6_000) {
-        spread(cluster.clients(), piece);
+        submit_spread(cluster.clients(), piece);
     }
-    let mut foreigners: Vec<_> = (0..foreigners)
-        .map(|_| foreign(&cluster, &shared))
+    let mut python_workers: Vec<_> = (0..python_workers)
+        .map(|_| spawn_python_worker(&cluster, &shared))
         .collect();
     for kill in 0..kills {
-        pass(seconds(1));
-        if let Some(turn) = (kill as usize).checked_rem(foreigners.len()) {
-            foreigners[turn].kill().unwrap();
-            foreigners[turn].wait().unwrap();
-            foreigners[turn] = foreign(&cluster, &shared);
+        sleep_for(seconds(1));
+        if let Some(turn) = (kill as usize).checked_rem(python_workers.len()) {
+            python_workers[turn].kill().unwrap();
+            python_workers[turn].wait().unwrap();
+            python_workers[turn] = spawn_python_worker(&cluster, &shared);
         }
         let node = 1 + kill % 3;
         cluster.node(node).kill();
-        pass(seconds(1));
+        sleep_for(seconds(1));
         cluster.node(node).start();
         cluster.wait_ready();
     }
     wait_all_done(cluster.clients(), count);
-    let took = now_ms() - begun;
+    let took = now_ms() - started;
     shared.stop.store(true, Ordering::Relaxed);
-    crew.into_iter().for_each(|worker| worker.join().unwrap());
-    for mut worker in foreigners {
+    threads
+        .into_iter()
+        .for_each(|worker| worker.join().unwrap());
+    for mut worker in python_workers {
         worker.kill().unwrap();
         worker.wait().unwrap();
     }
     assert_same_state(&cluster);
 
     let records = std::mem::take(&mut *shared.records.lock().unwrap());
-    let mut by_task: BTreeMap<&str, Vec<&Held>> = BTreeMap::new();
+    let mut by_task: BTreeMap<&str, Vec<&LeaseRecord>> = BTreeMap::new();
     records
         .iter()
         .for_each(|held| by_task.entry(&held.id).or_default().push(held));
@@ -239,61 +244,65 @@ fn run(plan: &Plan) {
         assert_eq!(
             fences.len(),
             held.len(),
-            "{id}: two workers had one attempt"
+            "{id}: two workers leased the same attempt"
         );
         let settled = held.iter().filter(|held| held.settled).count();
-        assert!(settled <= 1, "{id} ended {settled} times");
+        assert!(settled <= 1, "{id} completed {settled} times");
     }
-    let mut worst = 0;
+    let mut peak = 0;
     for key in (0..keys).map(|n| format!("k{n}")) {
-        let its = records.iter().filter(|held| held.key == key);
-        let mut steps: Vec<(u64, i64)> =
-            its.flat_map(|h| [(h.from_us, 1), (h.to_us, -1)]).collect();
+        let of_key = records.iter().filter(|held| held.key == key);
+        let mut steps: Vec<(u64, i64)> = of_key
+            .flat_map(|h| [(h.from_us, 1), (h.to_us, -1)])
+            .collect();
         steps.sort_unstable();
         let mut now = 0;
         for (at, step) in steps {
             now += step;
-            worst = worst.max(now);
-            assert!(now <= LIMIT as i64, "{key} had {now} workers at {at}");
+            peak = peak.max(now);
+            assert!(
+                now <= KEY_CONCURRENCY as i64,
+                "{key} had {now} workers at {at}"
+            );
         }
     }
-    let again = list(&mut cluster.client(1), "").into_values();
-    let again = again
+    let repeated = list(&mut cluster.client(1), "").into_values();
+    let repeated = repeated
         .filter(|task| task["attempt"].as_u64() > Some(1))
         .count();
     println!(
-        "{count} tasks in {took} ms, {} leases, {again} tasks more than once, at most {worst} workers a key, \
+        "{count} tasks in {took} ms, {} leases, {repeated} tasks more than once, at most {peak} workers a key, \
          {} workers in all",
         records.len(),
-        shared.names.load(Ordering::Relaxed)
+        shared.next_name.load(Ordering::Relaxed)
     );
     assert!(
-        worst == LIMIT as i64,
+        peak == KEY_CONCURRENCY as i64,
         "the limit was never reached: this proves nothing"
     );
 }
 
 #[test]
-fn workers_and_nodes_come_and_go() {
-    run(&Plan {
+fn limits_hold_while_workers_and_nodes_crash() {
+    run(&Scenario {
         tasks: 400,
         keys: 7,
         workers: 6,
-        foreigners: 0,
-        life: 20,
+        python_workers: 0,
+        rounds_per_life: 20,
         kills: 3,
     });
 }
 
 #[test]
 #[ignore = "soak"]
-fn soak_workers_and_nodes_come_and_go_for_long() {
-    run(&Plan {
+fn soak_workers_and_nodes_crash() {
+    run(&Scenario {
         tasks: 200_000,
         keys: 60,
         workers: 10,
-        foreigners: 10,
-        life: 2_000,
+        python_workers: 10,
+        rounds_per_life: 2_000,
         kills: 60,
     });
 }

@@ -1,4 +1,5 @@
-//! The disk of one machine: a log, a folder, and what a loss of power leaves of them.
+//! The simulated storage of one machine: its log and state directory, and what survives a crash or
+//! power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,25 +8,25 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use horolog::log::sim_disk::{Dice, SimDisk};
-use horolog::log::{AppendEngine, Blocks, Engine, Entry, Frame, Head, LogFault, Op};
-use horolog::raft::Folder;
+use horolog::log::sim_disk::{SimDisk, SplitMix64};
+use horolog::log::{AppendEngine, BlockChecker, Engine, Entry, Frame, LogFault, LogHead, RowOp};
+use horolog::raft::StoreDir;
 use horolog::state::{RedbStore, StoreFault};
 
-/// How a machine ends.
+/// How a process is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    /// Its process: what it wrote is there for the next one.
+pub enum Termination {
+    /// Only the process dies, so all its writes survive.
     Killed,
-    /// Its power: what it did not sync is kept, lost or torn.
+    /// The machine loses power, so unsynced writes may be kept, lost or torn.
     PowerLost,
 }
 
-/// All disks of a machine, for as long as one process runs on it.
+/// A machine's disks, for the lifetime of one process.
 pub struct Disks {
-    /// `None` before there is a log.
+    /// `None` until the log is created.
     log: Mutex<Option<SimDisk>>,
-    pub folder: Arc<Drive>,
+    pub folder: Arc<SimFolder>,
 }
 
 impl Disks {
@@ -36,9 +37,9 @@ impl Disks {
         }
     }
 
-    /// Disks with the log and the store of a real data directory.
+    /// Loads the log and the store from a real data directory.
     pub fn load(dir: &Path) -> io::Result<Disks> {
-        let read = |name: &str| std::fs::read(dir.join(name)).map(SimDisk::holding);
+        let read = |name: &str| std::fs::read(dir.join(name)).map(SimDisk::from_bytes);
         let disks = Disks::new();
         *lock(&disks.log) = Some(read("log.append")?);
         disks.folder.add("state.redb", read("state/state.redb")?);
@@ -54,7 +55,7 @@ impl Disks {
         self.folder = Arc::default();
     }
 
-    /// The engine of the log; one that is not there yet is made, whole or not at all.
+    /// Opens the log engine. A missing log is created atomically.
     pub fn engine(&self) -> Result<AppendEngine, LogFault> {
         let mut log = lock(&self.log);
         let disk = log.clone().unwrap_or_default();
@@ -63,22 +64,23 @@ impl Disks {
         Ok(engine)
     }
 
-    /// Every disk: the log's and those of the stores.
-    pub fn each(&self) -> Vec<SimDisk> {
+    /// Returns the disks of the log and of all stores.
+    pub fn all(&self) -> Vec<SimDisk> {
         let log = lock(&self.log).clone();
         log.into_iter().chain(self.folder.stores()).collect()
     }
 
-    /// What the next process finds. The one that ran so far no longer reaches it.
-    pub fn after(&self, end: End, dice: &mut Dice) -> Disks {
-        let after = |disk: &SimDisk, dice: &mut Dice| match end {
-            End::Killed => disk.handed_on(),
-            End::PowerLost => disk.cut(dice.roll()),
+    /// Returns the disks as the next process will find them. The old process can no longer change
+    /// them.
+    pub fn after_crash(&self, termination: Termination, rng: &mut SplitMix64) -> Disks {
+        let crashed = |disk: &SimDisk, rng: &mut SplitMix64| match termination {
+            Termination::Killed => disk.after_process_crash(),
+            Termination::PowerLost => disk.after_power_loss(rng.next_u64()),
         };
-        let log = lock(&self.log).as_ref().map(|disk| after(disk, dice));
+        let log = lock(&self.log).as_ref().map(|disk| crashed(disk, rng));
         Disks {
             log: Mutex::new(log),
-            folder: Arc::new(self.folder.after(end, dice)),
+            folder: Arc::new(self.folder.after_crash(termination, rng)),
         }
     }
 }
@@ -87,64 +89,66 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A folder whose names are durable once they were synced.
+/// A simulated directory, whose entries are durable only after a sync.
 #[derive(Default)]
-pub struct Drive(Mutex<Names>);
+pub struct SimFolder(Mutex<DirEntries>);
 
 #[derive(Clone, Default)]
-struct Names {
-    seen: BTreeMap<String, (u64, SimDisk)>,
+struct DirEntries {
+    visible: BTreeMap<String, (u64, SimDisk)>,
     durable: BTreeMap<String, (u64, SimDisk)>,
     next: u64,
-    /// A store that is made from now on loses its power after so many operations.
+    /// If set, a newly created store loses power after this many operations.
     armed: Option<u64>,
-    /// The disk of a store that is being made, and has no name yet.
-    making: Option<SimDisk>,
+    /// The disk of a store that is being created and has no name yet.
+    creating: Option<SimDisk>,
 }
 
-impl Drive {
-    /// See [`Names::armed`].
+impl SimFolder {
+    /// See [`DirEntries::armed`].
     pub fn arm(&self, operations: u64) {
         lock(&self.0).armed = Some(operations);
     }
 
     fn stores(&self) -> Vec<SimDisk> {
         let names = lock(&self.0);
-        let named = names.seen.values().map(|(_, disk)| disk.clone());
-        named.chain(names.making.clone()).collect()
+        let named = names.visible.values().map(|(_, disk)| disk.clone());
+        named.chain(names.creating.clone()).collect()
     }
 
-    fn after(&self, end: End, dice: &mut Dice) -> Drive {
+    fn after_crash(&self, termination: Termination, rng: &mut SplitMix64) -> SimFolder {
         let names = lock(&self.0).clone();
-        // A change of names that was not synced may be there or not.
-        let power = end == End::PowerLost;
-        let seen = match power && dice.below(2) == 0 {
+        // After a power loss, unsynced directory changes may or may not survive.
+        let power_lost = termination == Termination::PowerLost;
+        let visible = match power_lost && rng.below(2) == 0 {
             true => &names.durable,
-            false => &names.seen,
+            false => &names.visible,
         };
-        let mut found: BTreeMap<u64, SimDisk> = BTreeMap::new();
-        for (number, disk) in names.seen.values().chain(names.durable.values()) {
-            found.entry(*number).or_insert_with(|| match power {
-                true => disk.cut(dice.roll()),
-                false => disk.handed_on(),
-            });
+        let mut recovered: BTreeMap<u64, SimDisk> = BTreeMap::new();
+        for (number, disk) in names.visible.values().chain(names.durable.values()) {
+            recovered
+                .entry(*number)
+                .or_insert_with(|| match power_lost {
+                    true => disk.after_power_loss(rng.next_u64()),
+                    false => disk.after_process_crash(),
+                });
         }
-        let again = |of: &BTreeMap<String, (u64, SimDisk)>| {
-            let pairs = of.iter();
-            let pairs = pairs.map(|(name, (n, _))| (name.clone(), (*n, found[n].clone())));
+        let rebuild = |entries: &BTreeMap<String, (u64, SimDisk)>| {
+            let pairs = entries.iter();
+            let pairs = pairs.map(|(name, (n, _))| (name.clone(), (*n, recovered[n].clone())));
             pairs.collect::<BTreeMap<_, _>>()
         };
-        let seen = again(seen);
-        let durable = match power {
-            true => seen.clone(),
-            false => again(&names.durable),
+        let visible = rebuild(visible);
+        let durable = match power_lost {
+            true => visible.clone(),
+            false => rebuild(&names.durable),
         };
-        Drive(Mutex::new(Names {
-            seen,
+        SimFolder(Mutex::new(DirEntries {
+            visible,
             durable,
             next: names.next,
             armed: None,
-            making: None,
+            creating: None,
         }))
     }
 
@@ -152,7 +156,7 @@ impl Drive {
         let mut names = lock(&self.0);
         names.next += 1;
         let number = names.next;
-        names.seen.insert(name.to_owned(), (number, disk));
+        names.visible.insert(name.to_owned(), (number, disk));
     }
 }
 
@@ -160,39 +164,40 @@ fn missing() -> io::Error {
     io::ErrorKind::NotFound.into()
 }
 
-impl Folder for Drive {
-    fn names(&self) -> io::Result<Vec<String>> {
-        Ok(lock(&self.0).seen.keys().cloned().collect())
+impl StoreDir for SimFolder {
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(lock(&self.0).visible.keys().cloned().collect())
     }
 
-    fn store(&self, name: &str) -> Result<RedbStore, StoreFault> {
-        let there = lock(&self.0).seen.get(name).cloned();
-        if let Some((_, disk)) = there {
+    fn open_store(&self, name: &str) -> Result<RedbStore, StoreFault> {
+        let existing = lock(&self.0).visible.get(name).cloned();
+        if let Some((_, disk)) = existing {
             return RedbStore::with_backend(disk);
         }
         let disk = SimDisk::new();
         if let Some(operations) = lock(&self.0).armed {
             disk.power_off_after(operations);
         }
-        lock(&self.0).making = Some(disk.clone());
+        lock(&self.0).creating = Some(disk.clone());
         let store = RedbStore::with_backend(disk.clone())?;
-        lock(&self.0).making = None;
+        lock(&self.0).creating = None;
         self.add(name, disk);
-        // As the real one does: it is made under another name, which is given up for this one.
+        // The real implementation creates the store under a temporary name, renames it, and syncs
+        // the directory.
         let _ = self.sync();
         Ok(store)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut names = lock(&self.0);
-        let file = names.seen.remove(from).ok_or_else(missing)?;
-        names.seen.insert(to.to_owned(), file);
+        let file = names.visible.remove(from).ok_or_else(missing)?;
+        names.visible.insert(to.to_owned(), file);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         lock(&self.0)
-            .seen
+            .visible
             .remove(name)
             .map(drop)
             .ok_or_else(missing)
@@ -200,118 +205,121 @@ impl Folder for Drive {
 
     fn sync(&self) -> io::Result<()> {
         let mut names = lock(&self.0);
-        names.durable = names.seen.clone();
+        names.durable = names.visible.clone();
         Ok(())
     }
 }
 
-/// Every entry that a machine's log ever took for durable and did not take back: purges do not
-/// reach it, so that the checkers see the whole log.
+/// Records every entry that a machine's log made durable and did not truncate. Purges do not affect
+/// it, so the checkers see the whole log.
 #[derive(Default)]
-pub struct Book(Mutex<Pages>);
+pub struct LogArchive(Mutex<ArchiveState>);
 
 #[derive(Clone, Default)]
-struct Pages {
+struct ArchiveState {
     entries: BTreeMap<u64, Entry>,
-    /// What the log said was committed when it was last written.
+    /// The highest commit index that the log has stored.
     committed: u64,
-    /// Behind that when a snapshot took the place of it all: perhaps never committed.
-    doubtful: BTreeSet<u64>,
+    /// Entries beyond `committed` when a snapshot replaced the whole log. They may never have been
+    /// committed.
+    uncertain: BTreeSet<u64>,
 }
 
-impl Book {
-    pub fn copy(&self) -> Book {
-        Book(Mutex::new(lock(&self.0).clone()))
+impl LogArchive {
+    pub fn copy(&self) -> LogArchive {
+        LogArchive(Mutex::new(lock(&self.0).clone()))
     }
 
-    /// All that this book and the others know to be the log, where they know it.
-    pub fn entries(&self, others: &[&Book]) -> Vec<Entry> {
-        let (mut entries, doubtful) = {
-            let pages = lock(&self.0);
-            (pages.entries.clone(), pages.doubtful.clone())
+    /// Returns the recorded entries, omitting uncertain ones for which another node has a certain
+    /// entry.
+    pub fn entries(&self, others: &[&LogArchive]) -> Vec<Entry> {
+        let (mut entries, uncertain) = {
+            let state = lock(&self.0);
+            (state.entries.clone(), state.uncertain.clone())
         };
-        for index in doubtful {
-            let is_sure = |other: &&Book| {
+        for index in uncertain {
+            let is_certain = |other: &&LogArchive| {
                 let other = lock(&other.0);
-                other.entries.contains_key(&index) && !other.doubtful.contains(&index)
+                other.entries.contains_key(&index) && !other.uncertain.contains(&index)
             };
-            if others.iter().any(is_sure) {
+            if others.iter().any(is_certain) {
                 entries.remove(&index);
             }
         }
         entries.into_values().collect()
     }
 
-    /// After an unclean end some of what was not acknowledged may be there all the same.
-    pub fn found(&self, entries: Vec<Entry>, next: u64) {
-        let mut pages = lock(&self.0);
-        pages.entries.split_off(&next);
+    /// Updates the record from the log that a restart recovered, which may include unacknowledged
+    /// entries.
+    pub fn record_recovered(&self, entries: Vec<Entry>, next: u64) {
+        let mut state = lock(&self.0);
+        state.entries.split_off(&next);
         let entries = entries.into_iter().map(|entry| (entry.at.index, entry));
-        pages.entries.extend(entries);
+        state.entries.extend(entries);
     }
 
     fn write(&self, frame: &Frame) -> Result<(), LogFault> {
-        let head = Head::decode(&frame.head)?;
-        let mut pages = lock(&self.0);
+        let head = LogHead::decode(&frame.head)?;
+        let mut state = lock(&self.0);
         for op in &frame.ops {
             match op {
-                Op::Put(entry) => drop(pages.entries.insert(entry.at.index, entry.clone())),
-                Op::Remove(rows) if is_purge(rows, head.swept) => {}
-                Op::Remove(rows) => drop(pages.entries.split_off(&rows.start)),
+                RowOp::Put(entry) => drop(state.entries.insert(entry.at.index, entry.clone())),
+                RowOp::Remove(rows) if is_purge(rows, head.swept) => {}
+                RowOp::Remove(rows) => drop(state.entries.split_off(&rows.start)),
             }
         }
         let purged = head.bounds.purged.map_or(0, |at| at.index);
-        let last = pages.entries.last_key_value().map_or(0, |(last, _)| *last);
+        let last = state.entries.last_key_value().map_or(0, |(last, _)| *last);
         if purged > last {
-            let doubtful = pages.entries.range(pages.committed + 1..);
-            let doubtful: Vec<u64> = doubtful.map(|(index, _)| *index).collect();
-            pages.doubtful.extend(doubtful);
+            let uncertain = state.entries.range(state.committed + 1..);
+            let uncertain: Vec<u64> = uncertain.map(|(index, _)| *index).collect();
+            state.uncertain.extend(uncertain);
         }
         let committed = head.committed.map_or(0, |at| at.index);
-        pages.committed = pages.committed.max(committed);
+        state.committed = state.committed.max(committed);
         Ok(())
     }
 }
 
-/// Whether rows go because they were purged, and not because they were taken back.
+/// Returns whether the removal of `rows` is a purge rather than a truncation.
 fn is_purge(rows: &Range<u64>, swept: u64) -> bool {
     rows.end <= swept
 }
 
-/// What a frame is for, the most telling of it.
-fn step(frame: &Frame) -> Result<&'static str, LogFault> {
-    let swept = Head::decode(&frame.head)?.swept;
+/// Classifies a frame by its most significant operation, as one of `STEPS`.
+fn step_name(frame: &Frame) -> Result<&'static str, LogFault> {
+    let swept = LogHead::decode(&frame.head)?.swept;
     let steps = frame.ops.iter().map(|op| match op {
-        Op::Put(_) => "append",
-        Op::Remove(rows) if is_purge(rows, swept) => "purge",
-        Op::Remove(_) => "truncate",
+        RowOp::Put(_) => "append",
+        RowOp::Remove(rows) if is_purge(rows, swept) => "purge",
+        RowOp::Remove(_) => "truncate",
     });
     Ok(steps.max().unwrap_or("vote"))
 }
 
-/// The log's engine, and what is told of it.
-pub struct Scribe {
+/// A log engine that reports each write, and records its entries in a `LogArchive`.
+pub struct RecordingEngine {
     pub engine: AppendEngine,
-    pub book: Arc<Book>,
-    /// Told of each step before it is written.
-    pub told: Box<dyn Fn(&'static str) + Send + Sync>,
+    pub archive: Arc<LogArchive>,
+    /// Called with the name of each step before it is written.
+    pub on_step: Box<dyn Fn(&'static str) + Send + Sync>,
 }
 
-impl Engine for Scribe {
+impl Engine for RecordingEngine {
     fn name(&self) -> &'static str {
         self.engine.name()
     }
 
-    fn promise(&self) -> &'static str {
-        self.engine.promise()
+    fn durability(&self) -> &'static str {
+        self.engine.durability()
     }
 
     fn head(&self) -> Result<Option<Bytes>, LogFault> {
         self.engine.head()
     }
 
-    fn ends(&self) -> Result<Option<(u64, u64)>, LogFault> {
-        self.engine.ends()
+    fn index_range(&self) -> Result<Option<(u64, u64)>, LogFault> {
+        self.engine.index_range()
     }
 
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>, LogFault> {
@@ -319,16 +327,16 @@ impl Engine for Scribe {
     }
 
     fn write(&self, frame: &Frame) -> io::Result<()> {
-        (self.told)(step(frame).map_err(io::Error::other)?);
+        (self.on_step)(step_name(frame).map_err(io::Error::other)?);
         self.engine.write(frame)?;
-        self.book.write(frame).map_err(io::Error::other)
+        self.archive.write(frame).map_err(io::Error::other)
     }
 
     fn bytes_on_disk(&self) -> u64 {
         self.engine.bytes_on_disk()
     }
 
-    fn blocks(&self) -> Option<&Blocks> {
-        self.engine.blocks()
+    fn block_checker(&self) -> Option<&BlockChecker> {
+        self.engine.block_checker()
     }
 }

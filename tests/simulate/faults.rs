@@ -1,204 +1,228 @@
-//! What goes wrong, when, and for how long: drawn from the seed.
+//! The simulator's faults, and their random generation from the seed.
 
 use std::io::ErrorKind;
 
-use horolog::log::sim_disk::Dice;
+use horolog::log::sim_disk::SplitMix64;
 
-use crate::disk::End;
-use crate::machine::{CrashPoint, Files, Machine, STEPS};
-use crate::wires::Wires;
+use crate::disk::Termination;
+use crate::machine::{CrashPoint, LostFiles, Machine, STEPS};
+use crate::network::SimNetwork;
 
 /// Faults, each with its start and its duration in microseconds.
-pub type Script = Vec<(u64, u64, What)>;
+pub type FaultScript = Vec<(u64, u64, Fault)>;
 
 /// How long a node misses writes before another one loses files.
 const LAG_US: u64 = 1_000_000;
 
-/// What can go wrong. The names are those of the history.
+/// A simulated fault. Nodes are given by id, links as `(from, to)`, and times in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
-    /// The process ends, or the machine loses its power.
-    Ends(End, Vec<u64>),
-    /// It is stopped in good order, and started again.
-    Stops(u64),
-    /// The process is stopped for a while; the machine sleeps for a while.
-    StandsStill(u64, bool),
-    /// Nothing gets from the first to the second.
-    Parted(Vec<(u64, u64)>, &'static str),
-    Slow(Vec<(u64, u64)>, u64),
-    Bends(Vec<(u64, u64)>),
-    Cut(u64, u64),
-    Clock(u64, i64),
-    Stalls(u64),
-    /// The disks take so many bytes more.
-    Fails(u64, u64, ErrorKind),
+pub enum Fault {
+    /// Kills the nodes' processes, or cuts their power.
+    Terminate(Termination, Vec<u64>),
+    /// Shuts the node down gracefully, and restarts it.
+    GracefulStop(u64),
+    /// Pauses the process (`false`) or suspends the whole machine (`true`).
+    Pause(u64, bool),
+    /// Blocks these directed links. The string is the fault's name in `faults.ndjson`.
+    Partition(Vec<(u64, u64)>, &'static str),
+    /// Adds latency to these links, by this much on average.
+    SlowLinks(Vec<(u64, u64)>, u64),
+    /// Flips bits in some of the writes on these links.
+    CorruptLinks(Vec<(u64, u64)>),
+    /// Resets all connections between two nodes.
+    ResetConnections(u64, u64),
+    /// Offsets the node's wall clock.
+    ClockSkew(u64, i64),
+    /// Blocks all disk operations of the node until the fault ends.
+    DiskStall(u64),
+    /// The node's disks fail with this error after this many more bytes.
+    DiskError(u64, u64, ErrorKind),
+    /// Cuts the node's power at a crash point.
     Crash(u64, CrashPoint),
-    /// Somebody asks for this node to lead.
-    Leads(u64),
-    /// A node is to own nothing for a while.
-    Drains(u64),
+    /// Requests a leadership transfer to this node.
+    TransferLeadership(u64),
+    /// Drains the node until the fault ends.
+    Drain(u64),
     /// Writes block until the fault ends, also across restarts, as they do on a real full disk.
     DiskFull(u64),
     /// The node is killed and restarts without these files.
-    LosesFiles(u64, Files),
+    LoseFiles(u64, LostFiles),
     /// All nodes are killed when a worker next receives a lease, which leaves that lease in the
     /// tail of the log that a restarted node has not applied yet.
     KillAfterLease,
 }
 
-impl What {
+impl Fault {
     pub fn name(&self) -> &'static str {
         match self {
-            What::Ends(End::Killed, nodes) if nodes.len() > 1 => "kill all",
-            What::Ends(End::Killed, _) => "kill",
-            What::Ends(End::PowerLost, nodes) if nodes.len() > 1 => "power lost, all",
-            What::Ends(End::PowerLost, _) => "power lost",
-            What::Stops(_) => "stop",
-            What::StandsStill(_, false) => "pause",
-            What::StandsStill(_, true) => "sleep",
-            What::Parted(_, name) => name,
-            What::Slow(..) => "slow wires",
-            What::Bends(_) => "bent bytes",
-            What::Cut(..) => "connections cut",
-            What::Clock(..) => "clock",
-            What::Stalls(_) => "disk stalls",
-            What::Fails(_, _, ErrorKind::StorageFull) => "disk full",
-            What::Fails(..) => "disk error",
-            What::Crash(..) => "power lost at a step",
-            What::Leads(_) => "lead moved",
-            What::Drains(_) => "drained",
-            What::DiskFull(_) => crate::check::full_disk::FAULT,
-            What::LosesFiles(..) => "files lost",
-            What::KillAfterLease => "kill after a lease",
+            Fault::Terminate(Termination::Killed, nodes) if nodes.len() > 1 => "kill all",
+            Fault::Terminate(Termination::Killed, _) => "kill",
+            Fault::Terminate(Termination::PowerLost, nodes) if nodes.len() > 1 => "power lost, all",
+            Fault::Terminate(Termination::PowerLost, _) => "power lost",
+            Fault::GracefulStop(_) => "stop",
+            Fault::Pause(_, false) => "pause",
+            Fault::Pause(_, true) => "sleep",
+            Fault::Partition(_, name) => name,
+            Fault::SlowLinks(..) => "slow wires",
+            Fault::CorruptLinks(_) => "bent bytes",
+            Fault::ResetConnections(..) => "connections cut",
+            Fault::ClockSkew(..) => "clock",
+            Fault::DiskStall(_) => "disk stalls",
+            Fault::DiskError(_, _, ErrorKind::StorageFull) => "disk full",
+            Fault::DiskError(..) => "disk error",
+            Fault::Crash(..) => "power lost at a step",
+            Fault::TransferLeadership(_) => "lead moved",
+            Fault::Drain(_) => "drained",
+            Fault::DiskFull(_) => crate::check::full_disk::FAULT,
+            Fault::LoseFiles(..) => "files lost",
+            Fault::KillAfterLease => "kill after a lease",
         }
     }
 
     pub fn nodes(&self) -> Vec<u64> {
         let mut nodes = match self {
-            What::Ends(_, nodes) => nodes.clone(),
-            What::Stops(n) | What::StandsStill(n, _) | What::Clock(n, _) => vec![*n],
-            What::Stalls(n) | What::Fails(n, ..) | What::Crash(n, _) => vec![*n],
-            What::Leads(n) | What::Drains(n) => vec![*n],
-            What::Parted(ways, _) | What::Slow(ways, _) | What::Bends(ways) => {
-                ways.iter().flat_map(|(from, to)| [*from, *to]).collect()
+            Fault::Terminate(_, nodes) => nodes.clone(),
+            Fault::GracefulStop(n) | Fault::Pause(n, _) | Fault::ClockSkew(n, _) => vec![*n],
+            Fault::DiskStall(n) | Fault::DiskError(n, ..) | Fault::Crash(n, _) => vec![*n],
+            Fault::TransferLeadership(n) | Fault::Drain(n) => vec![*n],
+            Fault::Partition(links, _)
+            | Fault::SlowLinks(links, _)
+            | Fault::CorruptLinks(links) => {
+                links.iter().flat_map(|(from, to)| [*from, *to]).collect()
             }
-            What::DiskFull(n) | What::LosesFiles(n, _) => vec![*n],
-            What::KillAfterLease => Vec::new(),
-            What::Cut(one, other) => vec![*one, *other],
+            Fault::DiskFull(n) | Fault::LoseFiles(n, _) => vec![*n],
+            Fault::KillAfterLease => Vec::new(),
+            Fault::ResetConnections(one, other) => vec![*one, *other],
         };
         nodes.sort_unstable();
         nodes.dedup();
         nodes
     }
 
-    /// Draws one, and how long it lasts, in microseconds.
-    pub fn draw(dice: &mut Dice, nodes: u64) -> (What, u64) {
-        let one = 1 + dice.below(nodes);
-        let other = 1 + (one + dice.below(nodes - 1)) % nodes;
+    /// Returns a random fault and its duration in microseconds.
+    pub fn random(rng: &mut SplitMix64, nodes: u64) -> (Fault, u64) {
+        let one = 1 + rng.below(nodes);
+        let other = 1 + (one + rng.below(nodes - 1)) % nodes;
         let both = |a: u64, b: u64| [(a, b), (b, a)];
-        let around = |a: u64| -> Vec<(u64, u64)> {
+        let links_of = |a: u64| -> Vec<(u64, u64)> {
             let others = (1..=nodes).filter(move |b| *b != a);
             others.flat_map(|b| both(a, b)).collect()
         };
-        let everywhere: Vec<(u64, u64)> = (1..=nodes)
+        let all_links: Vec<(u64, u64)> = (1..=nodes)
             .flat_map(|a| (1..=nodes).map(move |b| (a, b)))
             .filter(|(a, b)| a != b)
             .collect();
-        let lasts = 200_000 + dice.below(7_000_000);
-        let ends = match dice.below(2) {
-            0 => End::Killed,
-            _ => End::PowerLost,
+        let duration_us = 200_000 + rng.below(7_000_000);
+        let termination = match rng.below(2) {
+            0 => Termination::Killed,
+            _ => Termination::PowerLost,
         };
-        let what = match dice.below(120) {
-            0..12 => What::Ends(ends, vec![one]),
-            12..15 => What::Ends(ends, (1..=nodes).collect()),
-            15..18 => What::Ends(ends, (1..=nodes).filter(|n| *n != one).collect()),
-            18..22 => What::Stops(one),
-            22..30 => What::StandsStill(one, dice.below(3) == 0),
-            30..38 => What::Parted(around(one), "isolated"),
-            38..46 => What::Parted(both(one, other).into(), "parted"),
-            46..54 => What::Parted(vec![(one, other)], "parted one way"),
+        let fault = match rng.below(120) {
+            0..12 => Fault::Terminate(termination, vec![one]),
+            12..15 => Fault::Terminate(termination, (1..=nodes).collect()),
+            15..18 => Fault::Terminate(termination, (1..=nodes).filter(|n| *n != one).collect()),
+            18..22 => Fault::GracefulStop(one),
+            22..30 => Fault::Pause(one, rng.below(3) == 0),
+            30..38 => Fault::Partition(links_of(one), "isolated"),
+            38..46 => Fault::Partition(both(one, other).into(), "parted"),
+            46..54 => Fault::Partition(vec![(one, other)], "parted one way"),
             54..58 => {
-                let from = around(one).into_iter().filter(|(from, _)| *from == one);
-                What::Parted(from.collect(), "mute")
+                let from = links_of(one).into_iter().filter(|(from, _)| *from == one);
+                Fault::Partition(from.collect(), "mute")
             }
             58..62 => {
-                let to = around(one).into_iter().filter(|(_, to)| *to == one);
-                What::Parted(to.collect(), "deaf")
+                let to = links_of(one).into_iter().filter(|(_, to)| *to == one);
+                Fault::Partition(to.collect(), "deaf")
             }
-            62..67 => What::Slow(everywhere, 1_000 + dice.below(150_000)),
-            67..70 => What::Slow(around(one), 1_000 + dice.below(400_000)),
-            70..73 => What::Bends(everywhere),
-            73..76 => What::Cut(one, other),
+            62..67 => Fault::SlowLinks(all_links, 1_000 + rng.below(150_000)),
+            67..70 => Fault::SlowLinks(links_of(one), 1_000 + rng.below(400_000)),
+            70..73 => Fault::CorruptLinks(all_links),
+            73..76 => Fault::ResetConnections(one, other),
             76..81 => {
-                let far = [40_000, 300_000, 700_000, 3_600_000_000][dice.below(4) as usize];
-                let sign = [1, -1][dice.below(2) as usize];
-                What::Clock(one, sign * far)
+                let skew_us = [40_000, 300_000, 700_000, 3_600_000_000][rng.below(4) as usize];
+                let sign = [1, -1][rng.below(2) as usize];
+                Fault::ClockSkew(one, sign * skew_us)
             }
-            81..86 => What::Stalls(one),
-            86..89 => What::Fails(one, dice.below(40_000), ErrorKind::StorageFull),
-            89..91 => What::Fails(one, dice.below(40_000), ErrorKind::Other),
-            91..100 => What::Crash(one, crash_point(dice)),
-            100..104 => What::Leads(one),
-            104..108 => What::Drains(one),
-            108..111 => What::DiskFull(one),
-            111..116 => What::LosesFiles(one, Files::ALL[dice.below(4) as usize]),
-            _ => What::KillAfterLease,
+            81..86 => Fault::DiskStall(one),
+            86..89 => Fault::DiskError(one, rng.below(40_000), ErrorKind::StorageFull),
+            89..91 => Fault::DiskError(one, rng.below(40_000), ErrorKind::Other),
+            91..100 => Fault::Crash(one, crash_point(rng)),
+            100..104 => Fault::TransferLeadership(one),
+            104..108 => Fault::Drain(one),
+            108..111 => Fault::DiskFull(one),
+            111..116 => Fault::LoseFiles(one, LostFiles::ALL[rng.below(4) as usize]),
+            _ => Fault::KillAfterLease,
         };
-        let lasts = match what {
-            What::Ends(..) | What::Stops(_) | What::Crash(..) => 50_000 + lasts / 2,
-            _ => lasts,
+        let duration_us = match fault {
+            Fault::Terminate(..) | Fault::GracefulStop(_) | Fault::Crash(..) => {
+                50_000 + duration_us / 2
+            }
+            _ => duration_us,
         };
-        (what, lasts)
+        (fault, duration_us)
     }
 
-    /// This fault, with others that make it dangerous. Before a node loses files, a second node
-    /// misses some writes. The third, which then has their only other copy, stays down for `lasts`.
-    pub fn script(self, at_us: u64, lasts: u64) -> Script {
-        let What::LosesFiles(node, _) = self else {
-            return vec![(at_us, lasts, self)];
+    /// Returns a script with this fault and any others that make it dangerous. Before a node loses
+    /// files, a second node misses some writes. The third, which then has their only other copy,
+    /// stays down for `duration_us`.
+    pub fn script(self, at_us: u64, duration_us: u64) -> FaultScript {
+        let Fault::LoseFiles(node, _) = self else {
+            return vec![(at_us, duration_us, self)];
         };
-        let kill = |offset: u64| What::Ends(End::Killed, vec![1 + (node + offset) % 3]);
+        let kill =
+            |offset: u64| Fault::Terminate(Termination::Killed, vec![1 + (node + offset) % 3]);
         vec![
             (at_us, LAG_US, kill(0)),
-            (at_us + LAG_US, lasts, kill(1)),
-            (at_us + LAG_US, lasts, self),
+            (at_us + LAG_US, duration_us, kill(1)),
+            (at_us + LAG_US, duration_us, self),
         ]
     }
 
-    /// What of it is the network's and the clocks'; the rest is the world's, which owns processes.
-    pub fn set(&self, on: bool, wires: &Wires, machines: &mut [Machine], until_us: u64) {
+    /// Turns the network, clock and disk effects of this fault on or off. `World` handles the
+    /// effects on processes.
+    pub fn set_active(
+        &self,
+        on: bool,
+        network: &SimNetwork,
+        machines: &mut [Machine],
+        until_us: u64,
+    ) {
         match self {
-            What::Parted(ways, _) => {
-                ways.iter()
-                    .for_each(|(from, to)| wires.block(*from, *to, on));
+            Fault::Partition(links, _) => {
+                links
+                    .iter()
+                    .for_each(|(from, to)| network.block(*from, *to, on));
             }
-            What::Slow(ways, us) => {
+            Fault::SlowLinks(links, us) => {
                 let us = if on { *us } else { 0 };
-                ways.iter()
-                    .for_each(|(from, to)| wires.slow(*from, *to, us));
+                links
+                    .iter()
+                    .for_each(|(from, to)| network.set_delay(*from, *to, us));
             }
-            What::Bends(ways) => {
-                let bends = if on { 60 } else { 0 };
-                ways.iter()
-                    .for_each(|(from, to)| wires.bend(*from, *to, bends));
+            Fault::CorruptLinks(links) => {
+                let corrupt_one_in = if on { 60 } else { 0 };
+                links
+                    .iter()
+                    .for_each(|(from, to)| network.set_corruption(*from, *to, corrupt_one_in));
             }
-            What::Cut(one, other) if on => wires.cut(*one, *other),
+            Fault::ResetConnections(one, other) if on => network.reset_connections(*one, *other),
             _ => {}
         }
         let at = |n: &u64| (*n - 1) as usize;
         match (self, on) {
-            (What::StandsStill(n, asleep), true) => {
-                machines[at(n)].stand_still(until_us, *asleep);
+            (Fault::Pause(n, suspended), true) => {
+                machines[at(n)].pause_until(until_us, *suspended);
             }
-            (What::Clock(n, us), _) => machines[at(n)].set_offset(if on { *us } else { -5_000 }),
-            (What::DiskFull(n), _) => machines[at(n)].set_disk_full(on),
-            (What::Stalls(n), true) => machines[at(n)].stall(until_us),
-            (What::Crash(n, point), true) => machines[at(n)].arm(*point),
-            (What::Crash(n, _), false) => machines[at(n)].disarm(),
-            (What::Fails(n, bytes, kind), true) => {
-                let life = machines[at(n)].life.iter();
-                let disks = life.flat_map(|life| life.disks.each());
+            (Fault::ClockSkew(n, us), _) => {
+                machines[at(n)].set_offset(if on { *us } else { -5_000 })
+            }
+            (Fault::DiskFull(n), _) => machines[at(n)].set_disk_full(on),
+            (Fault::DiskStall(n), true) => machines[at(n)].stall(until_us),
+            (Fault::Crash(n, point), true) => machines[at(n)].arm(*point),
+            (Fault::Crash(n, _), false) => machines[at(n)].disarm(),
+            (Fault::DiskError(n, bytes, kind), true) => {
+                let process = machines[at(n)].process.iter();
+                let disks = process.flat_map(|process| process.disks.all());
                 disks.for_each(|disk| disk.fail_after(*bytes, *kind));
             }
             _ => {}
@@ -206,9 +230,9 @@ impl What {
     }
 }
 
-fn crash_point(dice: &mut Dice) -> CrashPoint {
+fn crash_point(rng: &mut SplitMix64) -> CrashPoint {
     CrashPoint {
-        step: STEPS[dice.below(STEPS.len() as u64) as usize],
-        operations: dice.below(14),
+        step: STEPS[rng.below(STEPS.len() as u64) as usize],
+        operations: rng.below(14),
     }
 }

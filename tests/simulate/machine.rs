@@ -1,7 +1,8 @@
-//! One machine: its clocks, its disks, and the process of a node that may run on it.
+//! A simulated machine: its clocks, its disks, and the node process that may run on it.
 //!
-//! A process is a runtime of its own, of one thread and with a clock that stands. Each tick lets it
-//! go on by a millisecond; to end it is to drop it, with every task in it, wherever these are.
+//! A process is a separate single-threaded tokio runtime with a paused clock. Each tick advances it
+//! by one millisecond. Killing the process drops the runtime, which cancels all its tasks at their
+//! current await points.
 
 mod log;
 mod request;
@@ -14,34 +15,35 @@ use std::time::Duration;
 
 use axum::Router;
 use horolog::api::{self, Api, ApiSettings};
-use horolog::executor::{BreakerSettings, Guard, Hold, Settings};
+use horolog::executor::{BreakerSettings, Guard, Settings, TimerMode};
 use horolog::feed::{Feed, Keep};
 use horolog::log::Identity;
-use horolog::log::sim_disk::Dice;
+use horolog::log::sim_disk::SplitMix64;
 use horolog::model::{Clock, Level, Span};
 use horolog::node::{Part, SystemClock};
 use horolog::raft::{
-    Cadence, Options, Origin, Retention, Runner, ScrubPace, Timing, Watch, Watermark, WeakCluster,
+    BlockingRunner, Cadence, Origin, RaftOptions, Retention, ScrubPace, Timing, Watch, Watermark,
+    WeakCluster,
 };
 use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::time::Instant;
 
-use crate::disk::{Book, Disks, End};
-use crate::sink::Sink;
-use crate::wires::Wires;
+use crate::disk::{Disks, LogArchive, Termination};
+use crate::network::SimNetwork;
+use crate::webhook_sink::Sink;
 
-pub use request::{Answer, exchange, exchange_bytes};
-pub use storage::Files;
+pub use request::{ApiResponse, exchange, exchange_bytes};
+pub use storage::LostFiles;
 
-/// The instant at which every run begins, in microseconds since 1970.
+/// The wall-clock time at which every run starts, in microseconds since the Unix epoch.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;
 
-/// What is true, whatever a clock says.
+/// The true simulated time, independent of any machine's clock skew.
 #[derive(Clone, Default)]
-pub struct Truth(Arc<AtomicU64>);
+pub struct TrueTime(Arc<AtomicU64>);
 
-impl Truth {
-    /// Since the run began.
+impl TrueTime {
+    /// Returns the microseconds since the start of the run.
     pub fn us(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -51,44 +53,44 @@ impl Truth {
     }
 }
 
-/// What every machine of a run has in common.
+/// The settings and simulated environment that all machines of a run share.
 #[derive(Clone)]
-pub struct Site {
+pub struct SimContext {
     pub nodes: u64,
     pub timing: Timing,
     pub cadence: Cadence,
     pub scrub: ScrubPace,
-    pub truth: Truth,
-    pub wires: Wires,
+    pub true_time: TrueTime,
+    pub network: SimNetwork,
     pub sink: Sink,
     pub dir: PathBuf,
-    /// A sync of a log does nothing.
-    pub disks_lie: bool,
+    /// Whether fsync on the log does nothing.
+    pub ignore_fsync: bool,
 }
 
-/// A point at which the power goes: so many operations of the disk into a step.
+/// A point at which the power fails: after `operations` disk operations in `step`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashPoint {
     pub step: &'static str,
     pub operations: u64,
 }
 
-/// Clocks of machines are behind the truth by less than this.
-pub const BEHIND_MAX_US: u64 = 20_000;
+/// Upper bound on how far a machine's clock lags the true time without a clock fault.
+pub const MAX_CLOCK_LAG_US: u64 = 20_000;
 
-/// What the machine and its process share.
-pub struct Shared {
-    site: Site,
+/// State shared by a machine and its process.
+pub struct MachineState {
+    context: SimContext,
     id: u64,
     offset_us: AtomicI64,
-    /// Whatever blocks takes until then.
+    /// Blocking operations do not complete before this time.
     stalled_until_us: AtomicU64,
     disk_full: AtomicBool,
-    dice: Mutex<Dice>,
+    rng: Mutex<SplitMix64>,
     armed: Mutex<Option<CrashPoint>>,
-    /// The step for which the power was last made to go.
-    sprung: Mutex<Option<&'static str>>,
-    /// Steps that were begun, in order of their first time, and how often.
+    /// The step in which the last crash point fired.
+    crashed_step: Mutex<Option<&'static str>>,
+    /// How often each step has started.
     pub steps: Mutex<std::collections::BTreeMap<&'static str, u64>>,
 }
 
@@ -96,45 +98,46 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl MachineState {
     /// The real directory, which holds the identity and the change feed.
     pub fn dir(&self) -> PathBuf {
-        self.site.dir.join(format!("node-{}", self.id))
+        self.context.dir.join(format!("node-{}", self.id))
     }
 
-    /// How long something takes that blocks.
-    fn takes(&self, most_us: u64) -> Duration {
+    /// Returns a random duration for a blocking operation, plus any remaining stall. It is below
+    /// `typical_us`, except for 1% of outliers up to 20 times that.
+    fn blocking_delay(&self, typical_us: u64) -> Duration {
         let stalled = self.stalled_until_us.load(Ordering::Relaxed);
-        let stalled = stalled.saturating_sub(self.site.truth.us());
-        let mut dice = lock(&self.dice);
-        let own = match dice.below(100) {
-            0 => dice.below(most_us * 20),
-            _ => dice.below(most_us),
+        let stalled = stalled.saturating_sub(self.context.true_time.us());
+        let mut rng = lock(&self.rng);
+        let latency = match rng.below(100) {
+            0 => rng.below(typical_us * 20),
+            _ => rng.below(typical_us),
         };
-        Duration::from_micros(stalled + own)
+        Duration::from_micros(stalled + latency)
     }
 
-    /// The step in which the power went, once.
-    pub fn crashed(&self) -> Option<&'static str> {
-        lock(&self.sprung).take()
+    /// Returns and clears the step in which a crash point fired.
+    pub fn take_crashed_step(&self) -> Option<&'static str> {
+        lock(&self.crashed_step).take()
     }
 
-    /// A step begins: the power may go in the middle of it.
-    fn begins(&self, step: &'static str, disks: &Disks) {
+    /// Counts the start of `step`, and arms the disks if the crash point is in this step.
+    fn begin_step(&self, step: &'static str, disks: &Disks) {
         *lock(&self.steps).entry(step).or_default() += 1;
         let mut armed = lock(&self.armed);
         if let Some(point) = armed.take_if(|point| point.step == step) {
             disks
-                .each()
+                .all()
                 .iter()
                 .for_each(|disk| disk.power_off_after(point.operations));
             disks.folder.arm(point.operations);
-            *lock(&self.sprung) = Some(step);
+            *lock(&self.crashed_step) = Some(step);
         }
     }
 }
 
-/// Every step at which something becomes durable.
+/// The steps that make data durable, in which a crash point can be set.
 pub const STEPS: [&str; 6] = [
     "append",
     "vote",
@@ -144,161 +147,173 @@ pub const STEPS: [&str; 6] = [
     "installing a snapshot",
 ];
 
-/// Does work that may block as a task, some time later.
-struct Later(Arc<Shared>, Arc<Disks>);
+/// Runs blocking work as a task after a random delay, instead of on a thread.
+struct DelayedRunner(Arc<MachineState>, Arc<Disks>);
 
-impl Runner for Later {
-    fn run(&self, what: &'static str, work: Box<dyn FnOnce() + Send>) {
+impl BlockingRunner for DelayedRunner {
+    fn run(&self, step: &'static str, work: Box<dyn FnOnce() + Send>) {
         let (shared, disks) = (self.0.clone(), self.1.clone());
         tokio::spawn(async move {
-            #[allow(clippy::disallowed_methods)] // What it takes.
-            tokio::time::sleep(shared.takes(5_000)).await;
-            if STEPS.contains(&what) {
+            #[allow(clippy::disallowed_methods)] // Simulates the duration of the work.
+            tokio::time::sleep(shared.blocking_delay(5_000)).await;
+            if STEPS.contains(&step) {
                 shared.wait_for_space().await;
             }
-            shared.begins(what, &disks);
+            shared.begin_step(step, &disks);
             work();
         });
     }
 }
 
-/// What a process shows to whoever is outside of it.
+/// The handles through which the simulator observes and controls a process.
 #[derive(Default)]
-pub struct Face {
+pub struct ProcessHandles {
     pub part: Mutex<Option<Part>>,
     pub router: OnceLock<Router>,
-    /// The node's part in the cluster, without keeping it.
+    /// A weak handle, which does not keep the node alive.
     pub cluster: OnceLock<WeakCluster>,
-    /// Why it cannot go on. The node holds this, so not the whole face, which holds the node.
+    /// The node's fatal error. It has its own `Arc`, because a node that held the whole
+    /// `ProcessHandles` would form a reference cycle.
     pub fault: Arc<Mutex<Option<String>>>,
-    /// It came to its end by itself.
-    pub ended: Mutex<bool>,
+    /// Whether a graceful shutdown has completed.
+    pub stopped: Mutex<bool>,
 }
 
-/// A process.
-pub struct Life {
+/// A running node process.
+pub struct Process {
     runtime: Runtime,
     origin: Instant,
-    /// The true time at the origin of its runtime, moved on by what it slept through.
-    began_us: u64,
-    pub face: Arc<Face>,
+    /// The true time at the runtime's origin, plus the time that the machine has been suspended.
+    origin_us: u64,
+    pub handles: Arc<ProcessHandles>,
     pub disks: Arc<Disks>,
 }
 
-/// See the module.
+/// A simulated machine that runs at most one node process at a time.
 pub struct Machine {
     pub id: u64,
-    pub shared: Arc<Shared>,
-    pub book: Arc<Book>,
-    /// While no process runs.
+    pub shared: Arc<MachineState>,
+    pub archive: Arc<LogArchive>,
+    /// The disks, while no process is running.
     disks: Option<Disks>,
-    intact: Option<storage::Intact>,
-    pub life: Option<Life>,
-    /// It stands still until then: its process is stopped (false) or the machine sleeps (true).
-    still: Option<(u64, bool)>,
+    intact: Option<storage::IntactCopy>,
+    pub process: Option<Process>,
+    /// The end of the current pause, and whether the machine is suspended (`true`) or only the
+    /// process is stopped (`false`).
+    paused: Option<(u64, bool)>,
     incarnation: u128,
-    dice: Dice,
+    rng: SplitMix64,
 }
 
 impl Machine {
-    pub fn new(site: &Site, id: u64, mut dice: Dice) -> Machine {
-        let shared = Shared {
-            site: site.clone(),
+    pub fn new(context: &SimContext, id: u64, mut rng: SplitMix64) -> Machine {
+        let shared = MachineState {
+            context: context.clone(),
             id,
-            offset_us: AtomicI64::new(-(dice.below(BEHIND_MAX_US) as i64)),
+            offset_us: AtomicI64::new(-(rng.below(MAX_CLOCK_LAG_US) as i64)),
             stalled_until_us: AtomicU64::new(0),
-            dice: Mutex::new(Dice::new(dice.roll())),
+            rng: Mutex::new(SplitMix64::new(rng.next_u64())),
             disk_full: AtomicBool::new(false),
             armed: Mutex::new(None),
-            sprung: Mutex::new(None),
+            crashed_step: Mutex::new(None),
             steps: Mutex::default(),
         };
         Machine {
             id,
             shared: Arc::new(shared),
-            book: Arc::default(),
+            archive: Arc::default(),
             disks: Some(Disks::new()),
             intact: None,
-            life: None,
-            still: None,
-            incarnation: u128::from(dice.roll()) << 64 | u128::from(dice.roll()),
-            dice,
+            process: None,
+            paused: None,
+            incarnation: u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()),
+            rng,
         }
     }
 
-    /// Starts a process. It may end at once, and then says why in its face.
+    /// Starts a process. If start-up fails, the error appears in `ProcessHandles::fault`.
     pub fn start(&mut self) {
         let Some(disks) = self.disks.take() else {
             return;
         };
-        let seed = RngSeed::from_bytes(&self.dice.roll().to_le_bytes());
+        let seed = RngSeed::from_bytes(&self.rng.next_u64().to_le_bytes());
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .rng_seed(seed)
             .build()
             .expect("a runtime starts");
-        let (face, disks) = (Arc::new(Face::default()), Arc::new(disks));
+        let (handles, disks) = (Arc::new(ProcessHandles::default()), Arc::new(disks));
         let origin = runtime.block_on(async { Instant::now() });
-        let process = process(
+        let node = run_node(
             self.shared.clone(),
-            self.book.clone(),
-            face.clone(),
+            self.archive.clone(),
+            handles.clone(),
             disks.clone(),
             self.incarnation,
         );
-        let told = face.clone();
+        let task_handles = handles.clone();
         runtime.spawn(async move {
-            if let Err(why) = process.await {
-                *lock(&told.fault) = Some(format!("it did not start: {why:#}"));
+            if let Err(error) = node.await {
+                *lock(&task_handles.fault) = Some(format!("failed to start: {error:#}"));
             }
         });
-        self.life = Some(Life {
+        self.process = Some(Process {
             runtime,
             origin,
-            began_us: self.shared.site.truth.us(),
-            face,
+            origin_us: self.shared.context.true_time.us(),
+            handles,
             disks,
         });
     }
 
-    /// Ends the process, if there is one.
-    pub fn end(&mut self, end: End) {
-        let Some(life) = self.life.take() else { return };
-        self.still = None;
+    /// Terminates the process, if one is running.
+    pub fn terminate(&mut self, how: Termination) {
+        let Some(process) = self.process.take() else {
+            return;
+        };
+        self.paused = None;
         lock(&self.shared.armed).take();
         self.shared.stalled_until_us.store(0, Ordering::Relaxed);
-        // First what the next one finds: what this one does while it is dropped changes nothing.
-        self.disks = Some(life.disks.after(end, &mut self.dice));
-        self.shared.site.wires.gone(self.id, end == End::Killed);
-        self.shared.site.sink.gone(self.id);
-        let cluster = life.face.cluster.get().cloned();
-        drop(life);
-        let left = cluster.and_then(|cluster| cluster.upgrade());
-        assert!(left.is_none(), "a node that has ended must leave nothing");
+        // Capture the disks first, so that writes made while the process is dropped have no effect.
+        self.disks = Some(process.disks.after_crash(how, &mut self.rng));
+        self.shared
+            .context
+            .network
+            .disconnect(self.id, how == Termination::Killed);
+        self.shared.context.sink.node_terminated(self.id);
+        let cluster = process.handles.cluster.get().cloned();
+        drop(process);
+        let leaked = cluster.and_then(|cluster| cluster.upgrade());
+        assert!(
+            leaked.is_none(),
+            "a terminated node must not leak its cluster handle"
+        );
     }
 
-    /// Lets time go on by a tick, up to the present.
+    /// Advances the process to the current true time, unless it is paused.
     pub fn tick(&mut self) {
-        let now_us = self.shared.site.truth.us();
-        if self.still.is_some_and(|(until, _)| now_us < until) {
+        let now_us = self.shared.context.true_time.us();
+        if self.paused.is_some_and(|(until, _)| now_us < until) {
             return;
         }
-        let slept = self.still.take();
-        let Some(life) = &mut self.life else { return };
+        let slept = self.paused.take();
+        let Some(process) = &mut self.process else {
+            return;
+        };
         let mut jump = Duration::ZERO;
-        if let Some((_, asleep)) = slept {
-            let there = life.runtime.block_on(async { Instant::now() }) - life.origin;
-            let missed = now_us - life.began_us - there.as_micros() as u64;
-            match asleep {
-                true => life.began_us += missed,
+        if let Some((_, suspended)) = slept {
+            let elapsed = process.runtime.block_on(async { Instant::now() }) - process.origin;
+            let missed = now_us - process.origin_us - elapsed.as_micros() as u64;
+            match suspended {
+                true => process.origin_us += missed,
                 false => jump = Duration::from_micros(missed.saturating_sub(1_000)),
             }
         }
-        let until = life.origin + Duration::from_micros(now_us - life.began_us);
-        life.runtime.block_on(async {
+        let until = process.origin + Duration::from_micros(now_us - process.origin_us);
+        process.runtime.block_on(async {
             if !jump.is_zero() {
-                // All that would have come meanwhile comes now, late.
+                // Fire all timers that expired during the pause.
                 tokio::time::advance(jump).await;
             }
             tokio::time::sleep_until(until).await;
@@ -312,25 +327,26 @@ impl Machine {
         self.router().is_some()
     }
 
-    pub fn is_still(&self) -> bool {
-        self.still.is_some()
+    pub fn is_paused(&self) -> bool {
+        self.paused.is_some()
     }
 
     pub fn router(&self) -> Option<&Router> {
-        self.life.as_ref()?.face.router.get()
+        self.process.as_ref()?.handles.router.get()
     }
 
-    /// The process stands still until an instant; `asleep`: with all clocks but the steady one.
-    pub fn stand_still(&mut self, until_us: u64, asleep: bool) {
-        self.still = Some((until_us, asleep));
+    /// Pauses the process until `lease_end_us`. If `suspended`, the runtime's timers stop too, as
+    /// in a system suspend; the node's wall and monotonic clocks keep running.
+    pub fn pause_until(&mut self, until_us: u64, suspended: bool) {
+        self.paused = Some((until_us, suspended));
     }
 
-    /// Its wall clock is off by so much.
+    /// Sets the offset of the wall clock from the true time.
     pub fn set_offset(&self, us: i64) {
         self.shared.offset_us.store(us, Ordering::Relaxed);
     }
 
-    /// Nothing that blocks comes to an end before an instant.
+    /// Prevents blocking operations from completing before `lease_end_us`.
     pub fn stall(&self, until_us: u64) {
         self.shared
             .stalled_until_us
@@ -345,54 +361,58 @@ impl Machine {
         lock(&self.shared.armed).take();
     }
 
-    /// Begins an orderly stop; it is over when the process has ended.
+    /// Starts a graceful shutdown. `ProcessHandles::stopped` reports its completion.
     pub fn stop(&mut self) {
-        let Some(life) = &self.life else { return };
-        let face = life.face.clone();
-        let part = lock(&face.part).take();
-        life.runtime.spawn(async move {
+        let Some(process) = &self.process else { return };
+        let handles = process.handles.clone();
+        let part = lock(&handles.part).take();
+        process.runtime.spawn(async move {
             if let Some(part) = part {
                 part.stop().await;
             }
-            *lock(&face.ended) = true;
+            *lock(&handles.stopped) = true;
         });
     }
 
-    /// Has a task of its process ask the API of its node.
-    pub fn ask<F: Future<Output = ()> + Send + 'static>(&self, asks: impl FnOnce(Router) -> F) {
-        if let Some((life, router)) = self.life.as_ref().zip(self.router()) {
-            life.runtime.spawn(asks(router.clone()));
+    /// Spawns `request` in the process with the node's API router. Does nothing if the node is
+    /// down.
+    pub fn spawn_request<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        request: impl FnOnce(Router) -> F,
+    ) {
+        if let Some((process, router)) = self.process.as_ref().zip(self.router()) {
+            process.runtime.spawn(request(router.clone()));
         }
     }
 }
 
-/// The clock of a machine: the product's, over what the machine says.
-fn clock(shared: &Arc<Shared>) -> Arc<dyn Clock> {
+/// Returns the product's clock, backed by the machine's simulated time and offset.
+fn clock(shared: &Arc<MachineState>) -> Arc<dyn Clock> {
     let shared = shared.clone();
     Arc::new(SystemClock::of(move || {
-        let now_us = shared.site.truth.us();
+        let now_us = shared.context.true_time.us();
         let offset_us = shared.offset_us.load(Ordering::Relaxed);
         let wall_us = (EPOCH_US + now_us).saturating_add_signed(offset_us);
         (wall_us, Duration::from_micros(now_us))
     }))
 }
 
-/// Starts a node, as `Node::start` does, on a machine that is simulated.
-async fn process(
-    shared: Arc<Shared>,
-    book: Arc<Book>,
-    face: Arc<Face>,
+/// Starts a node on a simulated machine, in the same way as `Node::start`.
+async fn run_node(
+    shared: Arc<MachineState>,
+    archive: Arc<LogArchive>,
+    handles: Arc<ProcessHandles>,
     disks: Arc<Disks>,
     incarnation: u128,
 ) -> anyhow::Result<()> {
-    let site = shared.site.clone();
+    let context = shared.context.clone();
     let id = shared.id;
     let dir = shared.dir();
-    let known = Identity::load(&dir)?;
-    let identity = match known {
-        Some(known) => Identity {
-            boot: known.boot + 1,
-            ..known
+    let stored = Identity::load(&dir)?;
+    let identity = match stored {
+        Some(stored) => Identity {
+            boot: stored.boot + 1,
+            ..stored
         },
         None => Identity {
             cluster: 0,
@@ -403,7 +423,7 @@ async fn process(
     };
     identity.store(&dir)?;
     let clock = clock(&shared);
-    let log = log::open_log(&shared, &book, &disks)?;
+    let log = log::open_log(&shared, &archive, &disks)?;
     let keep = Keep {
         age: Span::hours(24),
         bytes: 1 << 30,
@@ -411,21 +431,21 @@ async fn process(
     let feed = Feed::open(&dir.join("feed"), keep)?;
     // Ends the writer thread, whose timing no seed controls. Checkpoints still write the files.
     feed.close();
-    let list = (1..=site.nodes).map(|id| (id, id.to_string()));
-    let told = face.fault.clone();
-    let options = Options {
+    let list = (1..=context.nodes).map(|id| (id, id.to_string()));
+    let fault = handles.fault.clone();
+    let options = RaftOptions {
         dir,
         identity,
         log,
         peer_address: id.to_string(),
         http_address: format!("node-{id}"),
-        listener: site.wires.listen(id),
-        network: site.wires.of(id),
-        folder: disks.folder.clone(),
-        runner: Arc::new(Later(shared.clone(), disks)),
+        listener: context.network.listen(id),
+        network: context.network.dialer_for(id),
+        store_dir: disks.folder.clone(),
+        runner: Arc::new(DelayedRunner(shared.clone(), disks)),
         secret: Some("simulated".into()),
         origin: Origin::Listed(list.collect()),
-        timing: site.timing,
+        timing: context.timing,
         labels: Default::default(),
         handlers: Default::default(),
         retention: Retention {
@@ -437,52 +457,53 @@ async fn process(
             history: Span::hours(1),
             history_bytes: 1 << 30,
         },
-        cadence: site.cadence,
-        scrub: site.scrub,
-        watch: Watch {
+        cadence: context.cadence,
+        scrub: context.scrub,
+        watchdog: Watch {
             period: Span::seconds(2),
             after: Span::seconds(8),
         },
         app_rate: 0,
         feed: Some(feed),
         level: Level::NEWEST,
-        // What is free on the machine that simulates must not show.
+        // The free space of the real machine must not affect the simulation.
         disk: Watermark::Bytes(0),
         node_timeout: Duration::from_secs(30),
         clock: clock.clone(),
-        fault: Arc::new(move |why| {
-            lock(&told).get_or_insert(why);
+        fault: Arc::new(move |error| {
+            lock(&fault).get_or_insert(error);
         }),
     };
     let settings = Settings {
-        lease: site.timing.owner_lease(),
-        hold: Hold::Task,
-        // Some targets never get well, and a run does not last long.
+        lease: context.timing.owner_lease(),
+        timer_mode: TimerMode::Task,
+        // Some targets never recover and runs are short, so keep the circuit breaker's open time
+        // short.
         breaker: BreakerSettings {
             open_max: Duration::from_secs(1),
             ..BreakerSettings::default()
         },
         ..Settings::new(id, Guard::open())
     };
-    let delivery = Arc::new(site.sink.of(id));
+    let delivery = Arc::new(context.sink.client_for(id));
     let part = Part::start(options, settings, delivery, &OnceLock::new()).await?;
-    // Set once, here.
-    let _ = face.cluster.set(part.cluster().downgrade());
+    // Cannot fail: this is the only place that sets it.
+    let _ = handles.cluster.set(part.cluster().downgrade());
     let cluster = OnceLock::from(part.cluster().clone());
     let router = api::router(Api {
-        leaving: Default::default(),
+        shutdown: Default::default(),
         cluster: Arc::new(cluster),
         clock,
         settings: ApiSettings::default(),
         metrics: Arc::default(),
         check_target: Arc::new(|_| Ok(())),
-        // Whoever submits here brings an id; who runs a schedule does not.
-        new_id: Arc::new(move || format!("{:016x}", lock(&shared.dice).roll())),
+        // Submits bring their own ids, but manual schedule runs need a generated one.
+        new_id: Arc::new(move || format!("{:016x}", lock(&shared.rng).next_u64())),
         targets: Arc::new(Vec::new),
-        access: None,
+        access_log: None,
         keyring: Arc::default(),
     });
-    *lock(&face.part) = Some(part);
-    let _ = face.router.set(router);
+    *lock(&handles.part) = Some(part);
+    let _ = handles.router.set(router);
     Ok(())
 }

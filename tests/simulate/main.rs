@@ -1,77 +1,79 @@
-//! The simulator: whole nodes in one thread, and everything that happens to them from one seed.
+//! Deterministic simulation testing: complete nodes run on one thread, and one seed determines all
+//! timing, requests and faults.
 //!
-//! ```text
-//! world.rs    one run: ticks, clients, faults, then healing, then the checkers of the fault harness
-//!   machine.rs  a machine: clocks, disks, and a node's process, which is a runtime of its own
-//!   wires.rs    the network     disk.rs  log and folder on simulated disks     sink.rs  the receivers
-//!   work.rs     what clients ask for        faults.rs  what goes wrong
-//!   driver.rs   runs workers, feed consumers and backups     restore.rs  restores those backups
-//! scenarios.rs, time_bounds.rs   tests with scripted faults
-//! ```
+//! | file | purpose |
+//! |---|---|
+//! | `world.rs` | one run: ticks, clients and faults, then recovery, then the checkers of the fault harness |
+//! | `machine.rs` | a simulated machine: clocks, disks, and a node's process with its own runtime |
+//! | `network.rs`, `disk.rs`, `webhook_sink.rs` | the simulated network, storage and receivers |
+//! | `workload.rs`, `faults.rs` | generators of client operations and of faults |
+//! | `client_driver.rs` | runs workers, feed consumers and backups |
+//! | `restore.rs` | restores those backups |
+//! | `scenarios.rs`, `time_bounds.rs` | tests with scripted faults |
 //!
-//! `just simulate --seeds 500 --seconds 60` runs for long, `just simulate --seed 7 --words` repeats
-//! one seed and tells what happened. docs/testing.md says what is simulated and what is not.
+//! `just simulate --seeds 500 --seconds 60` starts a long run, and `just simulate --seed 7 --words`
+//! replays one seed with a trace. docs/testing.md says what is simulated and what is not.
 //!
-//! Its own small simulation, and not turmoil: the product's seams are streams, folders and clocks
-//! already, and what is needed beyond them (a process that can be dropped anywhere, a machine that
-//! stands still or sleeps, disks that tear) is as much code here as it would be on top of it.
+//! The simulator does not use turmoil. The product already abstracts its streams, directories and
+//! clocks, and the remaining features (dropping a process at any point, pausing or suspending a
+//! machine, torn writes) would need as much code on top of turmoil.
 #![cfg(tokio_unstable)]
 
 #[path = "../jepsen-style/check/mod.rs"]
-#[allow(dead_code)] // The harness asks more of it.
+#[allow(dead_code)] // Some items are used only by the fault harness.
 mod check;
+mod client_driver;
 #[path = "../jepsen-style/clients/mod.rs"]
 mod clients;
 mod disk;
-mod driver;
 mod faults;
 mod machine;
+mod network;
+#[path = "../support/op_result.rs"]
+mod op_result;
 mod options;
-mod plan;
 mod restore;
+mod run_plan;
 mod scenarios;
-#[path = "../support/schedules.rs"]
-mod schedules;
-mod sink;
+#[path = "../support/schedule_workload.rs"]
+mod schedule_workload;
 mod time_bounds;
-#[path = "../support/told.rs"]
-mod told;
-mod wires;
-mod work;
+mod webhook_sink;
+mod workload;
 mod world;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use faults::What;
-use machine::{BEHIND_MAX_US, CrashPoint, EPOCH_US, STEPS};
+use faults::Fault;
+use machine::{CrashPoint, EPOCH_US, MAX_CLOCK_LAG_US, STEPS};
 use options::Options;
-use plan::{Ledger, Outcome, Plan};
+use run_plan::{Plan, RunOutcome, RunStats};
 use world::run;
 
-/// What the usual test run has time for, in a build that is not optimised.
-const USUAL_SEEDS: [u64; 2] = [2, 3];
-const USUAL_SECONDS: u64 = 8;
-/// Disk operations into a step at which the power goes, when all points are tried.
+/// Seeds of the default test run, few enough for an unoptimised build.
+const DEFAULT_SEEDS: [u64; 2] = [2, 3];
+const DEFAULT_SECONDS: u64 = 8;
+/// Number of disk operations per step at which the exhaustive crash test cuts the power.
 const OPERATIONS_MAX: u64 = 16;
 
-/// Runs plans on several threads, and says what came of them, in order of time.
-fn run_all(plans: Vec<Plan>, jobs: usize, mut each: impl FnMut(Outcome) + Send) {
+/// Runs `plans` on `jobs` threads, and passes each outcome to `each` in order of completion.
+fn run_all(plans: Vec<Plan>, jobs: usize, mut each: impl FnMut(RunOutcome) + Send) {
     let (next, each) = (AtomicU64::new(0), Mutex::new(&mut each));
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
                 while let Some(plan) = plans.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let outcome = run(plan);
-                    (each.lock().expect("nobody panicked"))(outcome);
+                    (each.lock().expect("no thread panicked"))(outcome);
                 }
             });
         }
     });
 }
 
-fn must_hold(outcome: &Outcome) {
+fn assert_no_violations(outcome: &RunOutcome) {
     let seed = outcome.seed;
     assert!(
         outcome.violations.is_empty(),
@@ -81,165 +83,182 @@ fn must_hold(outcome: &Outcome) {
     );
 }
 
-/// The same seed twice, on two threads: every write on every wire and disk, every answer, every
-/// delivery and every entry of every log must come at the same instant.
-fn the_same_twice(plans: Vec<Plan>) {
+/// Runs each plan twice, on two threads, and asserts identical traces: every network and disk
+/// write, response, delivery and log entry must occur at the same simulated time.
+fn assert_deterministic(plans: Vec<Plan>) {
     for plan in plans {
         let seed = plan.seed;
-        let plan = plan.in_words();
+        let plan = plan.traced();
         let mut both = Vec::new();
         run_all(vec![plan.clone(), plan], 2, |outcome| both.push(outcome));
-        let (one, other) = (&both[0].words, &both[1].words);
+        let (one, other) = (&both[0].trace, &both[1].trace);
         let first = one
             .lines()
             .zip(other.lines())
             .find(|(one, other)| one != other);
         assert!(one == other, "seed {seed} first differs at {first:#?}");
-        assert!(one.lines().count() > 100, "seed {seed} did something");
+        assert!(
+            one.lines().count() > 100,
+            "the trace of seed {seed} is too short"
+        );
     }
 }
 
 #[test]
-fn the_same_seed_gives_the_same_bytes() {
-    // Faults begin after two and a half seconds.
-    let plans = (1..=3).map(|seed| Plan::drawn(seed, 6).light().in_brief());
-    the_same_twice(plans.collect());
+fn same_seed_gives_identical_trace() {
+    // Faults begin after 2.5 s.
+    let plans = (1..=3).map(|seed| Plan::random(seed, 6).light().without_checks());
+    assert_deterministic(plans.collect());
 }
 
 #[test]
-fn no_seed_breaks_a_promise() {
-    let plans = USUAL_SEEDS
+fn random_runs_violate_no_invariant() {
+    let plans = DEFAULT_SEEDS
         .into_iter()
-        .map(|seed| Plan::drawn(seed, USUAL_SECONDS));
-    let mut ledger = Ledger::default();
+        .map(|seed| Plan::random(seed, DEFAULT_SECONDS));
+    let mut stats = RunStats::default();
     run_all(plans.collect(), 1, |outcome| {
-        must_hold(&outcome);
-        ledger.add(&outcome.ledger);
+        assert_no_violations(&outcome);
+        stats.add(&outcome.stats);
     });
-    println!("{ledger:#?}");
-    assert!(ledger.deliveries > 0 && ledger.faults.len() > 2);
+    println!("{stats:#?}");
+    assert!(stats.deliveries > 0 && stats.faults.len() > 2);
     for kind in ["grant", "extend", "settled", "feed", "restore"] {
-        assert!(ledger.records.contains_key(kind), "no {kind} was checked");
+        assert!(stats.records.contains_key(kind), "no {kind} was checked");
     }
 }
 
-/// A node that was cut off is sent a snapshot, and its disk stands still while it takes it in: what
-/// is written to its log meanwhile waits, and so does what it folds (openraft, issue 2116).
+/// An isolated node receives a snapshot, and its disk stalls during the installation. Log appends
+/// and the state machine must both wait for it (see openraft issue 2116).
 #[test]
-fn a_disk_that_stands_still_during_an_install() {
+fn survives_disk_stall_during_snapshot_install() {
     let faults = vec![
-        (3_000_000, 5_000_000, What::Parted(around(2), "isolated")),
-        (8_020_000, 3_000_000, What::Stalls(2)),
+        (
+            3_000_000,
+            5_000_000,
+            Fault::Partition(links_of(2), "isolated"),
+        ),
+        (8_020_000, 3_000_000, Fault::DiskStall(2)),
     ];
-    let plan = Plan::drawn(1, 12).light().with(faults).compacting();
+    let plan = Plan::random(1, 12).light().with_faults(faults).compacting();
     let outcome = run(&plan);
-    must_hold(&outcome);
-    let installs = outcome.ledger.steps.get("installing a snapshot");
-    assert!(installs.is_some(), "{:?}", outcome.ledger.steps);
+    assert_no_violations(&outcome);
+    let installs = outcome.stats.steps.get("installing a snapshot");
+    assert!(installs.is_some(), "{:?}", outcome.stats.steps);
 }
 
-/// I-8: a task is triggered so long ahead that an owner has it when the disks of all nodes stand still at
-/// its instant. Real disks do, for 30 to 130 ms, several times a minute.
+/// I-8: tasks are triggered far enough ahead that their owner already has them if all disks stall
+/// at the due time. Real disks stall for 30 to 130 ms several times a minute.
 #[test]
-fn disks_that_stall_make_nothing_late() {
+fn short_disk_stalls_delay_no_delivery() {
     let dues = (4_000..6_000).step_by(25);
-    let tasks = dues.map(|ms| work::calm(EPOCH_US / 1_000 + ms));
+    let tasks = dues.map(|ms| workload::healthy_task(EPOCH_US / 1_000 + ms));
     let stalls = (4_000_000..6_000_000).step_by(500_000);
-    let stalls = stalls.flat_map(|at| (1..=3).map(move |node| (at, 130_000, What::Stalls(node))));
-    let plan = Plan::drawn(1, 7).with(stalls.collect()).in_brief();
+    let stalls =
+        stalls.flat_map(|at| (1..=3).map(move |node| (at, 130_000, Fault::DiskStall(node))));
+    let plan = Plan::random(1, 7)
+        .with_faults(stalls.collect())
+        .without_checks();
     let outcome = run(&plan.with_tasks(tasks.collect()));
-    // A call may be lost on its way, and is made again.
-    let calm = outcome
-        .came
+    // Count only first attempts, because the simulated network occasionally forces a retry.
+    let first_attempts = outcome
+        .deliveries
         .iter()
-        .filter(|came| came.app == "calm" && came.attempt == 1);
-    let late = calm.map(|came| (EPOCH_US + came.t_us).saturating_sub(came.due_ms * 1_000));
+        .filter(|delivery| delivery.app == "calm" && delivery.attempt == 1);
+    let late = first_attempts
+        .map(|delivery| (EPOCH_US + delivery.t_us).saturating_sub(delivery.due_ms * 1_000));
     let late: Vec<u64> = late.collect();
     assert!(
-        late.len() == 80 && late.iter().all(|us| *us <= BEHIND_MAX_US + 5_000),
+        late.len() == 80 && late.iter().all(|us| *us <= MAX_CLOCK_LAG_US + 5_000),
         "{late:?}"
     );
 }
 
-/// What the simulator could not tell would be worth nothing: disks that say that they have synced,
-/// and have not, lose what was acknowledged when all lose their power.
+/// Verifies that the simulator detects data loss: if fsync does nothing and all nodes lose power,
+/// acknowledged writes are lost.
 #[test]
-fn disks_that_lie_are_noticed() {
-    let all = What::Ends(disk::End::PowerLost, vec![1, 2, 3]);
-    let plan = Plan::drawn(1, 7)
+fn detects_data_loss_when_fsync_is_ignored() {
+    let all = Fault::Terminate(disk::Termination::PowerLost, vec![1, 2, 3]);
+    let plan = Plan::random(1, 7)
         .light()
-        .with(vec![(6_000_000, 500_000, all)]);
-    must_hold(&run(&plan));
-    let outcome = run(&plan.with_lying_disks());
-    assert!(!outcome.violations.is_empty(), "{:?}", outcome.ledger);
+        .with_faults(vec![(6_000_000, 500_000, all)]);
+    assert_no_violations(&run(&plan));
+    let outcome = run(&plan.ignoring_fsync());
+    assert!(!outcome.violations.is_empty(), "{:?}", outcome.stats);
 }
 
-/// From and to a node, of three.
-fn around(node: u64) -> Vec<(u64, u64)> {
+/// Returns the links to and from `node` in a three-node cluster.
+fn links_of(node: u64) -> Vec<(u64, u64)> {
     let others = (1..=3).filter(|other| *other != node);
     others
         .flat_map(|other| [(node, other), (other, node)])
         .collect()
 }
 
-/// A run in which a node writes, votes, truncates or purges, makes checkpoints, and installs a
-/// snapshot, and the power goes so many operations of the disk into one such step.
-fn crash(step: &'static str, operations: u64) -> Plan {
+/// Builds a plan in which a node appends, votes, truncates, purges, writes checkpoints and installs
+/// a snapshot. The power fails after `operations` disk operations in `step`.
+fn crash_plan(step: &'static str, operations: u64) -> Plan {
     let point = CrashPoint { step, operations };
-    // One of them leads, and has to take back what it wrote alone.
+    // Vary the node, so that it is sometimes the leader and must truncate entries that only it has.
     let node = 1 + operations % 3;
     let faults = vec![
-        (2_600_000, 3_000_000, What::Parted(around(node), "isolated")),
-        (5_500_000, 6_000_000, What::Crash(node, point)),
+        (
+            2_600_000,
+            3_000_000,
+            Fault::Partition(links_of(node), "isolated"),
+        ),
+        (5_500_000, 6_000_000, Fault::Crash(node, point)),
     ];
-    Plan::drawn(operations, 12).with(faults).compacting()
+    Plan::random(operations, 12)
+        .with_faults(faults)
+        .compacting()
 }
 
-/// Every step at which something is made durable, by name, and every operation of the disk in it.
+/// Cuts the power at each disk operation of each step that makes data durable.
 #[test]
-#[ignore = "minutes; just crash-points"]
+#[ignore = "takes minutes; see `just crash-points`"]
 fn the_power_goes_at_every_point() {
     let plans = STEPS
         .iter()
-        .flat_map(|step| (0..OPERATIONS_MAX).map(|at| crash(step, at)));
-    let jobs = Options::read().jobs;
-    let (mut crashed, mut ledger) = (BTreeSet::new(), Ledger::default());
+        .flat_map(|step| (0..OPERATIONS_MAX).map(|at| crash_plan(step, at)));
+    let jobs = Options::from_env().jobs;
+    let (mut crashed, mut stats) = (BTreeSet::new(), RunStats::default());
     run_all(plans.collect(), jobs, |outcome| {
-        must_hold(&outcome);
-        println!("operation {}: {:?}", outcome.seed, outcome.ledger.crashes);
-        crashed.extend(outcome.ledger.crashes.keys().copied());
-        ledger.add(&outcome.ledger);
+        assert_no_violations(&outcome);
+        println!("operation {}: {:?}", outcome.seed, outcome.stats.crashes);
+        crashed.extend(outcome.stats.crashes.keys().copied());
+        stats.add(&outcome.stats);
     });
-    println!("{ledger:#?}");
+    println!("{stats:#?}");
     assert_eq!(crashed.len(), STEPS.len(), "{crashed:?}");
 }
 
 #[test]
-#[ignore = "minutes; just same-bytes"]
+#[ignore = "takes minutes; see `just same-bytes`"]
 fn twenty_seeds_give_the_same_bytes() {
-    let options = Options::read();
+    let options = Options::from_env();
     let seeds = options.from..options.from + options.seeds;
-    let plans = seeds.map(|seed| Plan::drawn(seed, options.seconds));
-    the_same_twice(plans.collect());
+    let plans = seeds.map(|seed| Plan::random(seed, options.seconds));
+    assert_deterministic(plans.collect());
 }
 
 #[test]
-#[ignore = "as long as it is told; just simulate"]
+#[ignore = "long-running; see `just simulate`"]
 fn long() {
-    let options = Options::read();
+    let options = Options::from_env();
     let seeds = options.from..options.from + options.seeds;
     let plans: Vec<Plan> = seeds
-        .map(|seed| match options.words {
-            true => Plan::drawn(seed, options.seconds).in_words(),
-            false => Plan::drawn(seed, options.seconds),
+        .map(|seed| match options.trace {
+            true => Plan::random(seed, options.seconds).traced(),
+            false => Plan::random(seed, options.seconds),
         })
         .collect();
-    let (mut ledger, mut bad, mut done) = (Ledger::default(), Vec::new(), 0);
+    let (mut stats, mut failed, mut done) = (RunStats::default(), Vec::new(), 0);
     run_all(plans, options.jobs, |outcome| {
         done += 1;
-        ledger.add(&outcome.ledger);
-        if options.words {
-            println!("{}", outcome.words);
+        stats.add(&outcome.stats);
+        if options.trace {
+            println!("{}", outcome.trace);
         }
         if !outcome.violations.is_empty() {
             println!(
@@ -247,16 +266,16 @@ fn long() {
                 outcome.seed,
                 outcome.violations.join("\n")
             );
-            bad.push(outcome.seed);
+            failed.push(outcome.seed);
         }
         if done % 10 == 0 {
-            let hours = ledger.simulated_us as f64 / 3.6e9;
+            let hours = stats.simulated_us as f64 / 3.6e9;
             println!(
-                "{done} seeds, {hours:.2} simulated hours, {} bad",
-                bad.len()
+                "{done} seeds, {hours:.2} simulated hours, {} failed",
+                failed.len()
             );
         }
     });
-    println!("{ledger:#?}");
-    assert!(bad.is_empty(), "seeds with violations: {bad:?}");
+    println!("{stats:#?}");
+    assert!(failed.is_empty(), "seeds with violations: {failed:?}");
 }

@@ -1,19 +1,20 @@
-//! What a long run is told, in the variable `SIMULATE`: `--seeds 500 --seconds 60 --jobs 2`.
+//! Options of a long simulation, read from the variable `SIMULATE`: `--seeds 500 --seconds 60
+//! --jobs 2`.
 
-/// See the module.
+/// The parsed content of `SIMULATE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     pub from: u64,
     pub seeds: u64,
     pub seconds: u64,
     pub jobs: usize,
-    /// Everything that happens is printed.
-    pub words: bool,
+    /// Whether to print the full trace (`--words`).
+    pub trace: bool,
 }
 
 impl Options {
-    #[allow(clippy::disallowed_methods)] // A test has no settings.
-    pub fn read() -> Options {
+    #[allow(clippy::disallowed_methods)] // The tests have no other source of configuration.
+    pub fn from_env() -> Options {
         Options::parse(&std::env::var("SIMULATE").unwrap_or_default())
     }
 
@@ -23,14 +24,14 @@ impl Options {
             seeds: 20,
             seconds: 60,
             jobs: 1,
-            words: false,
+            trace: false,
         };
         let mut words = line.split_whitespace();
         while let Some(name) = words.next() {
             let mut number = || {
                 let word = words.next().unwrap_or_default();
                 let number = word.parse::<u64>();
-                number.unwrap_or_else(|e| panic!("SIMULATE: {name} wants a number: {e}"))
+                number.unwrap_or_else(|e| panic!("SIMULATE: {name} needs a number: {e}"))
             };
             match name {
                 "--seed" => (options.from, options.seeds) = (number(), 1),
@@ -38,10 +39,10 @@ impl Options {
                 "--seeds" => options.seeds = number(),
                 "--seconds" => options.seconds = number(),
                 "--jobs" => options.jobs = number().max(1) as usize,
-                "--words" => options.words = true,
+                "--words" => options.trace = true,
                 _ => panic!(
-                    "SIMULATE: {name:?} is unknown; there are --seed, --from, --seeds, --seconds, \
-                     --jobs, --words"
+                    "SIMULATE: unknown option {name:?}; expected --seed, --from, --seeds, \
+                     --seconds, --jobs or --words"
                 ),
             }
         }
@@ -50,14 +51,14 @@ impl Options {
 }
 
 #[test]
-fn options_are_read() {
+fn parses_options() {
     let options = Options::parse("--seeds 5 --from 3 --seconds 60 --jobs 2 --words");
     let expected = Options {
         from: 3,
         seeds: 5,
         seconds: 60,
         jobs: 2,
-        words: true,
+        trace: true,
     };
     assert_eq!(options, expected);
     assert_eq!(Options::parse("--seed 9").from, 9);

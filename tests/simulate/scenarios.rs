@@ -1,21 +1,22 @@
-//! Scripted faults under the full workload, judged by all checkers.
+//! Simulations with scripted faults under the full workload, verified by all checkers.
 
 use horolog::raft::Timing;
 
-use crate::faults::What;
-use crate::machine::Files;
-use crate::must_hold;
-use crate::plan::Plan;
+use crate::assert_no_violations;
+use crate::faults::Fault;
+use crate::machine::LostFiles;
+use crate::run_plan::Plan;
 use crate::world::run;
 
-/// Kills all nodes up to `times` times, each right after a lease. Returns how often it did.
+/// Kills all nodes up to `times` times, each right after a lease is granted. Returns the number of
+/// kills.
 fn restart_after_leases(seed: u64, times: u64) -> u64 {
     const INTERVAL_US: u64 = 2_000_000;
-    let kills = (1..=times).map(|n| (n * INTERVAL_US, INTERVAL_US, What::KillAfterLease));
-    let plan = Plan::drawn(seed, (times + 1) * INTERVAL_US / 1_000_000).light();
-    let outcome = run(&plan.with(kills.collect()).with_timing(Timing::Fast));
-    must_hold(&outcome);
-    outcome.ledger.faults["kill all"]
+    let kills = (1..=times).map(|n| (n * INTERVAL_US, INTERVAL_US, Fault::KillAfterLease));
+    let plan = Plan::random(seed, (times + 1) * INTERVAL_US / 1_000_000).light();
+    let outcome = run(&plan.with_faults(kills.collect()).with_timing(Timing::Fast));
+    assert_no_violations(&outcome);
+    outcome.stats.faults["kill all"]
 }
 
 #[test]
@@ -35,9 +36,9 @@ fn soak_hundred_restarts_after_leases() {
 
 #[test]
 fn node_without_its_log_refuses_to_start() {
-    let faults = What::LosesFiles(2, Files::Log).script(2_500_000, 3_000_000);
-    let plan = Plan::drawn(3, 7).with(faults).compacting().light();
+    let faults = Fault::LoseFiles(2, LostFiles::Log).script(2_500_000, 3_000_000);
+    let plan = Plan::random(3, 7).with_faults(faults).compacting().light();
     let outcome = run(&plan.with_timing(Timing::Fast));
-    must_hold(&outcome);
-    assert_eq!(outcome.ledger.refusals, 1);
+    assert_no_violations(&outcome);
+    assert_eq!(outcome.stats.refused_starts, 1);
 }

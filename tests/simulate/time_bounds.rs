@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use horolog::raft::Timing;
 
 use crate::check::full_disk;
-use crate::disk::End;
-use crate::faults::{Script, What};
+use crate::disk::Termination;
+use crate::faults::{Fault, FaultScript};
 use crate::machine::EPOCH_US;
-use crate::plan::{Outcome, Plan, SETTLED_US};
+use crate::run_plan::{Plan, RunOutcome, SETTLED_US};
 use crate::world::run;
-use crate::{around, must_hold, work};
+use crate::{assert_no_violations, links_of, workload};
 
 const FIRST_DUE_MS: u64 = SETTLED_US / 1_000 + 300;
 const INTERVAL_MS: usize = 125;
@@ -24,31 +24,46 @@ struct Delays {
     gap_ms: u64,
     /// The largest lateness of a first delivery.
     late_ms: u64,
-    outcome: Outcome,
+    outcome: RunOutcome,
 }
 
-/// Tasks fall due at a steady rate until a second before the end. All must be delivered.
+/// Runs `plan` with tasks due at a steady rate until one second before the end, asserts that all
+/// are delivered, and returns the delays.
 fn measure(plan: Plan) -> Delays {
-    let dues = (FIRST_DUE_MS..plan.lasts_us / 1_000 - 1_000).step_by(INTERVAL_MS);
+    let dues = (FIRST_DUE_MS..plan.duration_us / 1_000 - 1_000).step_by(INTERVAL_MS);
     // A burst before the fault reaches every node.
     let dues = (FIRST_DUE_MS - 20..FIRST_DUE_MS).chain(dues);
-    let tasks: Vec<_> = dues.map(|ms| work::calm(EPOCH_US / 1_000 + ms)).collect();
+    let tasks: Vec<_> = dues
+        .map(|ms| workload::healthy_task(EPOCH_US / 1_000 + ms))
+        .collect();
     let count = tasks.len();
-    let outcome = run(&plan.with_tasks(tasks).in_brief());
-    must_hold(&outcome);
+    let outcome = run(&plan.with_tasks(tasks).without_checks());
+    assert_no_violations(&outcome);
     let mut first = BTreeMap::new();
-    for came in outcome.came.iter().filter(|came| came.app == "calm") {
+    for delivery in outcome
+        .deliveries
+        .iter()
+        .filter(|delivery| delivery.app == "calm")
+    {
         first
-            .entry(came.due_ms)
-            .or_insert((EPOCH_US + came.t_us) / 1_000);
+            .entry(delivery.due_ms)
+            .or_insert((EPOCH_US + delivery.t_us) / 1_000);
     }
     assert_eq!(first.len(), count, "I-8: not every task was delivered");
-    let senders: BTreeSet<u64> = outcome.came.iter().map(|came| came.node).collect();
+    let senders: BTreeSet<u64> = outcome
+        .deliveries
+        .iter()
+        .map(|delivery| delivery.node)
+        .collect();
     assert_eq!(senders.len(), 3, "every node owned shards before the fault");
     let late_ms = first.iter().map(|(due, at)| at - due).max().unwrap();
     let mut times: Vec<u64> = first.into_values().collect();
     times.sort_unstable();
-    let gap_ms = times.windows(2).map(|two| two[1] - two[0]).max().unwrap();
+    let gap_ms = times
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .max()
+        .unwrap();
     println!("longest gap {gap_ms} ms, at most {late_ms} ms late");
     Delays {
         gap_ms,
@@ -57,18 +72,18 @@ fn measure(plan: Plan) -> Delays {
     }
 }
 
-fn steady(seconds: u64, faults: fn(u64) -> Script) -> Plan {
-    Plan::drawn(1, SETTLED_US / 1_000_000 + seconds)
-        .around_leader(faults)
+fn steady(seconds: u64, faults: fn(u64) -> FaultScript) -> Plan {
+    Plan::random(1, SETTLED_US / 1_000_000 + seconds)
+        .with_leader_faults(faults)
         .with_timing(Timing::Steady)
 }
 
-fn lasting(what: What) -> Script {
-    vec![(FAULT_US, FOREVER_US, what)]
+fn permanent(fault: Fault) -> FaultScript {
+    vec![(FAULT_US, FOREVER_US, fault)]
 }
 
-fn kill(node: u64) -> Script {
-    lasting(What::Ends(End::Killed, vec![node]))
+fn kill(node: u64) -> FaultScript {
+    permanent(Fault::Terminate(Termination::Killed, vec![node]))
 }
 
 fn follower(leader: u64) -> u64 {
@@ -83,13 +98,13 @@ fn leader_kill_interrupts_deliveries_for_one_election() {
 
 #[test]
 fn leader_pause_interrupts_deliveries_for_one_election() {
-    let pause = |leader| lasting(What::StandsStill(leader, false));
+    let pause = |leader| permanent(Fault::Pause(leader, false));
     assert!(measure(steady(12, pause)).gap_ms < 8_000);
 }
 
 #[test]
 fn graceful_leader_stop_is_faster_than_an_election() {
-    let delays = measure(steady(4, |leader| lasting(What::Stops(leader))));
+    let delays = measure(steady(4, |leader| permanent(Fault::GracefulStop(leader))));
     assert!(delays.gap_ms < 2_500);
 }
 
@@ -100,15 +115,19 @@ fn follower_kill_does_not_interrupt_other_shards() {
 
 #[test]
 fn planned_shard_moves_do_not_wait_for_a_lease() {
-    let stop = measure(steady(4, |leader| lasting(What::Stops(follower(leader)))));
+    let stop = measure(steady(4, |leader| {
+        permanent(Fault::GracefulStop(follower(leader)))
+    }));
     assert!(stop.late_ms < 2_000);
-    let drain = measure(steady(4, |leader| lasting(What::Drains(follower(leader)))));
+    let drain = measure(steady(4, |leader| {
+        permanent(Fault::Drain(follower(leader)))
+    }));
     assert!(drain.late_ms < 2_000);
     assert!(
         drain
             .outcome
-            .ledger
-            .changed
+            .stats
+            .admin_changes
             .contains_key("/v1/cluster/drain")
     );
 }
@@ -118,26 +137,30 @@ fn stalled_snapshot_transfer_does_not_stall_the_cluster() {
     let faults = |leader| {
         let node = follower(leader);
         vec![
-            (FAULT_US, 6_000_000, What::Parted(around(node), "isolated")),
-            (FAULT_US + 5_990_000, 5_000_000, What::Stalls(node)),
+            (
+                FAULT_US,
+                6_000_000,
+                Fault::Partition(links_of(node), "isolated"),
+            ),
+            (FAULT_US + 5_990_000, 5_000_000, Fault::DiskStall(node)),
         ]
     };
     let delays = measure(steady(14, faults).compacting());
     assert!(delays.late_ms < 4_000);
-    let steps = delays.outcome.ledger.steps;
+    let steps = delays.outcome.stats.steps;
     assert!(steps.contains_key("installing a snapshot"), "{steps:?}");
 }
 
 #[test]
 fn full_disk_on_a_follower_delays_no_task_beyond_ten_seconds() {
     let delays = measure(steady(12, |leader| {
-        lasting(What::DiskFull(follower(leader)))
+        permanent(Fault::DiskFull(follower(leader)))
     }));
     assert!(delays.late_ms * 1_000 <= full_disk::LATE_MAX_US);
 }
 
 #[test]
 fn full_disk_on_the_leader_delays_no_task_beyond_ten_seconds() {
-    let delays = measure(steady(12, |leader| lasting(What::DiskFull(leader))));
+    let delays = measure(steady(12, |leader| permanent(Fault::DiskFull(leader))));
     assert!(delays.late_ms * 1_000 <= full_disk::LATE_MAX_US);
 }

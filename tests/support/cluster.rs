@@ -1,4 +1,4 @@
-//! Several nodes that form a cluster.
+//! A test cluster of node processes.
 
 use serde_json::Value;
 use std::path::Path;
@@ -8,14 +8,14 @@ use super::http::Client;
 use super::node::Node;
 use super::wait_for;
 
-/// See the module. Nodes are counted from 1, as on the command line.
+/// A cluster of local node processes. Node ids start at 1, as on the command line.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     root: Option<TempDir>,
 }
 
 impl Cluster {
-    /// Nodes that know of each other and are not started yet.
+    /// Configures `count` nodes as one cluster without starting them.
     pub fn new(count: u64) -> Cluster {
         let root = TempDir::with_prefix("horolog-test-").unwrap();
         let mut nodes: Vec<Node> = (1..=count).map(|id| Node::new(root.path(), id)).collect();
@@ -34,7 +34,7 @@ impl Cluster {
         }
     }
 
-    /// A setting of all nodes.
+    /// Sets an environment variable on every node.
     pub fn set(mut self, name: &str, value: impl ToString) -> Cluster {
         for node in &mut self.nodes {
             node.env.push((name.into(), value.to_string()));
@@ -42,13 +42,13 @@ impl Cluster {
         self
     }
 
-    /// Fails over in half a second. A busy machine then causes elections too: the test must
-    /// tolerate one at any point.
+    /// Selects the `fast` Raft timing, which fails over in half a second. A busy machine can then
+    /// cause an election at any point, so the test must tolerate that.
     pub fn fast(self) -> Cluster {
         self.set("HOROLOG_RAFT_TIMING", "fast")
     }
 
-    /// Starts all nodes and waits until they serve.
+    /// Starts all nodes and waits until they are ready.
     pub fn start(mut self) -> Cluster {
         self.nodes.iter_mut().for_each(Node::start);
         self.wait_ready();
@@ -61,39 +61,43 @@ impl Cluster {
 
     pub fn node(&mut self, id: u64) -> &mut Node {
         let found = self.nodes.iter_mut().find(|node| node.id == id);
-        found.expect("there is such a node")
+        found.expect("no node with this id")
     }
 
     pub fn client(&self, id: u64) -> Client {
         let found = self.nodes.iter().find(|node| node.id == id);
-        found.expect("there is such a node").client()
+        found.expect("no node with this id").client()
     }
 
-    /// A client for each node that runs.
+    /// Returns a client for each running node.
     pub fn clients(&self) -> Vec<Client> {
-        let running = self.nodes.iter().filter(|node| node.runs());
+        let running = self.nodes.iter().filter(|node| node.is_started());
         running.map(Node::client).collect()
     }
 
-    /// Waits until every node that runs is ready and names the same leader.
+    /// Waits until all running nodes are ready and agree on a leader. Returns the leader's id.
     #[track_caller]
     pub fn wait_ready(&self) -> u64 {
         wait_for("a leader that all agree on", || {
             let ready = |node: &&Node| node.client().get("/readyz").is_ok_and(|a| a.status == 200);
-            let running = || self.nodes.iter().filter(|node| node.runs());
+            let running = || self.nodes.iter().filter(|node| node.is_started());
             running().all(|node| ready(&node)).then_some(())?;
             self.agreed_leader()
         })
     }
 
-    /// Whom all running nodes name as their leader, if they agree.
+    /// Returns the leader's id if all running nodes agree on it.
     pub fn agreed_leader(&self) -> Option<u64> {
-        let running = self.nodes.iter().filter(|node| node.runs());
-        let mut named: Vec<Option<u64>> = running.map(leader_says).collect();
-        named.dedup();
-        // Followers name a dead leader until they time out.
-        let is_down = |id| self.nodes.iter().any(|node| node.id == id && !node.runs());
-        match named[..] {
+        let running = self.nodes.iter().filter(|node| node.is_started());
+        let mut leaders: Vec<Option<u64>> = running.map(reported_leader).collect();
+        leaders.dedup();
+        // Followers keep reporting a dead leader until their election timeout.
+        let is_down = |id| {
+            self.nodes
+                .iter()
+                .any(|node| node.id == id && !node.is_started())
+        };
+        match leaders[..] {
             [Some(leader)] if !is_down(leader) => Some(leader),
             _ => None,
         }
@@ -116,28 +120,28 @@ impl Cluster {
     pub fn operate(&self, id: u64, args: &[&str]) -> Value {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
         wait_for(&args.join(" "), || {
-            let ran = node.cli(&[&["cluster", "--json"], args].concat());
-            eprint!("{}", ran.err);
-            (ran.code == Some(0)).then(|| ran.json())
+            let output = node.cli(&[&["cluster", "--json"], args].concat());
+            eprint!("{}", output.stderr);
+            (output.code == Some(0)).then(|| output.json())
         })
     }
 
-    /// What `/v1/cluster` of a node says.
+    /// Returns the response of node `id` to `GET /v1/cluster`.
     pub fn view(&self, id: u64) -> Value {
-        let answer = self.client(id).get("/v1/cluster").unwrap();
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()
+        let response = self.client(id).get("/v1/cluster").unwrap();
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()
     }
 }
 
-fn leader_says(node: &Node) -> Option<u64> {
-    let answer = node.client().get("/v1/cluster").ok()?;
-    answer.json()["leader"].as_u64()
+fn reported_leader(node: &Node) -> Option<u64> {
+    let response = node.client().get("/v1/cluster").ok()?;
+    response.json()["leader"].as_u64()
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Processes first: they must not write into what is being removed.
+        // Kill the processes first, so that none writes to the directory while it is being removed.
         self.nodes.clear();
         if std::thread::panicking()
             && let Some(root) = self.root.take()

@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong, by libfaketime: the monotonic ones are left alone.
+//! Skews a node's wall clock with libfaketime. Monotonic clocks are unaffected.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::node::Node;
 use super::skip;
 
-/// The library, where it is installed; without it a test says that it is skipped.
+/// Returns the path of libfaketime, or reports the test as skipped if the library is not installed.
 pub fn faketime() -> Option<PathBuf> {
     let found = fs::read_dir("/usr/lib").ok()?.flatten().find_map(|entry| {
         let path = entry.path().join("faketime/libfaketimeMT.so.1");
@@ -18,12 +18,12 @@ pub fn faketime() -> Option<PathBuf> {
     found
 }
 
-/// From its next start on a node has a clock by these settings, in place of former ones.
-pub fn fake(node: &mut Node, library: &Path, settings: &[(&str, &str)]) {
+/// Replaces the node's libfaketime settings. Takes effect at the node's next start.
+pub fn set_fake_clock(node: &mut Node, library: &Path, settings: &[(&str, &str)]) {
     let preload = ("LD_PRELOAD", library.to_str().unwrap());
     let fixed = [preload, ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     for (name, value) in fixed.iter().chain(settings) {
-        node.env.retain(|(known, _)| known != name);
+        node.env.retain(|(existing, _)| existing != name);
         node.env.push(((*name).to_owned(), (*value).to_owned()));
     }
 }

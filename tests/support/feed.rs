@@ -1,4 +1,4 @@
-//! A reader of the change feed, on a connection of its own.
+//! A change-feed client that reads from a dedicated connection.
 
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -6,22 +6,26 @@ use std::net::{SocketAddr, TcpStream};
 
 use super::deadline;
 
-/// The events of one connection, in the form of lines or of an event stream. It ends when the
-/// connection does.
-pub struct Events {
+/// An iterator over the events of one feed connection, in NDJSON or server-sent events format. Ends
+/// when the connection closes.
+pub struct FeedStream {
     connection: BufReader<TcpStream>,
     pub status: u16,
     pub headers: String,
 }
 
-impl Events {
-    /// `more` are header lines, each with its end.
-    pub fn ask(address: SocketAddr, path: &str, more: &str) -> std::io::Result<Events> {
+impl FeedStream {
+    /// Opens the feed at `path`. Each line of `extra_headers` must end in CRLF.
+    pub fn open(
+        address: SocketAddr,
+        path: &str,
+        extra_headers: &str,
+    ) -> std::io::Result<FeedStream> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(deadline()))?;
         write!(
             stream,
-            "GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{more}\r\n"
+            "GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{extra_headers}\r\n"
         )?;
         let mut connection = BufReader::new(stream);
         let mut headers = String::new();
@@ -31,14 +35,14 @@ impl Events {
             }
         }
         let status = headers.split(' ').nth(1).and_then(|s| s.parse().ok());
-        Ok(Events {
+        Ok(FeedStream {
             connection,
             status: status.unwrap_or(0),
             headers: headers.to_lowercase(),
         })
     }
 
-    /// The next line that is no part of the transfer itself.
+    /// Returns the next line, skipping blank lines and chunk sizes.
     fn line(&mut self) -> Option<String> {
         loop {
             let mut line = String::new();
@@ -54,8 +58,8 @@ impl Events {
     }
 }
 
-/// The JSON of each event, bookmarks included.
-impl Iterator for Events {
+/// Yields each event as JSON, including bookmarks.
+impl Iterator for FeedStream {
     type Item = Value;
 
     fn next(&mut self) -> Option<Value> {
@@ -69,12 +73,12 @@ impl Iterator for Events {
     }
 }
 
-/// Where an event stands.
+/// Returns an event's position in the feed.
 pub fn sequence(event: &Value) -> String {
     event["sequence"].as_str().unwrap().to_owned()
 }
 
-/// Whether it only says how far the feed has come.
+/// Returns whether the event is a bookmark, which only reports the feed's position.
 pub fn is_bookmark(event: &Value) -> bool {
     event["type"] == "horolog.feed.bookmark.v1"
 }

@@ -1,5 +1,5 @@
-//! A blocking HTTP/1.1 client, written from the standard: a test of the server must not share a
-//! mistake with it.
+//! A minimal blocking HTTP/1.1 client. It is written from the specification so that it cannot share
+//! a bug with the server's HTTP library.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -10,32 +10,33 @@ use std::time::Duration;
 
 use super::{deadline, wait_for};
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What all clients of this process prove themselves with, once it is set.
+/// The bearer token that every `Client` in this process sends, once set.
 pub static TOKEN: OnceLock<String> = OnceLock::new();
 
-/// One connection to one node, kept open between requests.
+/// A keep-alive connection to one node.
 pub struct Client {
     address: SocketAddr,
     connection: Option<BufReader<TcpStream>>,
-    within: Duration,
+    timeout: Duration,
 }
 
-/// What came back. Header names are in lower case.
+/// An HTTP response. Header names are lower case.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON; null if it neither is JSON nor claims to be.
+    /// Parses the body as JSON. Returns null if it is not JSON, but panics if its content type
+    /// claims that it is.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| {
             let is_json = self.header("content-type") == Some("application/json");
@@ -44,19 +45,20 @@ impl Answer {
         })
     }
 
-    /// The first value of a header, by its lower-case name.
+    /// Returns the first value of a header. `name` must be lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(String::as_str)
     }
 
-    /// The answer, if it has this status.
+    /// Asserts the status code and returns the response.
     #[track_caller]
-    pub fn expect(self, status: u16) -> Answer {
+    pub fn expect(self, status: u16) -> HttpResponse {
         assert_eq!(self.status, status, "{}", self.text());
         self
     }
 
-    /// A problem of this status, whole and consistent; its detail.
+    /// Asserts that the response is a well-formed `application/problem+json` error with this
+    /// status. Returns its `detail`.
     #[track_caller]
     pub fn problem(&self, status: u16) -> String {
         assert_eq!(self.status, status, "{}", self.text());
@@ -66,15 +68,15 @@ impl Answer {
         );
         let json = self.json();
         assert_eq!(json["status"], status, "{json}");
-        for member in ["type", "title", "detail"] {
-            assert!(json[member].is_string(), "{member} in {json}");
+        for field in ["type", "title", "detail"] {
+            assert!(json[field].is_string(), "{field} in {json}");
         }
         let seconds = json["retry_after"].as_u64().map(|s| s.to_string());
         assert_eq!(self.header("retry-after"), seconds.as_deref());
         json["detail"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// The log index of a write.
+    /// Returns the log index at which a write was committed.
     #[track_caller]
     pub fn index(&self) -> u64 {
         let index = self.header("horolog-index");
@@ -82,7 +84,7 @@ impl Answer {
         index.parse().unwrap()
     }
 
-    /// A value for each line.
+    /// Parses the body as NDJSON. An invalid line becomes null.
     pub fn lines(&self) -> Vec<Value> {
         let text = self.text();
         let lines = text.lines().filter(|line| !line.is_empty());
@@ -91,7 +93,7 @@ impl Answer {
             .collect()
     }
 
-    /// Neither "unavailable" nor "outcome unknown", which any election can cause.
+    /// Returns false for 503 (unavailable) and 504 (outcome unknown), which any election can cause.
     pub fn is_definite(&self) -> bool {
         !matches!(self.status, 503 | 504)
     }
@@ -103,53 +105,56 @@ impl Answer {
 
 impl Client {
     pub fn new(address: SocketAddr) -> Client {
-        Client::within(address, deadline())
+        Client::with_timeout(address, deadline())
     }
 
-    /// One that gives up when nothing moves for so long.
-    pub fn within(address: SocketAddr, within: Duration) -> Client {
+    /// Creates a client with the given read and write timeout.
+    pub fn with_timeout(address: SocketAddr, timeout: Duration) -> Client {
         Client {
             address,
             connection: None,
-            within,
+            timeout,
         }
     }
 
-    /// Reads; asks once more on a fresh connection, because a kept one may have been closed.
-    pub fn get(&mut self, path: &str) -> io::Result<Answer> {
-        let kept = self.connection.is_some();
+    /// Sends a GET. Retries once on a new connection, because the server may have closed an idle
+    /// one.
+    pub fn get(&mut self, path: &str) -> io::Result<HttpResponse> {
+        let reused = self.connection.is_some();
         match self.send("GET", path, "", b"") {
-            Err(_) if kept => self.send("GET", path, "", b""),
-            answer => answer,
+            Err(_) if reused => self.send("GET", path, "", b""),
+            response => response,
         }
     }
 
     /// Sends a GET until the cluster can serve it, for example after an election.
     #[track_caller]
-    pub fn query(&mut self, path: &str) -> Answer {
-        wait_for(path, || self.get(path).ok().filter(Answer::is_definite))
+    pub fn query(&mut self, path: &str) -> HttpResponse {
+        wait_for(path, || {
+            self.get(path).ok().filter(HttpResponse::is_definite)
+        })
     }
 
-    pub fn post(&mut self, path: &str, body: &Value) -> io::Result<Answer> {
+    pub fn post(&mut self, path: &str, body: &Value) -> io::Result<HttpResponse> {
         let body = body.to_string();
         self.send("POST", path, "application/json", body.as_bytes())
     }
 
-    pub fn delete(&mut self, path: &str) -> io::Result<Answer> {
+    pub fn delete(&mut self, path: &str) -> io::Result<HttpResponse> {
         self.send("DELETE", path, "", b"")
     }
 
-    /// One exchange. After an error the outcome is unknown, and the connection is given up.
+    /// Sends one request. After an error the outcome is unknown and the connection is dropped.
     pub fn send(
         &mut self,
         method: &str,
         path: &str,
         media_type: &str,
         body: &[u8],
-    ) -> io::Result<Answer> {
+    ) -> io::Result<HttpResponse> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => BufReader::new(open(self.address, self.within)?),
+            None => BufReader::new(open(self.address, self.timeout)?),
         };
         let bearer = TOKEN.get().map(|token| format!("Bearer {token}"));
         let mut headers = Vec::new();
@@ -159,13 +164,13 @@ impl Client {
         }
         let request = encode(self.address, method, path, &headers, body);
         connection.get_mut().write_all(&request)?;
-        let answer = decode(&mut connection)?;
-        let closes = answer
+        let response = decode(&mut connection)?;
+        let closes = response
             .headers
             .get("connection")
             .is_some_and(|c| c == "close");
         self.connection = (!closes).then_some(connection);
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -176,7 +181,7 @@ pub fn send(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Answer {
+) -> HttpResponse {
     let headers = [&[("connection", "close")], headers].concat();
     let mut stream = connect(to);
     // A server that rejects the request early may close before all of it is sent.
@@ -190,7 +195,7 @@ pub fn connect(to: SocketAddr) -> TcpStream {
 }
 
 /// Reads until the connection closes and returns the first response, if there is a complete one.
-pub fn read(stream: &mut impl Read) -> Option<Answer> {
+pub fn read(stream: &mut impl Read) -> Option<HttpResponse> {
     let mut bytes = Vec::new();
     // A reset after the response counts as a close.
     let _ = stream.read_to_end(&mut bytes);
@@ -202,7 +207,7 @@ fn open(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let connect_timeout = if address.ip().is_loopback() {
         timeout
     } else {
-        CONNECT_WITHIN
+        CONNECT_TIMEOUT
     };
     let stream = TcpStream::connect_timeout(&address, connect_timeout)?;
     stream.set_read_timeout(Some(timeout))?;
@@ -226,17 +231,19 @@ fn encode(
     [head.as_bytes(), body].concat()
 }
 
-fn decode(connection: &mut impl BufRead) -> io::Result<Answer> {
+fn decode(connection: &mut impl BufRead) -> io::Result<HttpResponse> {
     let first = line(connection)?;
     let status = first.split(' ').nth(1).and_then(|s| s.parse().ok());
-    let status = status.ok_or_else(|| broken("no status line"))?;
+    let status = status.ok_or_else(|| invalid_data("no status line"))?;
     let mut headers = BTreeMap::new();
     loop {
         let text = line(connection)?;
         if text.is_empty() {
             break;
         }
-        let (name, value) = text.split_once(':').ok_or_else(|| broken("no header"))?;
+        let (name, value) = text
+            .split_once(':')
+            .ok_or_else(|| invalid_data("no header"))?;
         headers
             .entry(name.to_ascii_lowercase())
             .or_insert_with(|| value.trim().to_owned());
@@ -248,7 +255,8 @@ fn decode(connection: &mut impl BufRead) -> io::Result<Answer> {
     {
         loop {
             let size = line(connection)?;
-            let size = usize::from_str_radix(&size, 16).map_err(|_| broken("no chunk size"))?;
+            let size =
+                usize::from_str_radix(&size, 16).map_err(|_| invalid_data("no chunk size"))?;
             let at = body.len();
             body.resize(at + size, 0);
             connection.read_exact(&mut body[at..])?;
@@ -258,11 +266,11 @@ fn decode(connection: &mut impl BufRead) -> io::Result<Answer> {
             }
         }
     } else if let Some(length) = headers.get("content-length") {
-        let length = length.parse().map_err(|_| broken("no length"))?;
+        let length = length.parse().map_err(|_| invalid_data("no length"))?;
         body.resize(length, 0);
         connection.read_exact(&mut body)?;
     }
-    Ok(Answer {
+    Ok(HttpResponse {
         status,
         headers,
         body,
@@ -277,6 +285,6 @@ fn line(connection: &mut impl BufRead) -> io::Result<String> {
     Ok(text.trim_end().to_owned())
 }
 
-fn broken(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid_data(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

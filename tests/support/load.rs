@@ -1,43 +1,43 @@
-//! A steady stream of tasks that lasts until the test ends it, so that a fault always meets
-//! pending work, however slow the machine is.
+//! A background load generator. It submits tasks until the test stops it, so that a fault always
+//! hits pending work, however slow the machine is.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread::JoinHandle;
 
-use super::agree::assert_same_state;
 use super::cluster::Cluster;
-use super::explained::{Explained, assert_explained};
+use super::consistency::assert_same_state;
 use super::http::Client;
 use super::node::Node;
 use super::receiver::Receiver;
-use super::work::{task, wait_all_done};
-use super::{now_ms, pass_until, seconds, wait_for, wait_for_count};
+use super::redelivery::{Redeliveries, assert_redeliveries_explained};
+use super::tasks::{task, wait_all_done};
+use super::{now_ms, seconds, sleep_until, wait_for, wait_for_count};
 
 const BATCH_INTERVAL_MS: u64 = 200;
 /// How long after its submission a task is due.
 const DELAY_MS: u64 = 500;
 
 #[derive(Clone, Copy)]
-pub struct Size {
+pub struct LoadSize {
     /// Tasks per request.
     batch: u64,
     /// Tasks per call of [`Load::advance`].
     phase: u64,
 }
 
-pub const SMALL: Size = Size {
+pub const SMALL: LoadSize = LoadSize {
     batch: 8,
     phase: 40,
 };
-pub const FULL: Size = Size {
+pub const FULL: LoadSize = LoadSize {
     batch: 100,
     phase: 3_500,
 };
 
 pub struct Load<'a> {
     receiver: &'a Receiver,
-    size: Size,
+    size: LoadSize,
     progress: Arc<Progress>,
     thread: Option<JoinHandle<()>>,
 }
@@ -51,9 +51,9 @@ struct Progress {
 impl<'a> Load<'a> {
     /// Submits through all nodes in turn, running or not. Returns after one [`Load::advance`].
     #[track_caller]
-    pub fn start(cluster: &Cluster, receiver: &'a Receiver, size: Size) -> Load<'a> {
+    pub fn start(cluster: &Cluster, receiver: &'a Receiver, size: LoadSize) -> Load<'a> {
         // A paused node never responds: the batch then goes to the next one.
-        let client = |node: &Node| Client::within(node.http, seconds(3));
+        let client = |node: &Node| Client::with_timeout(node.http, seconds(3));
         let clients = cluster.nodes.iter().map(client).collect();
         let progress = Arc::new(Progress::default());
         let (shared, url) = (progress.clone(), receiver.url.clone());
@@ -75,14 +75,14 @@ impl<'a> Load<'a> {
     pub fn advance(&self) {
         let target = self.progress.acknowledged.load(SeqCst) + self.size.phase;
         wait_for_count("delivered tasks", target, || {
-            self.receiver.times().range(..id(target)).count() as u64
+            self.receiver.delivery_counts().range(..id(target)).count() as u64
         });
     }
 
     /// Stops the load. Asserts that every task completes, none was early, every redelivery has a
     /// reason in the log, and all nodes reach the same state.
     #[track_caller]
-    pub fn finish(mut self, cluster: &Cluster) -> Explained {
+    pub fn finish(mut self, cluster: &Cluster) -> Redeliveries {
         self.progress.stop.store(true, SeqCst);
         self.thread.take().unwrap().join().unwrap();
         let count = self.progress.acknowledged.load(SeqCst);
@@ -94,7 +94,7 @@ impl<'a> Load<'a> {
             "{count} tasks; lateness p50, p99, max: {:?} ms",
             self.receiver.lateness_ms()
         );
-        assert_explained(cluster, self.receiver)
+        assert_redeliveries_explained(cluster, self.receiver)
     }
 }
 
@@ -139,6 +139,6 @@ fn submit(mut clients: Vec<Client>, url: &str, batch: u64, progress: &Progress) 
             (lines.len() as u64 == batch).then_some(())
         });
         progress.acknowledged.fetch_add(batch, SeqCst);
-        pass_until(now + BATCH_INTERVAL_MS);
+        sleep_until(now + BATCH_INTERVAL_MS);
     }
 }

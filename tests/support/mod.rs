@@ -1,27 +1,28 @@
-//! What black-box tests stand on: real processes, an HTTP client, and a receiver that remembers.
+//! Shared support for black-box tests: node processes, an HTTP client and a recording webhook
+//! receiver.
 //!
-//! Nothing here looks into a node; it knows the binary, its command line, HTTP and signals. A test
-//! that fails keeps the nodes' directories and logs, and says where they are.
+//! These helpers use only a node's external interfaces: the binary, its command line, HTTP and
+//! signals. A failing test keeps the nodes' directories and logs and prints their location.
 
-#![allow(dead_code)] // Each test binary uses its part.
-#![allow(clippy::disallowed_methods)] // Outside the product there is only the machine's clock.
+#![allow(dead_code)] // Each test binary uses only some of the helpers.
+#![allow(clippy::disallowed_methods)] // Black-box tests run on the system clock.
 
-pub mod agree;
 pub mod cluster;
-pub mod explained;
+pub mod consistency;
 pub mod fake_clock;
 pub mod feed;
 pub mod http;
-pub mod ledger;
 pub mod load;
 pub mod node;
+pub mod op_result;
 pub mod ports;
 pub mod process;
 pub mod receiver;
-pub mod schedules;
+pub mod redelivery;
+pub mod run_history;
+pub mod schedule_workload;
+pub mod tasks;
 mod timeout;
-pub mod told;
-pub mod work;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
@@ -32,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `poll` returns a value. Panics after [`deadline`].
 #[track_caller]
-pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let (start, timeout) = (Instant::now(), deadline());
     loop {
         if let Some(found) = poll() {
@@ -40,7 +41,7 @@ pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         }
         assert!(
             start.elapsed() < timeout,
-            "timed out after {timeout:?} waiting for: {what}"
+            "timed out after {timeout:?} waiting for: {description}"
         );
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -48,11 +49,11 @@ pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 
 /// Polls until `count` reaches `target`. Progress restarts the deadline, so any workload size fits.
 #[track_caller]
-pub fn wait_for_count(what: &str, target: u64, mut count: impl FnMut() -> u64) {
+pub fn wait_for_count(description: &str, target: u64, mut count: impl FnMut() -> u64) {
     let mut reached = count();
     while reached < target {
         std::thread::sleep(POLL_INTERVAL);
-        reached = wait_for(&format!("{what} ({reached} of {target})"), || {
+        reached = wait_for(&format!("{description} ({reached} of {target})"), || {
             Some(count()).filter(|count| *count > reached)
         });
     }
@@ -78,24 +79,27 @@ pub fn skip(missing: &str, how_to_install: &str) {
     let _ = write!(std::io::stderr(), "skipped {line}");
 }
 
-/// Lets time pass until an instant of the wall clock: load goes on, or silence is watched.
-pub fn pass_until(wall_ms: u64) {
-    while let Some(left) = wall_ms.checked_sub(now_ms()).filter(|left| *left > 0) {
-        std::thread::sleep(Duration::from_millis(left));
+/// Sleeps until the wall clock reaches `wall_ms`.
+pub fn sleep_until(wall_ms: u64) {
+    while let Some(remaining) = wall_ms
+        .checked_sub(now_ms())
+        .filter(|remaining| *remaining > 0)
+    {
+        std::thread::sleep(Duration::from_millis(remaining));
     }
 }
 
-/// Lets time pass.
-pub fn pass(time: Duration) {
-    pass_until(now_ms() + time.as_millis() as u64);
+/// Sleeps for `time`, measured on the wall clock.
+pub fn sleep_for(time: Duration) {
+    sleep_until(now_ms() + time.as_millis() as u64);
 }
 
-/// The wall clock, in milliseconds.
+/// Returns the Unix time in milliseconds.
 pub fn now_ms() -> u64 {
     now_us() / 1_000
 }
 
-/// The wall clock, in microseconds.
+/// Returns the Unix time in microseconds.
 pub fn now_us() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     since.map_or(0, |since| since.as_micros() as u64)

@@ -1,4 +1,4 @@
-//! One node: a process of the real binary, and what can be done to it.
+//! Runs the `horolog` binary, as a node process or as a CLI command.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -10,28 +10,28 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tempfile::TempDir;
 
-use super::http::{self, Answer, Client};
+use super::http::{self, Client, HttpResponse};
 use super::ports::free_address;
 use super::process::{Process, SpawnGuarded};
 use super::wait_for;
 
-/// Another binary to test than the one that was built with the tests: a copy that stays as it is
-/// while the tree goes on, or a build that is broken on purpose.
-pub const BINARY: &str = "TEST_BINARY";
+/// Environment variable that overrides the binary under test, for example with a fixed copy or a
+/// build with a seeded bug.
+pub const BINARY_VAR: &str = "TEST_BINARY";
 
-/// The binary under test.
+/// Returns a command that runs the binary under test.
 pub fn binary() -> Command {
     without_settings(Command::new(program()))
 }
 
-/// The path of the binary under test.
+/// Returns the path of the binary under test.
 pub fn program() -> PathBuf {
-    std::env::var_os(BINARY).map_or_else(|| env!("CARGO_BIN_EXE_horolog").into(), PathBuf::from)
+    std::env::var_os(BINARY_VAR).map_or_else(|| env!("CARGO_BIN_EXE_horolog").into(), PathBuf::from)
 }
 
-/// A command that no setting of this process's environment reaches.
+/// Removes inherited `HOROLOG_*` variables, so that the developer's environment does not configure
+/// the command.
 pub fn without_settings(mut command: Command) -> Command {
-    // Settings of whoever runs the tests are not settings of the nodes.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("HOROLOG_") {
             command.env_remove(name);
@@ -40,58 +40,60 @@ pub fn without_settings(mut command: Command) -> Command {
     command
 }
 
-/// How a command ended.
+/// The exit code and output of a CLI command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CliOutput {
     pub code: Option<i32>,
-    pub out: String,
-    pub err: String,
+    pub stdout: String,
+    pub stderr: String,
 }
 
-impl Ran {
+impl CliOutput {
     #[track_caller]
     pub fn json(&self) -> Value {
         assert_eq!(self.code, Some(0), "{self:?}");
-        serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {self:?}"))
+        serde_json::from_str(&self.stdout).unwrap_or_else(|e| panic!("{e}: {self:?}"))
     }
 }
 
-/// Runs `horolog` to its end.
-pub fn cli(words: &[&str], variables: &[(&str, &str)]) -> Ran {
+/// Runs `horolog` to completion.
+pub fn cli(args: &[&str], env: &[(&str, &str)]) -> CliOutput {
     let output = binary()
-        .args(words)
-        .envs(variables.iter().copied())
+        .args(args)
+        .envs(env.iter().copied())
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    Ran {
+    CliOutput {
         code: output.status.code(),
-        out: String::from_utf8(output.stdout).unwrap(),
-        err: String::from_utf8(output.stderr).unwrap(),
+        stdout: String::from_utf8(output.stdout).unwrap(),
+        stderr: String::from_utf8(output.stderr).unwrap(),
     }
 }
 
-/// The node that cases share when they need no settings of their own. They share a receiver, too,
-/// which fails for many of them on purpose: its breaker would make the others wait.
+/// Returns the node shared by all tests that need no special settings. Its circuit breaker is
+/// disabled: the shared receiver fails on purpose for many tests, and an open breaker would delay
+/// the others.
 pub fn shared() -> &'static Node {
     static SHARED: OnceLock<Node> = OnceLock::new();
     SHARED.get_or_init(|| Node::single(&[("HOROLOG_CALLBACKS_BREAKER_PERCENT", "0")]))
 }
 
-/// See the module. Dropping it kills the process.
+/// A node process. Dropping the value kills the process.
 pub struct Node {
     pub id: u64,
     pub http: SocketAddr,
     pub peer: SocketAddr,
     pub dir: PathBuf,
-    /// What follows `serve --id … --dir … --http … --peer …`.
+    /// Extra arguments after `serve --id … --dir … --http … --peer …`.
     pub args: Vec<String>,
     pub env: Vec<(String, String)>,
-    /// The binary that it runs, if not the one under test: another version's.
+    /// Overrides the binary under test, for example with another release.
     pub binary: Option<PathBuf>,
-    /// Another program than the binary, with a node inside.
+    /// Builds the command of a host program with an embedded node, to run instead of `horolog
+    /// serve`.
     pub embedded: Option<fn(&Node) -> Command>,
-    /// The network namespace it runs in, if not this one.
+    /// The network namespace to run in, if not the test's own.
     pub net: Option<PathBuf>,
     log: PathBuf,
     child: Option<Process>,
@@ -102,7 +104,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that is not started yet, with its directory and its log under `root`.
+    /// Configures a node with its data directory and log file under `root`, without starting it.
     pub fn new(root: &Path, id: u64) -> Node {
         Node {
             id,
@@ -154,52 +156,58 @@ impl Node {
     }
 
     fn is_ready(&self) -> bool {
-        match self.speaks_tls() {
+        match self.uses_tls() {
             true => self.cli(&["cluster", "status"]).code == Some(0),
             false => self.client().get("/readyz").is_ok_and(|a| a.is_ok()),
         }
     }
 
-    fn speaks_tls(&self) -> bool {
+    fn uses_tls(&self) -> bool {
         let tls = |name: &String| name == "HOROLOG_API_TLS_CERT";
         self.env.iter().any(|(name, _)| tls(name))
     }
 
     pub fn url(&self) -> String {
-        let scheme = if self.speaks_tls() { "https" } else { "http" };
+        let scheme = if self.uses_tls() { "https" } else { "http" };
         format!("{scheme}://{}", self.http)
     }
 
-    pub fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> HttpResponse {
         http::send(self.http, "GET", path, &[], b"")
     }
 
-    pub fn delete(&self, path: &str) -> Answer {
+    pub fn delete(&self, path: &str) -> HttpResponse {
         http::send(self.http, "DELETE", path, &[], b"")
     }
 
-    pub fn post(&self, path: &str, body: &Value) -> Answer {
+    pub fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.send("POST", path, &[], body)
     }
 
-    pub fn patch(&self, path: &str, body: &Value) -> Answer {
+    pub fn patch(&self, path: &str, body: &Value) -> HttpResponse {
         self.send("PATCH", path, &[], body)
     }
 
-    pub fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Answer {
+    pub fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &Value,
+    ) -> HttpResponse {
         let mut all = vec![("content-type", "application/json")];
         all.extend_from_slice(headers);
         http::send(self.http, method, path, &all, body.to_string().as_bytes())
     }
 
-    /// Runs `horolog` with these words against this node, with what clients are to know.
-    pub fn cli(&self, words: &[&str]) -> Ran {
+    /// Runs a `horolog` command against this node, passing on its CA certificate if it has one.
+    pub fn cli(&self, args: &[&str]) -> CliOutput {
         let url = self.url();
-        let mut variables = vec![("HOROLOG_SERVER", url.as_str())];
+        let mut env = vec![("HOROLOG_SERVER", url.as_str())];
         let client = |name: &str| name == "HOROLOG_CA";
-        let told = self.env.iter().filter(|(name, _)| client(name));
-        variables.extend(told.map(|(name, value)| (name.as_str(), value.as_str())));
-        cli(words, &variables)
+        let client_env = self.env.iter().filter(|(name, _)| client(name));
+        env.extend(client_env.map(|(name, value)| (name.as_str(), value.as_str())));
+        cli(args, &env)
     }
 
     pub fn client(&self) -> Client {
@@ -208,7 +216,7 @@ impl Node {
 
     /// Starts the process, with the same arguments each time.
     pub fn start(&mut self) {
-        assert!(self.child.is_none(), "node {} runs already", self.id);
+        assert!(self.child.is_none(), "node {} is already running", self.id);
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.unwrap();
         let child = self
@@ -240,17 +248,17 @@ impl Node {
         let Some(net) = &self.net else {
             return without_settings(Command::new(program));
         };
-        // It becomes the program: the process is the node's.
+        // nsenter execs the program, so the child's PID is the node's.
         let mut command = without_settings(Command::new("nsenter"));
         command.arg(format!("--net={}", net.display())).arg(program);
         command
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_started(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Whether the process is there and no zombie.
+    /// Returns whether the process exists and is not a zombie.
     pub fn is_alive(&self) -> bool {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap_or_default();
         stat.rsplit_once(") ")
@@ -258,14 +266,14 @@ impl Node {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("the node runs").id()
+        self.child.as_ref().expect("the node is not running").id()
     }
 
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(self.child.as_ref().unwrap()), signal).unwrap();
     }
 
-    /// `kill -9`; returns when the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.signal(Signal::KILL);
         self.reap();
@@ -291,7 +299,7 @@ impl Node {
         }
     }
 
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
@@ -309,64 +317,62 @@ impl Node {
         });
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// SIGTERM; returns the exit status.
+    /// Sends SIGTERM and returns the exit status.
     #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.exits()
+        self.wait_exit()
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits for the process to exit.
     #[track_caller]
-    pub fn exits(&mut self) -> ExitStatus {
+    pub fn wait_exit(&mut self) -> ExitStatus {
         let id = self.id;
         let child = self.child.as_mut().unwrap();
-        let status = wait_for(&format!("the end of node {id}"), || {
-            child.try_wait().unwrap()
-        });
+        let status = wait_for(&format!("node {id} to exit"), || child.try_wait().unwrap());
         self.child = None;
         status
     }
 
-    /// Empties the data directory.
+    /// Deletes the data directory.
     pub fn wipe(&self) {
         assert!(self.child.is_none());
         fs::remove_dir_all(&self.dir).unwrap();
     }
 
-    /// All that the node has said so far, over all its starts.
-    pub fn said(&self) -> String {
+    /// Returns the node's stdout and stderr so far, across all restarts.
+    pub fn logs(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Processor time used so far.
-    pub fn cpu(&self) -> Duration {
+    /// Returns the CPU time that the process has used.
+    pub fn cpu_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap();
         let after_name = stat.rsplit_once(')').unwrap().1;
         let fields: Vec<&str> = after_name.split_whitespace().collect();
         let ticks: u64 = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
-        Duration::from_millis(ticks * 10) // Linux counts hundredths of a second here, always.
+        Duration::from_millis(ticks * 10) // Linux always reports these times in 10 ms ticks.
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended by itself; what matters is that it is gone.
+            // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
         if std::thread::panicking() {
-            let said = self.said();
-            let lines: Vec<&str> = said.lines().collect();
+            let logs = self.logs();
+            let lines: Vec<&str> = logs.lines().collect();
             let tail = &lines[lines.len().saturating_sub(15)..];
             eprintln!(
-                "--- the last words of node {}:\n{}",
+                "--- last log lines of node {}:\n{}",
                 self.id,
                 tail.join("\n")
             );

@@ -1,4 +1,4 @@
-//! Where callbacks go: it remembers every arrival, and answers as it was told.
+//! A mock webhook receiver that records every request and replies from a script.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -11,24 +11,24 @@ use tokio_util::sync::CancellationToken;
 
 use super::{now_us, wait_for, wait_for_count};
 
-/// A callback as it came in.
+/// A request that the receiver recorded.
 #[derive(Clone, Debug)]
 pub struct Arrival {
     pub app: String,
     pub id: String,
     pub attempt: u32,
     pub fence: u64,
-    /// The node that called.
+    /// The node that made the delivery.
     pub node: u64,
-    /// What the callback said it was due at, in milliseconds.
+    /// The due time from the `Horolog-Due` header, in Unix milliseconds.
     pub due_ms: u64,
-    /// The wall clock when its head was read.
+    /// The wall-clock time at which the request head was read.
     pub at_us: u64,
     pub at_ms: u64,
     pub at: Instant,
     pub method: String,
     pub path: String,
-    /// Names are in lower case.
+    /// Header names are lower case.
     pub headers: Arc<[(String, String)]>,
     pub body: Vec<u8>,
 }
@@ -46,21 +46,21 @@ impl Arrival {
     }
 }
 
-/// What it does with a request.
+/// A scripted reaction to a request.
 #[derive(Clone, Debug)]
 pub enum Reply {
     Status(u16),
     /// A status with one header.
-    With(u16, &'static str, String),
+    WithHeader(u16, &'static str, String),
     /// A status with a body.
     Body(u16, Vec<u8>),
-    /// These bytes, and the connection is closed.
+    /// Writes these bytes and closes the connection.
     Raw(&'static str),
-    /// Never an answer: the connection stays until the caller gives it up.
+    /// Never responds; keeps the connection open until the client closes it.
     Hang,
-    /// Waits for the gate of its path to be opened, then 200.
+    /// Responds with 200 once `Receiver::open` is called for the path.
     Gate,
-    /// 200 with an answer without end.
+    /// Responds with 200 and an endless body.
     Endless,
     /// Another reply, after a delay.
     After(Duration, Box<Reply>),
@@ -72,10 +72,10 @@ impl Reply {
     }
 }
 
-/// The script of every task that has none of its own.
-pub const OTHERWISE: &str = "*";
+/// The script key that applies to every task without its own script.
+pub const ANY_TASK: &str = "*";
 
-/// See the module. It runs on threads of its own until it is dropped.
+/// A mock webhook receiver. Runs on its own threads until it is dropped.
 pub struct Receiver {
     pub url: String,
     pub address: SocketAddr,
@@ -86,7 +86,7 @@ pub struct Receiver {
 #[derive(Default)]
 struct Shared {
     arrivals: Mutex<Vec<Arrival>>,
-    /// By task id: the answer to the first arrival, the second, …; the last one stays.
+    /// Replies by task id, one per request. The last reply repeats.
     scripts: Mutex<HashMap<String, Vec<Reply>>>,
     routes: Mutex<HashMap<String, Route>>,
 }
@@ -99,7 +99,7 @@ struct Route {
     gate: CancellationToken,
 }
 
-/// The receiver that all cases share.
+/// Returns the receiver that all tests in the process share.
 pub fn receiver() -> &'static Receiver {
     static RECEIVER: OnceLock<Receiver> = OnceLock::new();
     RECEIVER.get_or_init(Receiver::start)
@@ -114,13 +114,13 @@ impl Receiver {
     pub fn slow() -> Receiver {
         let receiver = Receiver::start();
         receiver.script(
-            OTHERWISE,
+            ANY_TASK,
             vec![Reply::Status(200).after(Duration::from_millis(100))],
         );
         receiver
     }
 
-    /// One at an address that is known beforehand.
+    /// Starts a receiver on a fixed address.
     pub fn at(address: &str) -> Receiver {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -139,8 +139,8 @@ impl Receiver {
         }
     }
 
-    /// Answers a task's arrivals in this order from now on; of [`OTHERWISE`] the first answer goes
-    /// to every task that has no script.
+    /// Sets the replies to a task's successive requests. With [`ANY_TASK`] as `id`, the first reply
+    /// applies to every task that has no script.
     pub fn script(&self, id: &str, replies: Vec<Reply>) {
         self.shared
             .scripts
@@ -166,7 +166,7 @@ impl Receiver {
         routes.entry(path.into()).or_default().gate.cancel();
     }
 
-    /// The requests to a path so far.
+    /// Returns the requests to a path so far.
     pub fn seen(&self, path: &str) -> Vec<Arrival> {
         let arrivals = self.shared.arrivals.lock().unwrap();
         arrivals
@@ -184,7 +184,7 @@ impl Receiver {
         })
     }
 
-    /// Everything that came in so far, in order.
+    /// Returns all requests so far, in order of arrival.
     pub fn arrivals(&self) -> Vec<Arrival> {
         self.shared.arrivals.lock().unwrap().clone()
     }
@@ -193,25 +193,25 @@ impl Receiver {
         self.shared.arrivals.lock().unwrap().len()
     }
 
-    /// How often each task came.
-    pub fn times(&self) -> BTreeMap<String, usize> {
-        let mut times = BTreeMap::new();
+    /// Returns the number of deliveries per task id.
+    pub fn delivery_counts(&self) -> BTreeMap<String, usize> {
+        let mut counts = BTreeMap::new();
         for arrival in self.shared.arrivals.lock().unwrap().iter() {
-            *times.entry(arrival.id.clone()).or_default() += 1;
+            *counts.entry(arrival.id.clone()).or_default() += 1;
         }
-        times
+        counts
     }
 
-    /// Waits until so many different tasks have come.
+    /// Waits until `count` distinct tasks have been delivered.
     #[track_caller]
     pub fn wait_tasks(&self, count: usize) {
         wait_for_count("deliveries", count as u64, || self.count() as u64);
         wait_for_count("delivered tasks", count as u64, || {
-            self.times().len() as u64
+            self.delivery_counts().len() as u64
         });
     }
 
-    /// The longest time without any arrival between two instants, in milliseconds.
+    /// Returns the longest interval without a delivery between `from_ms` and `to_ms`.
     pub fn longest_gap_ms(&self, from_ms: u64, to_ms: u64) -> u64 {
         let mut at: Vec<u64> = self.arrivals().iter().map(|a| a.at_us / 1_000).collect();
         at.retain(|at| (from_ms..=to_ms).contains(at));
@@ -220,7 +220,7 @@ impl Receiver {
         at.windows(2).map(|two| two[1] - two[0]).max().unwrap_or(0)
     }
 
-    /// Median, 99th percentile and maximum of the lateness of first arrivals, in milliseconds.
+    /// Returns the median, 99th percentile and maximum lateness of first attempts, in milliseconds.
     pub fn lateness_ms(&self) -> [u64; 3] {
         let first = self.arrivals().into_iter().filter(|a| a.attempt == 1);
         let late = |a: Arrival| (a.at_us / 1_000).saturating_sub(a.due_ms);
@@ -230,12 +230,15 @@ impl Receiver {
         [50, 99, 100].map(|percent| at(percent).copied().unwrap_or(0))
     }
 
-    /// Asserts that nothing came before its instant, nor with a fence that fell.
+    /// Asserts that no delivery was early and that no task's fencing token decreased.
     #[track_caller]
-    pub fn assert_sound(&self) {
+    pub fn assert_timely_and_ordered(&self) {
         self.assert_never_early();
         let stale = self.stale();
-        assert!(stale.is_empty(), "I-14, fences fell: {stale:?}");
+        assert!(
+            stale.is_empty(),
+            "I-14, fencing tokens decreased: {stale:?}"
+        );
     }
 
     #[track_caller]
@@ -255,20 +258,21 @@ impl Receiver {
         for arrival in self.stale().iter().filter(|arrival| arrival.node == node) {
             assert!(
                 arrival.due_ms <= frozen_ms,
-                "I-15: begun without a lease: {arrival:?}"
+                "I-15: started without a lease: {arrival:?}"
             );
         }
     }
 
-    /// Arrivals that a receiver which checks fences refuses: a later attempt came before them.
+    /// Returns the deliveries that arrived after one with a higher fencing token. A receiver that
+    /// checks tokens would reject them.
     pub fn stale(&self) -> Vec<Arrival> {
         let mut highest: BTreeMap<String, u64> = BTreeMap::new();
         let mut stale = self.arrivals();
         stale.retain(|arrival| {
             let highest = highest.entry(arrival.id.clone()).or_default();
-            let fell = arrival.fence < *highest;
+            let is_stale = arrival.fence < *highest;
             *highest = arrival.fence.max(*highest);
-            fell
+            is_stale
         });
         stale
     }
@@ -276,7 +280,7 @@ impl Receiver {
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     while let Ok((stream, _)) = listener.accept().await {
-        // Without it an answer may wait for the acknowledgement of an earlier packet.
+        // Otherwise Nagle's algorithm can delay a response until an earlier packet is acknowledged.
         let _ = stream.set_nodelay(true);
         tokio::spawn(serve(BufReader::new(stream), shared.clone()));
     }
@@ -297,7 +301,7 @@ async fn serve(mut stream: BufReader<TcpStream>, shared: Arc<Shared>) -> Option<
                     reply = Reply::Status(200);
                 }
                 Reply::Status(status) => break encode(status, "", b""),
-                Reply::With(status, name, value) => {
+                Reply::WithHeader(status, name, value) => {
                     break encode(status, &format!("{name}: {value}\r\n"), b"");
                 }
                 Reply::Body(status, body) => break encode(status, "", &body),
@@ -329,7 +333,7 @@ impl Shared {
                 let earlier = arrivals.iter().filter(|a| a.id == arrival.id).count();
                 replies.get(earlier).or(replies.last()).cloned()
             }
-            (None, None) => scripts.get(OTHERWISE).and_then(|all| all.first().cloned()),
+            (None, None) => scripts.get(ANY_TASK).and_then(|all| all.first().cloned()),
         };
         route.requests += 1;
         arrivals.push(arrival);

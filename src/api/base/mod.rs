@@ -1,11 +1,12 @@
-//! What every part of the API uses: bodies, parameters and problems, and tasks as JSON, in and out.
+//! Building blocks for all handlers: body and parameter parsing, error responses, and the JSON
+//! types for tasks.
 
-pub(crate) mod body;
-pub(crate) mod dto;
-pub(crate) mod hidden;
-pub(crate) mod merge;
-pub(crate) mod params;
+pub(crate) mod merge_patch;
+pub(crate) mod openapi_schemas;
 pub(crate) mod problem;
-pub(crate) mod schema;
-pub(crate) mod target;
-pub(crate) mod view;
+pub(crate) mod request_body;
+pub(crate) mod secret_headers;
+pub(crate) mod task_request;
+pub(crate) mod task_response;
+pub(crate) mod task_target;
+pub(crate) mod url_params;

@@ -1,7 +1,9 @@
-//! The one place where errors become statuses: bad input, the fold's refusals, a busy cluster.
+//! API errors. This is the only place that maps invalid input, state machine rejections and an
+//! unavailable cluster to HTTP statuses.
 //!
-//! `/v1` answers them as RFC 9457 problems; the old paths wrap the same [`Problem`] in their
-//! envelope. 429 and 503 promise that nothing happened; 504 says that nobody knows.
+//! `/v1` returns errors as RFC 9457 problem details; the legacy routes wrap the same [`Problem`] in
+//! their envelope. 429 and 503 guarantee that the request had no effect; 504 means that the outcome
+//! is unknown.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -13,21 +15,21 @@ use crate::raft::Busy;
 
 /// The media type of every error under `/v1`.
 pub const PROBLEM_JSON: &str = "application/problem+json";
-/// The log index at which a write was decided.
+/// Response header with the log index at which a write was committed.
 pub const INDEX_HEADER: &str = "horolog-index";
 
-/// Declares every kind of error with its status, its stable name and its title.
+/// Declares each problem type with its HTTP status, stable slug and title.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident $status:literal $slug:literal $title:literal,)*) => {
-        /// What went wrong, as a stable name that a program may compare.
+        /// The problem type: a stable identifier that clients may match on.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Kind { $($(#[$doc])* $name,)* }
 
         impl Kind {
-            /// Every kind, for the documentation and its test.
+            /// All problem types, used to check the documentation.
             pub const ALL: &'static [Kind] = &[$(Kind::$name,)*];
 
-            /// (HTTP status, last segment of `type`, title)
+            /// Returns the HTTP status, the last segment of `type`, and the title.
             pub const fn parts(self) -> (u16, &'static str, &'static str) {
                 match self { $(Kind::$name => ($status, $slug, $title),)* }
             }
@@ -36,90 +38,90 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// Not JSON, not UTF-8, not a path.
-    Malformed 400 "malformed" "The request cannot be read",
-    Unauthorized 401 "unauthorized" "A valid credential is required",
-    Forbidden 403 "forbidden" "This request is not allowed",
-    NoRoute 404 "no-such-path" "There is no such path",
-    UnknownTask 404 "unknown-task" "There is no such task",
-    UnknownSet 404 "unknown-shard-set" "There is no such shard set",
-    NoBridge 404 "no-such-bridge" "There is no such bridge",
-    NoToken 404 "no-such-token" "There is no such token",
-    NoKey 404 "no-such-key" "There is no such key",
-    NoFeed 404 "no-feed" "This node keeps no change feed",
-    UnknownSchedule 404 "unknown-schedule" "There is no such schedule",
-    UnknownCalendar 404 "unknown-calendar" "There is no such calendar",
-    Method 405 "method-not-allowed" "This path has no such method",
-    Slow 408 "request-timeout" "The request came too slowly",
-    Content 409 "content-differs" "The task exists with other content",
-    Stage 409 "wrong-stage" "The task's stage does not allow this",
-    Fence 409 "stale-fence" "Another attempt holds the task",
-    ScheduleContent 409 "schedule-differs" "The schedule exists with another definition",
-    Group 409 "no-group" "No group waits for this task",
-    ScheduleRuns 409 "schedule-runs" "A run of the schedule is still going on",
-    SchedulesFull 409 "schedules-full" "There are too many schedules",
-    CalendarUsed 409 "calendar-used" "Schedules observe this calendar",
-    TokenExists 409 "token-exists" "There is a token with this name",
-    KeysFull 409 "keys-full" "The application has too many keys",
-    Membership 409 "membership" "The cluster was not changed",
-    Set 409 "shard-set" "The shard set does not allow this",
-    FeedGone 410 "feed-gone" "The feed no longer reaches back so far",
-    WorkerGone 410 "worker-gone" "The worker has said goodbye",
-    Changed 412 "changed" "The task has changed since",
-    ScheduleChanged 412 "schedule-changed" "The schedule has changed since",
-    CalendarChanged 412 "calendar-changed" "The calendar has changed since",
-    TooLarge 413 "too-large" "The request is too large",
-    MediaType 415 "media-type" "This content type is not supported",
-    Invalid 422 "invalid" "A value is not acceptable",
-    Overloaded 429 "overloaded" "Too much is waiting already",
-    TooFast 429 "too-fast" "The application submits too many tasks",
-    /// The operator must act; the log says what broke.
-    Fault 500 "fault" "This node cannot read its own record",
-    /// A node of an older version is a member still, or one that is held back.
-    Level 503 "feature-level" "Not every node supports this yet",
-    NoRoom 503 "no-room" "The disks are nearly full",
-    Connections 503 "too-many-connections" "Too many connections are open",
-    NoLeader 503 "no-leader" "No leader is known at the moment",
-    Starting 503 "starting" "This node is starting",
-    NotReady 503 "not-ready" "This node is not ready",
-    Contended 503 "contended" "The task changes too fast",
-    Outcome 504 "outcome-unknown" "The outcome is unknown",
+    /// Invalid JSON, UTF-8 or URL.
+    Malformed 400 "malformed" "Malformed request",
+    Unauthorized 401 "unauthorized" "Authentication required",
+    Forbidden 403 "forbidden" "Forbidden",
+    NoRoute 404 "no-such-path" "Route not found",
+    UnknownTask 404 "unknown-task" "Task not found",
+    UnknownSet 404 "unknown-shard-set" "Shard set not found",
+    NoBridge 404 "no-such-bridge" "Bridge not found",
+    NoToken 404 "no-such-token" "Token not found",
+    NoKey 404 "no-such-key" "Signing key not found",
+    NoFeed 404 "no-feed" "Change feed is disabled on this node",
+    UnknownSchedule 404 "unknown-schedule" "Schedule not found",
+    UnknownCalendar 404 "unknown-calendar" "Calendar not found",
+    Method 405 "method-not-allowed" "Method not allowed",
+    Slow 408 "request-timeout" "Request timed out",
+    Content 409 "content-differs" "Task already exists with different content",
+    Stage 409 "wrong-stage" "Not allowed in the task's current stage",
+    Fence 409 "stale-fence" "Stale fencing token",
+    ScheduleContent 409 "schedule-differs" "Schedule already exists with a different definition",
+    Group 409 "no-group" "No parent task is waiting for this task",
+    ScheduleRuns 409 "schedule-runs" "Schedule has a run in progress",
+    SchedulesFull 409 "schedules-full" "Schedule limit reached",
+    CalendarUsed 409 "calendar-used" "Calendar is in use by schedules",
+    TokenExists 409 "token-exists" "Token name already exists",
+    KeysFull 409 "keys-full" "Signing key limit reached",
+    Membership 409 "membership" "Cluster change rejected",
+    Set 409 "shard-set" "Shard set operation rejected",
+    FeedGone 410 "feed-gone" "Change feed position is no longer available",
+    WorkerGone 410 "worker-gone" "Worker has deregistered",
+    Changed 412 "changed" "Task version mismatch",
+    ScheduleChanged 412 "schedule-changed" "Schedule version mismatch",
+    CalendarChanged 412 "calendar-changed" "Calendar version mismatch",
+    TooLarge 413 "too-large" "Request too large",
+    MediaType 415 "media-type" "Unsupported media type",
+    Invalid 422 "invalid" "Invalid value",
+    Overloaded 429 "overloaded" "Server overloaded",
+    TooFast 429 "too-fast" "Application rate limit exceeded",
+    /// Requires operator action; the node's log has the cause.
+    Fault 500 "fault" "Internal error on this node",
+    /// A member still runs an older version or is pinned to a lower feature level.
+    Level 503 "feature-level" "Not supported by all nodes yet",
+    NoRoom 503 "no-room" "Disks are nearly full",
+    Connections 503 "too-many-connections" "Too many connections",
+    NoLeader 503 "no-leader" "No leader available",
+    Starting 503 "starting" "Node is starting",
+    NotReady 503 "not-ready" "Node is not ready",
+    Contended 503 "contended" "Too many concurrent updates",
+    Outcome 504 "outcome-unknown" "Outcome unknown",
 }
 
-/// What a handler gives.
-pub type Answer = Result<Response, Problem>;
+/// The return type of a route handler.
+pub type ApiResult = Result<Response, Problem>;
 
-/// An error on its way to the caller.
+/// An API error, convertible into an HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub kind: Kind,
     pub detail: String,
     /// Seconds after which the same request may succeed.
     pub retry_after: Option<u64>,
-    /// The task in question, when the caller may need it to ask again.
+    /// The affected task, if the caller may need its key to retry.
     pub key: Option<Key>,
-    /// Where the log decided it.
+    /// The log index at which the request was rejected.
     pub index: Option<u64>,
-    /// From where to where the change feed reaches.
+    /// The oldest and newest available change feed positions.
     pub feed: Option<Box<(String, String)>>,
 }
 
-/// A problem as JSON (RFC 9457).
+/// An error response in RFC 9457 problem details format.
 #[derive(Serialize, utoipa::ToSchema)]
 #[schema(as = Problem)]
 pub struct ProblemView<'a> {
-    /// A stable relative URI that names the kind of problem.
+    /// A stable relative URI that identifies the problem type.
     #[schema(example = "/problems/unknown-task")]
     r#type: String,
     title: &'a str,
     status: u16,
     detail: &'a str,
-    /// Seconds; also in the `Retry-After` header.
+    /// Seconds to wait before retrying; also sent in the `Retry-After` header.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     app: Option<&'a str>,
-    /// The task whose outcome is unknown, or that a batch's line spoke of.
+    /// The ID of the task whose outcome is unknown, or that a batch line referred to.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +129,7 @@ pub struct ProblemView<'a> {
     /// The oldest position from which the change feed can be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     oldest: Option<&'a str>,
-    /// The end of the change feed.
+    /// The current end position of the change feed.
     #[serde(skip_serializing_if = "Option::is_none")]
     now: Option<&'a str>,
 }
@@ -152,8 +154,8 @@ impl Problem {
         Problem::new(Kind::Invalid, detail)
     }
 
-    /// The fold said no, at this place in the log.
-    pub fn refused(refusal: &Refusal, index: u64) -> Problem {
+    /// Converts a rejection by the state machine at log `index` into a problem.
+    pub fn from_refusal(refusal: &Refusal, index: u64) -> Problem {
         let kind = match refusal {
             Refusal::Unknown => Kind::UnknownTask,
             Refusal::Content | Refusal::Ended { .. } => Kind::Content,
@@ -180,8 +182,8 @@ impl Problem {
         }
     }
 
-    /// Names the task, so that a caller of a batch, or after a 504, knows which one it was.
-    pub fn about(mut self, key: &Key) -> Problem {
+    /// Attaches the task key, so that the caller can identify the task in a batch or after a 504.
+    pub fn with_task(mut self, key: &Key) -> Problem {
         self.key = Some(key.clone());
         self
     }
@@ -190,7 +192,7 @@ impl Problem {
         StatusCode::from_u16(self.kind.parts().0).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// The JSON form, without a line break.
+    /// Serialises the problem as a single line of JSON.
     pub fn json(&self) -> Vec<u8> {
         let (status, slug, title) = self.kind.parts();
         let view = ProblemView {
@@ -216,10 +218,10 @@ impl From<Busy> for Problem {
             Busy::Overloaded { retry_after } => {
                 (Kind::Overloaded, Some(retry_after.0.div_ceil(1_000).max(1)))
             }
-            Busy::TooFast { retry_after } => {
+            Busy::RateLimited { retry_after } => {
                 (Kind::TooFast, Some(retry_after.0.div_ceil(1_000).max(1)))
             }
-            Busy::NoRoom { retry_after, .. } => {
+            Busy::DiskFull { retry_after, .. } => {
                 (Kind::NoRoom, Some(retry_after.0.div_ceil(1_000).max(1)))
             }
             Busy::Level { .. } => (Kind::Level, None),
@@ -253,14 +255,14 @@ impl IntoResponse for Problem {
         response
             .headers_mut()
             .insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        // The old paths' layer finds it here and wraps it in their envelope.
+        // The legacy middleware takes the problem from here to wrap it in its envelope.
         response.extensions_mut().insert(self);
         response
     }
 }
 
 impl Problem {
-    /// The headers that say the same as the body, whatever shape that has.
+    /// Sets the headers that accompany this problem, for both `/v1` and legacy responses.
     pub fn set_headers(&self, response: &mut Response) {
         let headers = response.headers_mut();
         if let Some(seconds) = self.retry_after {
@@ -281,8 +283,8 @@ mod tests {
     use crate::model::{Span, Stage};
 
     #[test]
-    fn refusals_have_their_statuses() {
-        let status = |refusal: Refusal| Problem::refused(&refusal, 7).status().as_u16();
+    fn maps_refusals_to_statuses() {
+        let status = |refusal: Refusal| Problem::from_refusal(&refusal, 7).status().as_u16();
         assert_eq!(status(Refusal::Unknown), 404);
         assert_eq!(status(Refusal::Content), 409);
         assert_eq!(
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_says_whether_it_had_an_effect() {
+    fn maps_busy_to_status_and_retry_after() {
         let busy = Busy::Overloaded {
             retry_after: Span(1_200),
         };
@@ -319,8 +321,9 @@ mod tests {
     }
 
     #[test]
-    fn the_body_and_the_headers_agree() {
-        let problem = Problem::from(Busy::NoLeader).about(&Key::new("shop", "order-17").unwrap());
+    fn body_and_headers_agree() {
+        let problem =
+            Problem::from(Busy::NoLeader).with_task(&Key::new("shop", "order-17").unwrap());
         let json: serde_json::Value = serde_json::from_slice(&problem.json()).unwrap();
         assert_eq!(json["type"], "/problems/no-leader");
         assert_eq!(json["status"], 503);
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_unique() {
+    fn slugs_are_unique() {
         let mut slugs: Vec<_> = Kind::ALL.iter().map(|kind| kind.parts().1).collect();
         slugs.sort_unstable();
         slugs.dedup();

@@ -1,134 +1,144 @@
-//! The change feed: what happens, told to those who follow.
+//! `GET /v1/feed`: streams the change feed as NDJSON or server-sent events.
 //!
-//! `event.rs` has the form of an event, `follow.rs` what a connection gets from its beginning to its end.
+//! `cloud_event.rs` defines the event format, and `stream.rs` serves one connection.
 
-mod event;
-mod follow;
+mod cloud_event;
+mod stream;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use std::sync::Arc;
 
-pub use self::event::FeedEvent;
-use self::follow::{Follower, Form};
-use crate::api::base::params::Params;
-use crate::api::base::problem::{Answer, Kind, Problem};
+pub use self::cloud_event::FeedEvent;
+use self::stream::{FeedStream, StreamFormat};
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::url_params::Params;
 use crate::api::request::Api;
-use crate::api::tasks::list::BulkFilter;
-use crate::feed::{Gone, Position};
+use crate::api::tasks::list::TaskFilterDto;
+use crate::feed::{FeedGone, FeedPosition};
 use crate::model::{News, Spec};
 use crate::raft::Cluster;
 
 const EVENT_STREAM: &str = "text/event-stream";
 const NDJSON: &str = "application/x-ndjson";
-/// Where a browser that connects again says how far it had come.
+/// The header in which a reconnecting browser sends its last position.
 const LAST_EVENT_ID: &str = "last-event-id";
 
-/// Which events.
+/// Selects change feed events by application, task ID, kind and labels.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     app: Option<String>,
     id: Option<String>,
-    /// None: of every kind.
+    /// `None` matches every kind.
     kinds: Option<Vec<&'static str>>,
     labels: Vec<(String, String)>,
 }
 
-/// Tells what happens, from any position on, each event once and in order.
+/// Streams the change feed from a given position, delivering each event once and in order.
 ///
-/// Every line, or every event of an event stream, is a CloudEvent. Those of the type
-/// `horolog.feed.bookmark.v1` say only how far the feed has been searched, every 5 s.
+/// Each NDJSON line or server-sent event is a CloudEvent. Events of type `horolog.feed.bookmark.v1`
+/// are sent every 5 s and only report how far the feed has been scanned.
 #[utoipa::path(get, path = "/v1/feed", tag = "feed", params(
-    ("from" = Option<String>, Query, description = "behind which position to begin: the `sequence` or `id` of an event, a log index, `oldest`, or `now`, which is the default"),
-    ("follow" = Option<bool>, Query, description = "`false`: end with what has happened so far"),
+    ("from" = Option<String>, Query, description = "Start after this position: the `sequence` or `id` of an event, a log index, `oldest`, \
+         or `now` (the default)"),
+    ("follow" = Option<bool>, Query, description = "`false`: close the stream at the current end of the feed"),
     ("app" = Option<String>, Query),
-    ("id" = Option<String>, Query, description = "only events of the task with this id"),
-    ("kinds" = Option<String>, Query, description = "only events of these kinds: `done,dead`"),
+    ("id" = Option<String>, Query, description = "Only events of the task with this ID"),
+    ("kinds" = Option<String>, Query, description = "Only events of these comma-separated kinds, such as `done,dead`"),
     ("label.KEY" = Option<String>, Query),
-    ("payload" = Option<bool>, Query, description = "`true`: with the whole task as it was after the event"),
-    ("last-event-id" = Option<String>, Header, description = "takes the place of `from`; browsers send it when they connect again"),
+    ("payload" = Option<bool>, Query, description = "`true`: include the full task as it was after the event"),
+    ("last-event-id" = Option<String>, Header, description = "Overrides `from`; browsers send it when they reconnect"),
 ), responses(
-    (status = 200, description = "Events, a line each", body = FeedEvent, content_type = "application/x-ndjson"),
-    (status = 404, description = "`/problems/no-feed`: this node keeps no feed"),
-    (status = 410, description = "`/problems/feed-gone`: events behind this position are deleted; list the tasks and go on from there. An event stream gets `event: reset` instead")))]
-pub async fn feed(State(api): State<Arc<Api>>, params: Params, headers: HeaderMap) -> Answer {
-    let filter = Filter::asked(&params)?;
+    (status = 200, description = "One event per line", body = FeedEvent, content_type = "application/x-ndjson"),
+    (status = 404, description = "`/problems/no-feed`: the change feed is disabled on this node"),
+    (status = 410, description = "`/problems/feed-gone`: events after this position have been deleted; list the tasks and \
+         resume from there. A server-sent event stream receives `event: reset` instead")))]
+pub async fn feed(State(api): State<Arc<Api>>, params: Params, headers: HeaderMap) -> ApiResult {
+    let filter = Filter::from_params(&params)?;
     let (follow, payload) = (params.flag_or("follow", true)?, params.flag("payload")?);
     let cluster = api.cluster()?;
     let Some(feed) = cluster.feed() else {
         return Err(Problem::new(
             Kind::NoFeed,
-            "set feed.keep on every node, for instance to \"3d\"",
+            "to enable the change feed, set feed.keep on every node, for example to \"3d\"",
         ));
     };
     let accepted = headers.get(header::ACCEPT).and_then(|a| a.to_str().ok());
-    let (form, media_type) = match accepted.is_some_and(|a| a.contains(EVENT_STREAM)) {
-        true => (Form::Stream, EVENT_STREAM),
-        false => (Form::Lines, NDJSON),
+    let (format, media_type) = match accepted.is_some_and(|a| a.contains(EVENT_STREAM)) {
+        true => (StreamFormat::Sse, EVENT_STREAM),
+        false => (StreamFormat::Ndjson, NDJSON),
     };
-    let again = headers.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
-    let from = match again.or(params.get("from")) {
-        None | Some("now") => Ok(feed.now()),
+    let last_event_id = headers.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
+    let from = match last_event_id.or(params.get("from")) {
+        None | Some("now") => Ok(feed.end_position()),
         Some("oldest") => Ok(feed.oldest()),
-        Some(from) => begin(&api, cluster, from).await?,
+        Some(from) => resolve_start(&api, cluster, from).await?,
     };
-    let mut follower = Follower::new(&api, cluster.clone(), filter, form);
-    follower.payload = payload;
-    follower.until = (!follow).then(|| feed.now());
-    match (from, form) {
-        (Ok(from), _) => follower.begin(from),
-        (Err(gone), Form::Stream) => follower.reset(gone),
-        (Err(gone), Form::Lines) => return Err(gone_problem(gone)),
+    let mut stream = FeedStream::new(&api, cluster.clone(), filter, format);
+    stream.include_task = payload;
+    stream.until = (!follow).then(|| feed.end_position());
+    match (from, format) {
+        (Ok(from), _) => stream.start_after(from),
+        (Err(gone), StreamFormat::Sse) => stream.reset(gone),
+        (Err(gone), StreamFormat::Ndjson) => return Err(gone_problem(gone)),
     }
-    Ok(streamed(follower, media_type))
+    Ok(streaming_response(stream, media_type))
 }
 
-/// Where a reader goes on that names a position.
-async fn begin(
+/// Resolves the position that a client asked to resume from. The inner error means that the
+/// position is no longer available.
+async fn resolve_start(
     api: &Api,
     cluster: &Cluster,
     from: &str,
-) -> Result<Result<Position, Gone>, Problem> {
-    let wrong = |reason: String| Problem::invalid(format!("`from`: {reason}"));
-    let (ours, position) = match from.split_once('/') {
-        Some((id, position)) => (id == event::id(cluster), position),
+) -> Result<Result<FeedPosition, FeedGone>, Problem> {
+    let invalid = |reason: String| Problem::invalid(format!("`from`: {reason}"));
+    let (is_same_cluster, position) = match from.split_once('/') {
+        Some((id, position)) => (id == cloud_event::cluster_id(cluster), position),
         None => (true, from),
     };
-    let from: Position = position.parse().map_err(wrong)?;
-    if !ours {
-        // Its positions are another cluster's, such as the one that this was restored from.
-        let now = cluster.feed().map_or(from, |feed| feed.now());
-        return Ok(Err(Gone { oldest: now, now }));
+    let from: FeedPosition = position.parse().map_err(invalid)?;
+    if !is_same_cluster {
+        // The position belongs to another cluster, for example the one whose backup this cluster
+        // was restored from.
+        let now = cluster.feed().map_or(from, |feed| feed.end_position());
+        return Ok(Err(FeedGone { oldest: now, now }));
     }
-    if cluster.feed().is_some_and(|feed| from > feed.now()) {
-        // Another node may have told of it, which is a little ahead.
-        let cluster = api.reading(false).await?;
-        let now = Position::behind(cluster.state().read(|state| state.applied()));
+    if cluster
+        .feed()
+        .is_some_and(|feed| from > feed.end_position())
+    {
+        // The position may come from a node that is slightly ahead, so catch up before rejecting
+        // it.
+        let cluster = api.read_barrier(false).await?;
+        let now = FeedPosition::after_entry(cluster.state().read(|state| state.applied()));
         if from > now {
-            return Err(wrong(format!("{from} is beyond the end, {now}")));
+            return Err(invalid(format!(
+                "{from} is beyond the end of the feed ({now})"
+            )));
         }
     }
     Ok(cluster.follow(from).await.map(|_| from))
 }
 
-fn gone_problem(gone: Gone) -> Problem {
+fn gone_problem(gone: FeedGone) -> Problem {
     Problem {
         feed: Some(Box::new((gone.oldest.to_string(), gone.now.to_string()))),
         ..Problem::new(
             Kind::FeedGone,
-            "list the tasks, and follow from the `Horolog-Index` of that answer; or go on from `oldest` \
-             and miss what lies between",
+            "list the tasks and resume from the `Horolog-Index` of that response, or resume from \
+             `oldest` and skip the missing events",
         )
     }
 }
 
-fn streamed(follower: Follower, media_type: &'static str) -> Response {
-    let mut response = follower.into_body().into_response();
+fn streaming_response(stream: FeedStream, media_type: &'static str) -> Response {
+    let mut response = stream.into_body().into_response();
     let headers = response.headers_mut();
     for (name, value) in [
         (header::CONTENT_TYPE, media_type),
-        // Proxies would hold lines back until a buffer is full.
+        // Without these headers, proxies buffer the stream.
         (header::CACHE_CONTROL, "no-cache, no-transform"),
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
     ] {
@@ -138,10 +148,10 @@ fn streamed(follower: Follower, media_type: &'static str) -> Response {
 }
 
 impl Filter {
-    /// Events of an application, of some kinds, of tasks with these labels; of all that is not said.
+    /// Creates a filter. An omitted criterion matches everything.
     ///
     /// # Errors
-    /// There is no such kind; names those that there are.
+    /// Fails on an unknown kind, listing the valid ones.
     pub fn new(
         app: Option<String>,
         kinds: Option<impl IntoIterator<Item = impl AsRef<str>>>,
@@ -151,7 +161,7 @@ impl Filter {
             let known = News::kinds().find(|kind| *kind == name);
             known.ok_or_else(|| {
                 let all: Vec<_> = News::kinds().collect();
-                format!("`kinds`: {name:?} is none of {}", all.join(", "))
+                format!("`kinds`: {name:?} is not one of {}", all.join(", "))
             })
         };
         let kinds = kinds.map(|kinds| kinds.into_iter().map(|name| kind(name.as_ref())).collect());
@@ -163,10 +173,10 @@ impl Filter {
         })
     }
 
-    fn asked(params: &Params) -> Result<Filter, Problem> {
+    fn from_params(params: &Params) -> Result<Filter, Problem> {
         let text = |name| params.get(name).map(str::to_owned);
-        // Checked as those of a list.
-        let labels = BulkFilter::asked(params)?.labels;
+        // Validate labels the same way as when listing tasks.
+        let labels = TaskFilterDto::from_params(params)?.labels;
         let kinds = params.get("kinds").map(|kinds| kinds.split(','));
         let filter = Filter::new(text("app"), kinds, labels).map_err(Problem::invalid)?;
         Ok(Filter {
@@ -175,16 +185,16 @@ impl Filter {
         })
     }
 
-    pub fn takes(&self, news: &News) -> bool {
+    pub fn matches(&self, event: &News) -> bool {
         let (app, id) = (self.app.as_deref(), self.id.as_deref());
-        app.is_none_or(|app| app == news.app())
-            && id.is_none_or(|id| news.task().is_some_and(|task| &*task.key.id == id))
-            && (self.kinds.as_ref()).is_none_or(|kinds| kinds.contains(&news.kind()))
+        app.is_none_or(|app| app == event.app())
+            && id.is_none_or(|id| event.task().is_some_and(|task| &*task.key.id == id))
+            && (self.kinds.as_ref()).is_none_or(|kinds| kinds.contains(&event.kind()))
             && (self.labels.is_empty()
-                || news.task().is_some_and(|task| self.is_labelled(&task.spec)))
+                || event.task().is_some_and(|task| self.has_labels(&task.spec)))
     }
 
-    fn is_labelled(&self, spec: &[u8]) -> bool {
+    fn has_labels(&self, spec: &[u8]) -> bool {
         let labels = Spec::labels_of(spec);
         let has = |(name, value): &(String, String)| labels.contains(&(name, value));
         self.labels.iter().all(has)

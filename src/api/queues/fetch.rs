@@ -1,4 +1,4 @@
-//! Workers ask for tasks.
+//! `POST /v1/leases`: a worker leases due tasks, optionally with a long poll.
 
 use axum::Extension;
 use axum::extract::State;
@@ -8,54 +8,56 @@ use serde_json::{Value, json as value};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::lease::Lease;
-use super::settle::{Settled, Settlement};
-use crate::api::base::body::Json;
-use crate::api::base::problem::{Answer, Kind, Problem};
-use crate::api::base::schema::AnyJson;
-use crate::api::base::view::{GroupView, raw};
+use super::lease_id::LeaseId;
+use super::settle::{SettleResult, Settlement};
+use crate::api::base::openapi_schemas::AnyJson;
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::Json;
+use crate::api::base::task_response::{GroupView, raw_json};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::grant::Grant;
-use crate::api::request::read::stalled;
-use crate::api::request::write::json;
+use crate::api::request::propose::json;
+use crate::api::request::read_state::stalled;
+use crate::api::request::revocation::Grant;
 use crate::model::limits::{FETCH_MAX, WORKER_BYTES_MAX};
 use crate::model::{Argument, Invoke, RunOf, Span, Spec, Time, check_queue};
-use crate::queue::{self, Fetch, Given, Gone, settings_of};
+use crate::queue::{self, Fetch, GrantedTask, WorkerDeregistered, settings_of};
 use crate::raft::Busy;
 
-/// A worker waits for so long at most.
+/// Maximum duration of a long poll.
 const WAIT_MAX: Span = Span::seconds(30);
-/// It asks so many queues at most.
+/// Maximum number of queues in one fetch.
 const QUEUES_MAX: usize = 100;
 
-/// A worker asks for tasks.
+/// A worker's request to lease tasks.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FetchRequest {
-    /// A name of its own for each process, such as a UUID.
+    /// A name that is unique to the worker process, such as a UUID.
     #[schema(example = "w-1")]
     worker: String,
     queues: Vec<String>,
-    /// How many at most; 1 by default.
+    /// The maximum number of tasks to lease; 1 by default.
     max: Option<usize>,
-    /// How long to wait for one, at most 30 s; by default not at all.
+    /// How long to wait for a task (long poll), at most 30 s. By default the request returns
+    /// immediately.
     wait: Option<Span>,
-    /// The same request again has the same tasks, if the answer was lost.
+    /// An idempotency key. Repeating a request after a lost response returns the same tasks.
     request: Option<String>,
-    /// How earlier tasks have ended.
+    /// Outcomes of previously leased tasks, to settle in the same request.
     #[serde(default)]
     settle: Vec<Settlement>,
 }
 
 #[derive(Serialize, ToSchema)]
-pub struct Fetched {
-    /// In the order of `settle`.
-    settled: Vec<Settled>,
+#[schema(as = Fetched)]
+pub struct FetchResponse {
+    /// One result per entry of `settle`, in the same order.
+    settled: Vec<SettleResult>,
     tasks: Vec<LeasedTask>,
 }
 
-/// A task that a worker has from now on.
+/// A task leased to a worker.
 #[derive(Serialize, ToSchema)]
 pub struct LeasedTask {
     lease: String,
@@ -67,22 +69,23 @@ pub struct LeasedTask {
     key: Option<String>,
     priority: u8,
     attempt: u32,
-    /// Rises with every attempt of a task.
+    /// The fencing token, which increases with every attempt of the task.
     fence: String,
     due_at: Time,
     #[schema(value_type = Option<AnyJson>)]
     payload: Option<Box<RawValue>>,
-    /// What is to be called, with typed arguments; then the payload is what goes with it.
+    /// The handler to call, with typed arguments. If present, `payload` holds the handler's
+    /// parameters.
     #[serde(skip_serializing_if = "Option::is_none")]
     invoke: Option<InvokeView>,
-    /// What the attempt before this one last said of how far it had come.
+    /// The last progress reported by the previous attempt.
     #[schema(value_type = Option<AnyJson>)]
     progress: Option<Box<RawValue>>,
-    /// Extend it before.
+    /// When the lease expires unless it is extended.
     until: Time,
-    /// How long the attempt may take in all.
+    /// The maximum total duration of the attempt.
     timeout: Span,
-    /// The occurrence of a schedule that it is the run of.
+    /// The schedule occurrence that this task is the run of.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     run_of: Option<RunOf>,
@@ -92,24 +95,24 @@ pub struct LeasedTask {
     traceparent: Option<String>,
 }
 
-/// `demoTask.run("a", 2L)`, taken apart.
+/// A parsed handler call, such as `demoTask.run("a", 2L)`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Invocation)]
 pub struct InvokeView {
     #[schema(example = "demoTask.run")]
     name: String,
-    /// `{"type": "long", "value": "2"}`: text, bool, int, long or double. A long is written as text, because
-    /// JavaScript has no number for it.
+    /// The arguments, each like `{"type": "long", "value": "2"}`. The type is text, bool, int, long
+    /// or double. A long is encoded as a string, because JavaScript numbers cannot represent it.
     #[schema(value_type = Vec<Object>)]
     arguments: Vec<Value>,
 }
 
 impl InvokeView {
-    fn of(invoke: &str) -> Option<InvokeView> {
+    fn parse(invoke: &str) -> Option<InvokeView> {
         let invoke: Invoke = invoke.parse().ok()?;
         let argument = |argument: &Argument| match argument {
             Argument::Text(text) => value!({ "type": "text", "value": text }),
-            Argument::Bool(is) => value!({ "type": "bool", "value": is }),
+            Argument::Bool(flag) => value!({ "type": "bool", "value": flag }),
             Argument::Int(n) => value!({ "type": "int", "value": n }),
             Argument::Long(n) => value!({ "type": "long", "value": n.to_string() }),
             Argument::Double(n) => value!({ "type": "double", "value": n }),
@@ -121,49 +124,49 @@ impl InvokeView {
     }
 }
 
-/// Gives a worker tasks that are due, and waits for them if it likes.
+/// Leases due tasks to a worker, optionally waiting for them (long poll).
 #[utoipa::path(post, path = "/v1/leases", operation_id = "fetch_tasks", tag = "queues", responses(
-    (status = 200, description = "The tasks; none, if nothing was due in time", body = Fetched),
-    (status = 410, description = "The worker has said goodbye"),
+    (status = 200, description = "The leased tasks; empty if none became due in time", body = FetchResponse),
+    (status = 410, description = "The worker has deregistered"),
 ))]
 pub async fn fetch(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
     grant: Option<Extension<Arc<Grant>>>,
-    Json(asked): Json<FetchRequest>,
-) -> Answer {
-    let max = asked.max.unwrap_or(1);
-    check_worker(&asked.worker)?;
+    Json(request): Json<FetchRequest>,
+) -> ApiResult {
+    let max = request.max.unwrap_or(1);
+    check_worker(&request.worker)?;
     if !(1..=FETCH_MAX).contains(&max) {
-        let detail = format!("`max` is a number from 1 to {FETCH_MAX}");
+        let detail = format!("`max` must be between 1 and {FETCH_MAX}");
         return Err(Problem::invalid(detail));
     }
-    if !(1..=QUEUES_MAX).contains(&asked.queues.len()) {
-        let detail = format!("`queues` names 1 to {QUEUES_MAX} queues");
+    if !(1..=QUEUES_MAX).contains(&request.queues.len()) {
+        let detail = format!("`queues` must list between 1 and {QUEUES_MAX} queues");
         return Err(Problem::invalid(detail));
     }
-    for queue in &asked.queues {
-        check_queue(queue).map_err(|why| Problem::invalid(format!("`queues`: {why}")))?;
+    for queue in &request.queues {
+        check_queue(queue).map_err(|reason| Problem::invalid(format!("`queues`: {reason}")))?;
     }
-    let wait = asked.wait.unwrap_or_default();
+    let wait = request.wait.unwrap_or_default();
     if wait > WAIT_MAX {
         return Err(Problem::invalid(format!(
-            "`wait` is at most {WAIT_MAX}; ask again then"
+            "`wait` must be at most {WAIT_MAX}; repeat the request to wait longer"
         )));
     }
-    let apps = api.apps_of(&by)?;
-    let queues = asked.queues.iter().map(|queue| queue.as_str().into());
+    let apps = api.allowed_apps(&by)?;
+    let queues = request.queues.iter().map(|queue| queue.as_str().into());
     let fetch = Fetch {
-        worker: asked.worker.as_str().into(),
-        queues: api.by_weight(queues.collect())?,
+        worker: request.worker.as_str().into(),
+        queues: api.shuffle_by_weight(queues.collect())?,
         apps: apps.clone(),
         max: max as u32,
         wait,
-        request: asked.request.as_deref().map(Into::into),
+        request: request.request.as_deref().map(Into::into),
     };
     let cluster = api.cluster()?;
-    let fetched = Box::pin(queue::fetch(cluster, &*api.clock, fetch, &api.leaving));
-    let settled = Box::pin(api.settle(asked.settle, &apps));
+    let fetched = Box::pin(queue::fetch(cluster, &*api.clock, fetch, &api.shutdown));
+    let settled = Box::pin(api.settle(request.settle, &apps));
     // A node that cannot apply the log does not know who owns the queues.
     let fetched = async {
         cluster
@@ -172,13 +175,14 @@ pub async fn fetch(
             .ok_or_else(|| stalled(cluster))
     };
     let (settled, fetched) = match wait {
-        // It may have the place of what it has just ended.
+        // Settle first, so that the fetch can use the concurrency slots that this frees.
         Span::ZERO => (settled.await?, fetched.await?),
-        // That wakes whoever waits; so both go to the log together. What is wrong with it is said at once.
+        // Settling wakes the long poll, so run both concurrently and let them share a log entry. A
+        // settle error is returned immediately.
         _ => tokio::try_join!(settled, fetched)?,
     };
-    let claimed = fetched.map_err(|Gone| {
-        let detail = "this worker has said goodbye; begin again under another name";
+    let claimed = fetched.map_err(|WorkerDeregistered| {
+        let detail = "this worker has deregistered; use a new worker name";
         Problem::new(Kind::WorkerGone, detail)
     })?;
     // The queue's owner may be ahead of this node, and past the removal of the token.
@@ -193,30 +197,31 @@ pub async fn fetch(
                 _ => Busy::Unknown.into(),
             })?;
     }
-    let task = |given| api.leased_task(given);
+    let task = |granted| api.leased_task(granted);
     let tasks = claimed
         .tasks()
         .cloned()
         .map(task)
         .collect::<Result<_, _>>()?;
     claimed.deliver();
-    Ok(json(&Fetched { settled, tasks }))
+    Ok(json(&FetchResponse { settled, tasks }))
 }
 
-/// Whether a worker may be called so.
+/// Validates a worker name.
 pub fn check_worker(name: &str) -> Result<(), Problem> {
     match name.len() {
         1..=WORKER_BYTES_MAX => Ok(()),
         _ => {
-            let detail = format!("`worker` is a name of 1 to {WORKER_BYTES_MAX} bytes");
+            let detail = format!("`worker` must be 1 to {WORKER_BYTES_MAX} bytes long");
             Err(Problem::invalid(detail))
         }
     }
 }
 
 impl Api {
-    /// The queues in the order in which they are asked: each is the first as often as its weight says.
-    fn by_weight(&self, queues: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, Problem> {
+    /// Returns the queues in weighted random order: each comes first with a probability
+    /// proportional to its weight.
+    fn shuffle_by_weight(&self, queues: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, Problem> {
         if queues.len() < 2 {
             return Ok(queues);
         }
@@ -224,55 +229,59 @@ impl Api {
             let state = self.cluster().ok()?.state();
             Some(state.read(|state| settings_of(state, queue).0.weight))
         };
-        let mut left: Vec<(u32, Arc<str>)> = queues
+        let mut remaining: Vec<(u32, Arc<str>)> = queues
             .into_iter()
             .map(|queue| (weight(&queue).unwrap_or(1), queue))
             .collect();
-        let mut drawn = Vec::with_capacity(left.len());
-        while !left.is_empty() {
-            let sum: u32 = left.iter().map(|(weight, _)| weight).sum();
-            let mut at = crate::raft::draw(sum as usize) as u32;
-            let place = left.iter().position(|(weight, _)| {
-                let here = at < *weight;
-                at = at.saturating_sub(*weight);
-                here
+        let mut ordered = Vec::with_capacity(remaining.len());
+        while !remaining.is_empty() {
+            let sum: u32 = remaining.iter().map(|(weight, _)| weight).sum();
+            let mut ticket = crate::raft::random_below(sum as usize) as u32;
+            let position = remaining.iter().position(|(weight, _)| {
+                let is_chosen = ticket < *weight;
+                ticket = ticket.saturating_sub(*weight);
+                is_chosen
             });
-            drawn.push(left.remove(place.unwrap_or(0)).1);
+            ordered.push(remaining.remove(position.unwrap_or(0)).1);
         }
-        Ok(drawn)
+        Ok(ordered)
     }
 
-    fn leased_task(&self, given: Given) -> Result<LeasedTask, Problem> {
+    fn leased_task(&self, granted: GrantedTask) -> Result<LeasedTask, Problem> {
         let unreadable = |_| Problem::new(Kind::Fault, "the stored task cannot be read");
-        let spec = Spec::decode(&given.spec).map_err(unreadable)?;
+        let spec = Spec::decode(&granted.spec).map_err(unreadable)?;
         let timeout = spec.timeout();
         let work = spec.target.work().cloned().unwrap_or_default();
-        let progress = match given.fence.attempt {
+        let progress = match granted.fence.attempt {
             0 | 1 => None,
-            _ => self.cluster()?.read(|state| state.reported(given.seq))?,
+            _ => self
+                .cluster()?
+                .read(|state| state.last_progress(granted.seq))?,
         };
-        let lease = Lease {
-            seq: given.seq,
-            fence: given.fence,
-            started: given.started,
+        let lease = LeaseId {
+            seq: granted.seq,
+            fence: granted.fence,
+            started: granted.started,
         };
         Ok(LeasedTask {
             lease: lease.to_string(),
-            app: given.key.app,
-            id: given.key.id,
+            app: granted.key.app,
+            id: granted.key.id,
             queue: work.queue,
             key: work.key,
             priority: work.priority,
-            attempt: given.fence.attempt,
-            fence: given.fence.number().to_string(),
-            due_at: given.due,
-            payload: work.payload.map(raw).transpose()?,
-            invoke: work.invoke.as_deref().and_then(InvokeView::of),
-            progress: progress.map(|text| raw(text.to_string())).transpose()?,
-            until: given.until,
+            attempt: granted.fence.attempt,
+            fence: granted.fence.number().to_string(),
+            due_at: granted.due,
+            payload: work.payload.map(raw_json).transpose()?,
+            invoke: work.invoke.as_deref().and_then(InvokeView::parse),
+            progress: progress
+                .map(|text| raw_json(text.to_string()))
+                .transpose()?,
+            until: granted.expires_at,
             timeout,
             run_of: work.run_of,
-            group: given.group.map(GroupView::from),
+            group: granted.group.map(GroupView::from),
             traceparent: work.trace,
         })
     }

@@ -1,7 +1,7 @@
-//! Queues, and the workers that fetch tasks from them.
+//! Routes for job queues, and for the workers that lease tasks from them.
 
 pub(crate) mod fetch;
-mod lease;
-pub(crate) mod queue;
+mod lease_id;
+pub(crate) mod queue_management;
 pub(crate) mod settle;
 pub(crate) mod workers;

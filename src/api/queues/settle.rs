@@ -1,4 +1,4 @@
-//! How a worker's tasks end.
+//! `POST /v1/leases/settle`: a worker reports the outcomes of its leased tasks.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -6,42 +6,42 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::lease::{Lease, NO_LEASE, lost, queue_of};
-use crate::api::base::body::Json;
-use crate::api::base::problem::{Answer, Problem};
-use crate::api::base::schema::AnyJson;
+use super::lease_id::{INVALID_LEASE, LeaseId, loss_reason, queue_of};
+use crate::api::base::openapi_schemas::AnyJson;
+use crate::api::base::problem::{ApiResult, Problem};
+use crate::api::base::request_body::Json;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::write::{accepted, json};
-use crate::api::tasks::actions::{cut, text_of};
+use crate::api::request::propose::{into_outcome, json};
+use crate::api::tasks::run_and_complete::{json_to_text, truncate};
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, FETCH_MAX, PROGRESS_BYTES_MAX};
 use crate::model::{
     AttemptEnd, Done, Event, Failed, Outcome, Progress, Span, Stage, Task, Time, Verdict,
 };
 use crate::queue;
-use crate::raft::{Busy, Class};
+use crate::raft::{Busy, ProposalClass};
 
-/// What a worker says of a task that it has. Only the lease: it is done.
+/// The outcome of a leased task. With only `lease` set, the task is done.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settlement {
     lease: String,
-    /// True unless it is said otherwise.
+    /// Whether the attempt succeeded. Defaults to true unless `error` or `final` is set.
     ok: Option<bool>,
-    /// Its first KiB is kept.
+    /// The task's result. Only the first KiB is stored.
     #[schema(value_type = Option<AnyJson>)]
     result: Option<Box<RawValue>>,
-    /// Why it failed.
+    /// Why the attempt failed.
     error: Option<String>,
-    /// It is not tried again sooner.
+    /// The minimum delay before the next attempt.
     retry_after: Option<Span>,
-    /// It is of no use to try again.
+    /// The failure is permanent; do not retry.
     #[serde(default, rename = "final")]
     last: bool,
-    /// It is given back: somebody else may have it at once, and no attempt is counted.
+    /// Release the lease: the task becomes available immediately, and the attempt does not count.
     #[serde(default)]
     release: bool,
-    /// How far it has come, for the next attempt: any JSON up to 4 KiB.
+    /// Progress to pass to the next attempt: any JSON up to 4 KiB.
     #[schema(value_type = Option<AnyJson>)]
     progress: Option<Box<RawValue>>,
 }
@@ -52,55 +52,57 @@ pub struct SettleRequest {
     leases: Vec<Settlement>,
 }
 
-/// What came of it.
+/// The result of settling one lease.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Settled {
+#[schema(as = Settled)]
+pub struct SettleResult {
     lease: String,
-    /// Of the task, from now on.
+    /// The task's new stage.
     #[serde(skip_serializing_if = "Option::is_none")]
     stage: Option<&'static str>,
-    /// Why this counts no more.
+    /// If the lease was lost and the outcome ignored, the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost: Option<&'static str>,
-    /// What to mend: nothing was done.
+    /// Why this entry was invalid. It had no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-pub struct AllSettled {
-    /// In the order of the request.
-    leases: Vec<Settled>,
+#[schema(as = AllSettled)]
+pub struct SettleResponse {
+    /// One result per lease, in request order.
+    leases: Vec<SettleResult>,
 }
 
-/// Says how a worker's tasks have ended.
+/// Reports the outcomes of leased tasks.
 #[utoipa::path(post, path = "/v1/leases/settle", operation_id = "settle_tasks", tag = "queues", responses(
-    (status = 200, description = "What came of each; one that is lost fails no other", body = AllSettled)))]
+    (status = 200, description = "One result per lease; a lost lease does not affect the others", body = SettleResponse)))]
 pub async fn settle(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
-    Json(asked): Json<SettleRequest>,
-) -> Answer {
-    let apps = api.apps_of(&by)?;
-    let leases = api.settle(asked.leases, &apps).await?;
-    Ok(json(&AllSettled { leases }))
+    Json(request): Json<SettleRequest>,
+) -> ApiResult {
+    let apps = api.allowed_apps(&by)?;
+    let leases = api.settle(request.leases, &apps).await?;
+    Ok(json(&SettleResponse { leases }))
 }
 
-/// How far a worker has come, if it fits.
-pub fn progress_of(given: Option<&RawValue>) -> Result<Option<Arc<str>>, String> {
-    let text = given.map(|given| given.get().trim());
+/// Checks the size of a worker's progress report and returns it as text.
+pub fn parse_progress(raw: Option<&RawValue>) -> Result<Option<Arc<str>>, String> {
+    let text = raw.map(|raw| raw.get().trim());
     match text.map_or(0, str::len) {
         0..=PROGRESS_BYTES_MAX => Ok(text.map(Into::into)),
         n => Err(format!(
-            "`progress` has {n} bytes, at most {PROGRESS_BYTES_MAX}"
+            "`progress` is {n} bytes long; the limit is {PROGRESS_BYTES_MAX}"
         )),
     }
 }
 
 impl Settlement {
-    /// The event that it comes to.
-    fn event(self, lease: Lease, task: &Task, now: Time, node: u64) -> Event {
-        let Lease {
+    /// Converts the settlement into a release, done or failed event.
+    fn into_event(self, lease: LeaseId, task: &Task, now: Time, node: u64) -> Event {
+        let LeaseId {
             seq,
             fence,
             started,
@@ -113,7 +115,7 @@ impl Settlement {
             started,
             ended: now.max(started),
             queued: started.since(task.due),
-            // As a handler's outcome is told.
+            // Uses the same status codes as handler outcomes.
             status: match (ok, self.last) {
                 (true, _) => 200,
                 (_, true) => 410,
@@ -121,11 +123,11 @@ impl Settlement {
             },
             error: (!ok).then(|| {
                 let error = self.error.as_deref().unwrap_or("failed");
-                cut(error, ERROR_BYTES_MAX).into()
+                truncate(error, ERROR_BYTES_MAX).into()
             }),
             answer: self
                 .result
-                .map(|raw| cut(&text_of(&raw), ANSWER_KEPT_BYTES).into()),
+                .map(|raw| truncate(&json_to_text(&raw), ANSWER_KEPT_BYTES).into()),
             ..AttemptEnd::default()
         };
         let not_before = self.retry_after.unwrap_or_default();
@@ -154,45 +156,49 @@ impl Settlement {
 }
 
 impl Api {
-    /// Has the log end attempts; one answer each, in order.
+    /// Proposes the settlements and returns one result for each, in order.
     pub(super) async fn settle(
         &self,
-        asked: Vec<Settlement>,
+        settlements: Vec<Settlement>,
         apps: &[Arc<str>],
-    ) -> Result<Vec<Settled>, Problem> {
-        if asked.len() > FETCH_MAX {
+    ) -> Result<Vec<SettleResult>, Problem> {
+        if settlements.len() > FETCH_MAX {
             return Err(Problem::invalid(format!(
-                "at most {FETCH_MAX} leases end at once"
+                "at most {FETCH_MAX} leases can be settled per request"
             )));
         }
-        let leases: Vec<Option<Lease>> = asked.iter().map(|one| one.lease.parse().ok()).collect();
-        let tasks = self.leased(&leases).await?;
+        let leases: Vec<Option<LeaseId>> = settlements
+            .iter()
+            .map(|settlement| settlement.lease.parse().ok())
+            .collect();
+        let tasks = self.leased_tasks(&leases).await?;
         let (cluster, now) = (self.cluster()?, self.clock.wall());
         let (mut events, mut settled) = (Vec::new(), Vec::new());
-        // Which of the events each of them came to.
-        let mut places = Vec::new();
+        // For each proposed settlement: its index in `settled`, its index in `events`, and its
+        // lease.
+        let mut positions = Vec::new();
         // Attempts that may have a successor, which needs the progress sent with earlier extensions.
         let mut unfinished = Vec::new();
-        for ((one, lease), task) in asked.into_iter().zip(&leases).zip(&tasks) {
-            let mut answer = Settled {
-                lease: one.lease.clone(),
+        for ((settlement, lease), task) in settlements.into_iter().zip(&leases).zip(&tasks) {
+            let mut result = SettleResult {
+                lease: settlement.lease.clone(),
                 stage: None,
                 lost: None,
                 error: None,
             };
-            let progress = match progress_of(one.progress.as_deref()) {
+            let progress = match parse_progress(settlement.progress.as_deref()) {
                 Ok(progress) => progress,
-                Err(why) => {
-                    answer.error = Some(why);
-                    settled.push(answer);
+                Err(reason) => {
+                    result.error = Some(reason);
+                    settled.push(result);
                     continue;
                 }
             };
             let covered = |app: &Arc<str>| apps.is_empty() || apps.contains(app);
             let task = task.as_ref().filter(|task| covered(&task.key.app));
             match (lease, task.zip(task.and_then(queue_of))) {
-                (None, _) => answer.lost = Some(NO_LEASE),
-                (Some(Lease { seq, fence, .. }), None) => {
+                (None, _) => result.lost = Some(INVALID_LEASE),
+                (Some(LeaseId { seq, fence, .. }), None) => {
                     // A cancelled task may have been replaced while its lease still holds a slot.
                     let app = cluster
                         .state()
@@ -200,7 +206,7 @@ impl Api {
                     if app.as_ref().is_some_and(covered) {
                         events.push(queue::release_event(vec![(*seq, *fence)]));
                     }
-                    answer.lost = lost(None, *fence);
+                    result.lost = loss_reason(None, *fence);
                 }
                 (Some(lease), Some((task, queue))) => {
                     let has_progress = progress.is_some();
@@ -215,15 +221,15 @@ impl Api {
                             .into(),
                         );
                     }
-                    let event = one.event(*lease, task, now, cluster.node());
+                    let event = settlement.into_event(*lease, task, now, cluster.node());
                     if !has_progress && !matches!(event, Event::Done(_)) {
                         unfinished.push((queue, (lease.seq, lease.fence)));
                     }
-                    places.push((settled.len(), events.len(), *lease));
+                    positions.push((settled.len(), events.len(), *lease));
                     events.push(event);
                 }
             }
-            settled.push(answer);
+            settled.push(result);
         }
         if events.is_empty() {
             return Ok(settled);
@@ -231,37 +237,44 @@ impl Api {
         if !unfinished.is_empty() {
             queue::save_progress(cluster, unfinished).await;
         }
-        let ends: Vec<bool> = events.iter().map(|e| matches!(e, Event::Done(_))).collect();
-        // Not among the outcomes that nobody waits for, which rest for a moment.
-        let mut decided = cluster.decide(Class::Cancel, events).await;
-        let (mut unsure, mut last) = (Vec::new(), 0);
-        for (place, event, lease) in places {
-            let answer = std::mem::replace(&mut decided[event], Err(Busy::Unknown));
-            let (index, outcome) = accepted(answer)?;
-            let counts = matches!(
+        let is_done: Vec<bool> = events.iter().map(|e| matches!(e, Event::Done(_))).collect();
+        // A worker is waiting, so avoid `ProposalClass::Outcome`, whose events are delayed briefly
+        // for batching.
+        let mut decided = cluster.decide(ProposalClass::Cancel, events).await;
+        let (mut unsure, mut last_index) = (Vec::new(), 0);
+        for (position, event, lease) in positions {
+            let result = std::mem::replace(&mut decided[event], Err(Busy::Unknown));
+            let (index, outcome) = into_outcome(result)?;
+            let took_effect = matches!(
                 outcome,
                 Outcome::Folded | Outcome::Counted { count: 1.., .. }
             );
-            match counts && ends[event] {
-                true => settled[place].stage = Some(Stage::Done.name()),
-                false => unsure.push((place, counts, lease)),
+            match took_effect && is_done[event] {
+                true => settled[position].stage = Some(Stage::Done.name()),
+                false => unsure.push((position, took_effect, lease)),
             }
-            last = last.max(index);
+            last_index = last_index.max(index);
         }
         if unsure.is_empty() {
             return Ok(settled);
         }
-        let applied = cluster.unless_blocked(cluster.folded(last)).await;
+        let applied = cluster.unless_blocked(cluster.folded(last_index)).await;
         applied.ok_or(Busy::Unknown)?;
-        let asked: Vec<_> = unsure.iter().map(|(.., lease)| Some(*lease)).collect();
-        for ((place, counts, lease), task) in unsure.into_iter().zip(self.leased(&asked).await?) {
-            let answer = &mut settled[place];
-            // It may have been said before, and the answer was lost.
+        let unsure_leases: Vec<_> = unsure.iter().map(|(.., lease)| Some(*lease)).collect();
+        for ((position, took_effect, lease), task) in unsure
+            .into_iter()
+            .zip(self.leased_tasks(&unsure_leases).await?)
+        {
+            let result = &mut settled[position];
+            // This may be a retry after a lost response.
             let ended = |task: &Task| matches!(task.stage, Stage::Done | Stage::Dead);
-            let same = |task: &&Task| task.fence == lease.fence && ended(task);
-            match task.as_ref().filter(|task| counts || same(task)) {
-                Some(task) => answer.stage = Some(task.stage.name()),
-                None => answer.lost = lost(task.as_ref(), lease.fence),
+            let is_duplicate = |task: &&Task| task.fence == lease.fence && ended(task);
+            match task
+                .as_ref()
+                .filter(|task| took_effect || is_duplicate(task))
+            {
+                Some(task) => result.stage = Some(task.stage.name()),
+                None => result.lost = loss_reason(task.as_ref(), lease.fence),
             }
         }
         Ok(settled)

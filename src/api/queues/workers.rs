@@ -1,4 +1,4 @@
-//! Workers: who is there, extending their leases, saying goodbye.
+//! Routes for workers: extend leases, deregister, and list active workers.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -8,26 +8,27 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::fetch::check_worker;
-use super::lease::{Lease, NO_LEASE, lost, queue_of};
-use super::settle::progress_of;
-use crate::api::base::body::Json;
-use crate::api::base::params::Path;
-use crate::api::base::problem::{Answer, Kind, Problem};
-use crate::api::base::schema::AnyJson;
+use super::lease_id::{INVALID_LEASE, LeaseId, loss_reason, queue_of};
+use super::settle::parse_progress;
+use crate::api::base::openapi_schemas::AnyJson;
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::Json;
+use crate::api::base::url_params::Path;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::write::json;
+use crate::api::request::propose::json;
 use crate::model::limits::FETCH_MAX;
 use crate::model::{Outcome, Task, Time};
-use crate::queue::{self, Extended, Kept, Seen};
-use crate::raft::Class;
+use crate::queue::{self, ExtensionRequest, OwnedQueueStatus, RecentWorker};
+use crate::raft::ProposalClass;
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Extension {
+#[schema(as = Extension)]
+pub struct LeaseExtension {
     lease: String,
-    /// How far the worker has come: any JSON up to 4 KiB. People see it with the task, and the next attempt
-    /// gets it.
+    /// The worker's progress: any JSON up to 4 KiB. It is shown with the task and passed to the
+    /// next attempt.
     #[schema(value_type = Option<AnyJson>)]
     progress: Option<Box<RawValue>>,
 }
@@ -36,7 +37,7 @@ pub struct Extension {
 #[serde(deny_unknown_fields)]
 pub struct ExtendRequest {
     worker: String,
-    leases: Vec<Extension>,
+    leases: Vec<LeaseExtension>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -45,73 +46,76 @@ pub struct ExtendedLease {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     until: Option<Time>,
-    /// Why the worker has it no more, and should stop.
+    /// If the lease was lost, the reason. The worker should stop processing the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost: Option<&'static str>,
-    /// What to mend; the lease is as it was.
+    /// Why this entry was invalid. The lease is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ExtendedLeases {
-    /// In the order of the request.
+    /// One result per lease, in request order.
     leases: Vec<ExtendedLease>,
 }
 
-/// Says that a worker lives, and how far it has come.
+/// Extends a worker's leases (heartbeat) and records its progress.
 #[utoipa::path(post, path = "/v1/leases/extend", operation_id = "extend_leases", tag = "queues", responses(
-    (status = 200, description = "Until when each lasts", body = ExtendedLeases)))]
+    (status = 200, description = "The new expiry of each lease", body = ExtendedLeases)))]
 pub async fn extend(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
-    Json(asked): Json<ExtendRequest>,
-) -> Answer {
-    check_worker(&asked.worker)?;
-    if asked.leases.len() > FETCH_MAX {
-        let detail = format!("at most {FETCH_MAX} leases are extended at once");
+    Json(request): Json<ExtendRequest>,
+) -> ApiResult {
+    check_worker(&request.worker)?;
+    if request.leases.len() > FETCH_MAX {
+        let detail = format!("at most {FETCH_MAX} leases can be extended per request");
         return Err(Problem::invalid(detail));
     }
-    let (apps, worker): (_, Arc<str>) = (api.apps_of(&by)?, asked.worker.as_str().into());
-    let leases = asked.leases.iter().map(|one| one.lease.parse().ok());
-    let leases: Vec<Option<Lease>> = leases.collect();
-    let tasks = api.leased(&leases).await?;
+    let (apps, worker): (_, Arc<str>) = (api.allowed_apps(&by)?, request.worker.as_str().into());
+    let leases = request
+        .leases
+        .iter()
+        .map(|extension| extension.lease.parse().ok());
+    let leases: Vec<Option<LeaseId>> = leases.collect();
+    let tasks = api.leased_tasks(&leases).await?;
     let cluster = api.cluster()?;
     let mut extended = Vec::new();
     let (mut positions, mut requests) = (Vec::new(), Vec::new());
-    for ((one, lease), task) in asked.leases.into_iter().zip(leases).zip(tasks) {
+    for ((extension, lease), task) in request.leases.into_iter().zip(leases).zip(tasks) {
         let covered = |task: &Task| apps.is_empty() || apps.contains(&task.key.app);
         let task = task.filter(covered);
-        let mut answer = ExtendedLease {
-            lease: one.lease,
+        let mut result = ExtendedLease {
+            lease: extension.lease,
             until: None,
             lost: match lease {
-                Some(lease) => lost(task.as_ref(), lease.fence),
-                None => Some(NO_LEASE),
+                Some(lease) => loss_reason(task.as_ref(), lease.fence),
+                None => Some(INVALID_LEASE),
             },
             error: None,
         };
-        let progress = match progress_of(one.progress.as_deref()) {
+        let progress = match parse_progress(extension.progress.as_deref()) {
             Ok(progress) => progress,
-            Err(why) => {
-                answer.error = Some(why);
-                extended.push(answer);
+            Err(reason) => {
+                result.error = Some(reason);
+                extended.push(result);
                 continue;
             }
         };
         let queue = task.as_ref().and_then(queue_of);
-        if let (None, Some(lease), Some(queue)) = (answer.lost, lease, queue) {
+        if let (None, Some(lease), Some(queue)) = (result.lost, lease, queue) {
             positions.push(extended.len());
-            requests.push(Extended {
+            requests.push(ExtensionRequest {
                 queue,
                 seq: lease.seq,
                 fence: lease.fence,
                 progress,
             });
-        } else if answer.lost.is_none() {
-            answer.lost = Some("no worker fetches this task any more");
+        } else if result.lost.is_none() {
+            result.lost = Some("no worker fetches this task any more");
         }
-        extended.push(answer);
+        extended.push(result);
     }
     let deadlines = queue::extend(cluster, worker, requests).await;
     let deadlines = deadlines.map_err(|error| Problem {
@@ -128,49 +132,52 @@ pub async fn extend(
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Farewell {
-    /// Tasks that others may have now.
+#[schema(as = Farewell)]
+pub struct Deregistration {
+    /// The number of leased tasks that were released to other workers.
     released: u32,
 }
 
-/// Says goodbye for a worker: what it has is given back, and it gets nothing more.
+/// Deregisters a worker. Its leases are released, and it receives no further tasks.
 #[utoipa::path(delete, path = "/v1/workers/{worker}", operation_id = "end_worker", tag = "queues",
-    responses((status = 200, description = "It has gone", body = Farewell)))]
-pub async fn leave(
+    responses((status = 200, description = "The worker was deregistered", body = Deregistration)))]
+pub async fn deregister(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
     Path(worker): Path<String>,
-) -> Answer {
+) -> ApiResult {
     check_worker(&worker)?;
-    let apps = api.apps_of(&by)?;
+    let apps = api.allowed_apps(&by)?;
     let cluster = api.cluster()?;
     let worker: Arc<str> = worker.as_str().into();
     let mut attempts = Vec::new();
     for node in cluster.picture().live {
-        // What a node that cannot be asked has handed out ends by itself.
-        let leases = queue::leave(cluster, node.node, worker.clone(), apps.clone()).await;
+        // Leases granted by an unreachable node expire on their own.
+        let leases = queue::deregister(cluster, node.node, worker.clone(), apps.clone()).await;
         attempts.extend(leases.unwrap_or_default());
     }
     let mut released = 0;
     if !attempts.is_empty() {
-        let again = queue::release_event(attempts);
-        // Some may have ended a moment ago.
-        if let (_, Outcome::Counted { count, .. }) = api.decide(Class::Cancel, again).await? {
+        let release = queue::release_event(attempts);
+        // Some of the attempts may have just finished, so use the applied count.
+        if let (_, Outcome::Counted { count, .. }) =
+            api.propose(ProposalClass::Cancel, release).await?
+        {
             released = count;
         }
     }
-    Ok(json(&Farewell { released }))
+    Ok(json(&Deregistration { released }))
 }
 
-/// A worker that has asked for tasks lately.
+/// A worker that has recently polled for tasks.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Worker)]
 pub struct WorkerView {
     worker: String,
     queues: Vec<String>,
-    /// When it was last heard.
+    /// When the worker was last seen.
     seen_at: Time,
-    /// Tasks that it has.
+    /// The number of tasks that the worker has leased.
     leased: u32,
 }
 
@@ -179,13 +186,13 @@ pub struct Workers {
     workers: Vec<WorkerView>,
 }
 
-/// Lists the workers that have asked for tasks within the last two minutes.
+/// Lists the workers that have polled for tasks within the last two minutes.
 #[utoipa::path(get, path = "/v1/workers", operation_id = "list_workers", tag = "queues",
-    responses((status = 200, description = "The workers, by name", body = Workers)))]
-pub async fn list(State(api): State<Arc<Api>>) -> Answer {
-    let (seen, _) = api.look_at_keepers().await?;
+    responses((status = 200, description = "The workers, sorted by name", body = Workers)))]
+pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
+    let (seen, _) = api.query_queue_owners().await?;
     let mut workers: BTreeMap<Arc<str>, WorkerView> = BTreeMap::new();
-    for Seen {
+    for RecentWorker {
         worker,
         queues,
         at,
@@ -209,13 +216,15 @@ pub async fn list(State(api): State<Arc<Api>>) -> Answer {
 }
 
 impl Api {
-    /// What every keeper knows that can be asked.
-    pub(super) async fn look_at_keepers(&self) -> Result<(Vec<Seen>, Vec<Kept>), Problem> {
+    /// Collects worker and queue statistics from every reachable queue owner.
+    pub(super) async fn query_queue_owners(
+        &self,
+    ) -> Result<(Vec<RecentWorker>, Vec<OwnedQueueStatus>), Problem> {
         let cluster = self.cluster()?;
         let nodes = cluster.picture().live.into_iter().map(|node| node.node);
-        let looks = nodes.map(|node| queue::look(cluster, node));
-        let looked = futures::future::join_all(looks).await;
-        let (workers, queues): (Vec<_>, Vec<_>) = looked.into_iter().flatten().unzip();
+        let queries = nodes.map(|node| queue::owner_status(cluster, node));
+        let responses = futures::future::join_all(queries).await;
+        let (workers, queues): (Vec<_>, Vec<_>) = responses.into_iter().flatten().unzip();
         Ok((workers.concat(), queues.concat()))
     }
 }

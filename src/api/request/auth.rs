@@ -1,9 +1,9 @@
-//! Who may do what: a token for clients, one for the internal paths, one that only reads metrics, and
-//! those of the cluster (`rights`).
+//! Authentication with the configured client, internal and metrics tokens, or with a token stored
+//! in the cluster (see `permissions`).
 //!
-//! Credentials are kept as hashes and compared in constant time. What is not named here as open
-//! or internal is the clients': a forgotten path is closed, not open. Where none is set, the
-//! request must at least not be a foreign page's (`site`).
+//! Credentials are stored as hashes and compared in constant time. A route that is not listed here
+//! as open or internal requires the client token, so a forgotten route fails closed. If no token is
+//! configured, cross-site browser requests are still rejected (see `cross_site`).
 
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -12,14 +12,15 @@ use std::net::IpAddr;
 use std::sync::{Arc, Once};
 
 use super::credential::Credential;
-use super::grant::{Grant, Source};
-use super::rights::{Token, memo_of};
+use super::permissions::{Token, token_memo_name};
+use super::revocation::{Grant, Source};
 use super::settings::ApiSettings;
-use super::{Api, site};
+use super::{Api, cross_site};
 use crate::api::base::problem::{Kind, Problem};
 use crate::model::{By, Time};
 
-/// Who asks: `token`, `cluster`, `metrics` or `loopback`. Stands in the log as `by`.
+/// The authenticated caller, such as `token`, `cluster`, `metrics` or `loopback`. Recorded in
+/// events as `by`.
 #[derive(Clone, Debug)]
 pub struct Principal(pub By);
 
@@ -27,30 +28,31 @@ impl<S: Sync> FromRequestParts<S> for Principal {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Principal, Problem> {
-        let named = parts.extensions.get::<Principal>().cloned();
-        named.ok_or_else(|| Problem::new(Kind::Unauthorized, "it is not known who asks"))
+        let principal = parts.extensions.get::<Principal>().cloned();
+        principal
+            .ok_or_else(|| Problem::new(Kind::Unauthorized, "the request is not authenticated"))
     }
 }
 
-/// Whoever asks a node that has no token.
+/// The principal of requests to a node that has no token configured.
 const LOOPBACK: &str = "loopback";
 
-/// Which credential a path needs.
+/// The credential that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Access {
+enum RouteAccess {
     Open,
     Metrics,
     Client,
     Internal,
 }
 
-fn access(path: &str) -> Access {
+fn route_access(path: &str) -> RouteAccess {
     match path {
-        "/livez" | "/readyz" => Access::Open,
-        "/metrics" => Access::Metrics,
-        "/execute" | "/done" => Access::Internal,
-        _ if path.starts_with("/inner/") || path.starts_with("/shard/") => Access::Internal,
-        _ => Access::Client,
+        "/livez" | "/readyz" => RouteAccess::Open,
+        "/metrics" => RouteAccess::Metrics,
+        "/execute" | "/done" => RouteAccess::Internal,
+        _ if path.starts_with("/inner/") || path.starts_with("/shard/") => RouteAccess::Internal,
+        _ => RouteAccess::Client,
     }
 }
 
@@ -60,25 +62,25 @@ pub fn authenticate(
     api: &Arc<Api>,
     request: &mut Request,
 ) -> Result<(Principal, Option<Arc<Grant>>), Problem> {
-    let access = access(request.uri().path());
+    let access = route_access(request.uri().path());
     let expires = open_session(api, request.headers_mut())?;
     let (settings, headers) = (&api.settings, request.headers());
     let offered = bearer(headers).unwrap_or_default();
-    let configured = principal(settings, access, headers);
+    let configured = match_configured_credential(settings, access, headers);
     let token = match configured {
         Ok((name, _)) if name != LOOPBACK => None,
-        _ => of_the_cluster(api, access, headers),
+        _ => cluster_token(api, access, headers),
     };
     let (by, source) = match token {
         Some(token) => {
-            token.allows(request.method(), request.uri().path())?;
-            site::check_proven(request)?;
-            let (cluster, memo) = (api.cluster()?.clone(), memo_of(offered));
+            token.check_role(request.method(), request.uri().path())?;
+            cross_site::check_authenticated(request)?;
+            let (cluster, memo) = (api.cluster()?.clone(), token_memo_name(offered));
             (token.principal(), Some(Source::Token { cluster, memo }))
         }
         None => {
             let (name, credential) = configured?;
-            fits(settings, access, name, request)?;
+            check_origin(settings, access, name, request)?;
             let source = credential.map(|credential| Source::Setting {
                 credential: credential.clone(),
                 offered: blake3::hash(offered.as_bytes()),
@@ -103,91 +105,93 @@ pub fn authenticate(
 
 /// Replaces a session in the `Authorization` header with its token, and returns when the session expires.
 fn open_session(api: &Api, headers: &mut HeaderMap) -> Result<Option<Time>, Problem> {
-    let Some(session) = bearer(headers).and_then(|offered| api.unseal(offered)) else {
+    let Some(session) = bearer(headers).and_then(|offered| api.decode_session(offered)) else {
         return Ok(None);
     };
     let (token, expires) = session?;
     let token = HeaderValue::from_str(&format!("Bearer {token}"));
-    let token = token.map_err(|_| Problem::new(Kind::Unauthorized, "this is no session"))?;
+    let token = token.map_err(|_| Problem::new(Kind::Unauthorized, "invalid session"))?;
     headers.insert(header::AUTHORIZATION, token);
     Ok(Some(expires))
 }
 
-/// The token of the cluster that a request comes with. It does not open the internal paths.
-fn of_the_cluster(api: &Api, access: Access, headers: &HeaderMap) -> Option<Token> {
-    let opens = matches!(access, Access::Client | Access::Metrics);
-    api.token(bearer(headers).filter(|_| opens)?)
+/// Looks up the request's bearer token among the cluster's tokens. Those are not valid for internal
+/// routes.
+fn cluster_token(api: &Api, access: RouteAccess, headers: &HeaderMap) -> Option<Token> {
+    let is_allowed = matches!(access, RouteAccess::Client | RouteAccess::Metrics);
+    api.token(bearer(headers).filter(|_| is_allowed)?)
 }
 
-/// The caller's name according to the settings, and the credential that matched.
-fn principal<'a>(
+/// Authenticates against the configured credentials. Returns the principal name and the credential
+/// that matched.
+fn match_configured_credential<'a>(
     settings: &'a ApiSettings,
-    access: Access,
+    access: RouteAccess,
     headers: &HeaderMap,
 ) -> Result<(&'static str, Option<&'a Credential>), Problem> {
     let (internal, secret, token) = (&settings.internal_token, &settings.secret, &settings.token);
-    let (wanted, name, what) = match (access, internal, secret, token) {
-        (Access::Open, ..) => return Ok(("anyone", None)),
-        (Access::Internal, Some(internal), ..) => (internal, "cluster", "the internal token"),
-        (Access::Internal, _, Some(secret), _) => (secret, "cluster", "the cluster secret"),
-        // A token that is set must not be got round by the internal paths.
+    let (required, name, description) = match (access, internal, secret, token) {
+        (RouteAccess::Open, ..) => return Ok(("anyone", None)),
+        (RouteAccess::Internal, Some(internal), ..) => (internal, "cluster", "the internal token"),
+        (RouteAccess::Internal, _, Some(secret), _) => (secret, "cluster", "the cluster secret"),
+        // Internal routes must not be a way to bypass a configured client token.
         (_, _, _, Some(token)) => (token, "token", "the client token"),
         (_, _, _, None) => return Ok((LOOPBACK, None)),
     };
     let offered = bearer(headers);
-    let proves = |credential: &Credential| offered.is_some_and(|o| credential.matches(o));
-    if proves(wanted) {
-        if access == Access::Internal && internal.is_none() && secret.is_some() {
-            warn_of_the_secret();
+    let is_offered = |credential: &Credential| offered.is_some_and(|o| credential.matches(o));
+    if is_offered(required) {
+        if access == RouteAccess::Internal && internal.is_none() && secret.is_some() {
+            warn_cluster_secret_used();
         }
-        return Ok((name, Some(wanted)));
+        return Ok((name, Some(required)));
     }
-    if access == Access::Metrics && settings.metrics_token.as_ref().is_some_and(proves) {
+    if access == RouteAccess::Metrics && settings.metrics_token.as_ref().is_some_and(is_offered) {
         return Ok(("metrics", settings.metrics_token.as_ref()));
     }
     let given = if offered.is_some() {
-        "another one was given"
+        "the given credential is not valid"
     } else {
         "none was given"
     };
-    let detail = format!("`Authorization: Bearer` with {what} is needed; {given}");
+    let detail = format!("`Authorization: Bearer` with {description} is required; {given}");
     Err(Problem::new(Kind::Unauthorized, detail))
 }
 
-/// Once: whoever calls with it does so all the time.
-fn warn_of_the_secret() {
-    static SAID: Once = Once::new();
-    SAID.call_once(|| {
+/// Warns that the cluster secret was used as a bearer token. Only logs once, because such callers
+/// use it on every request.
+fn warn_cluster_secret_used() {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
         tracing::warn!(
-            "a caller of the internal paths proves itself with the cluster secret: whoever reads \
-             that on its way can pose as a node. Give these callers a token of their own, \
-             api.internal_token"
+            "a client of the internal routes authenticates with the cluster secret; anyone who \
+             intercepts it can impersonate a node. Set api.internal_token and use that instead"
         );
     });
 }
 
-/// Whether the request comes from where it may.
-fn fits(
+/// Applies the cross-site checks that are appropriate for this route and principal.
+fn check_origin(
     settings: &ApiSettings,
-    access: Access,
+    access: RouteAccess,
     name: &str,
     request: &Request,
 ) -> Result<(), Problem> {
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     match name {
-        // Health checks come by whatever name, and learn nothing.
-        _ if access == Access::Open => Ok(()),
-        // `GET /shard/pop` hands a shard out.
-        LOOPBACK => site::check(
+        // Health checks may use any host name, and reveal nothing.
+        _ if access == RouteAccess::Open => Ok(()),
+        // Internal routes never count as read-only, because `GET /shard/pop` pops a shard.
+        LOOPBACK => cross_site::check_anonymous(
             request,
             &settings.hosts,
-            reads && access != Access::Internal,
+            is_read && access != RouteAccess::Internal,
         ),
-        _ => site::check_proven(request),
+        _ => cross_site::check_authenticated(request),
     }
 }
 
-/// What a request proves itself with.
+/// Returns the credential from the `Authorization: Bearer` header.
 pub fn bearer(headers: &HeaderMap) -> Option<&str> {
     let text = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, credential) = text.split_once(' ')?;
@@ -196,7 +200,7 @@ pub fn bearer(headers: &HeaderMap) -> Option<&str> {
         .then(|| credential.trim())
 }
 
-/// Whether an address can be reached only from this machine.
+/// Returns whether the address is only reachable from this machine.
 pub fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
@@ -213,21 +217,25 @@ mod tests {
         }
     }
 
-    fn ask(settings: &ApiSettings, path: &str, bearer: Option<&str>) -> Result<&'static str, u16> {
+    fn principal_for(
+        settings: &ApiSettings,
+        path: &str,
+        bearer: Option<&str>,
+    ) -> Result<&'static str, u16> {
         let mut headers = HeaderMap::new();
         if let Some(bearer) = bearer {
             let value = format!("Bearer {bearer}");
             headers.insert(header::AUTHORIZATION, value.parse().unwrap());
         }
-        principal(settings, access(path), &headers)
+        match_configured_credential(settings, route_access(path), &headers)
             .map(|(name, _)| name)
             .map_err(|p| p.status().as_u16())
     }
 
     #[test]
-    fn each_path_needs_its_credential() {
+    fn each_route_requires_its_credential() {
         let both = settings(Some("t"), Some("s"));
-        for (path, bearer, verdict) in [
+        for (path, bearer, expected) in [
             ("/livez", None, Ok("anyone")),
             ("/readyz", None, Ok("anyone")),
             ("/v1/tasks", None, Err(401)),
@@ -243,32 +251,42 @@ mod tests {
             ("/done", None, Err(401)),
             ("/nowhere", None, Err(401)),
         ] {
-            assert_eq!(ask(&both, path, bearer), verdict, "{path} {bearer:?}");
+            assert_eq!(
+                principal_for(&both, path, bearer),
+                expected,
+                "{path} {bearer:?}"
+            );
         }
     }
 
     #[test]
-    fn without_credentials_there_is_only_loopback() {
+    fn principal_is_loopback_without_credentials() {
         let none = settings(None, None);
-        assert_eq!(ask(&none, "/v1/tasks", None), Ok("loopback"));
-        assert_eq!(ask(&none, "/execute", None), Ok("loopback"));
+        assert_eq!(principal_for(&none, "/v1/tasks", None), Ok("loopback"));
+        assert_eq!(principal_for(&none, "/execute", None), Ok("loopback"));
         // A token alone also guards the internal paths.
-        assert_eq!(ask(&settings(Some("t"), None), "/execute", None), Err(401));
-        assert_eq!(ask(&settings(None, Some("s")), "/execute", None), Err(401));
         assert_eq!(
-            ask(&settings(None, Some("s")), "/v1/tasks", None),
+            principal_for(&settings(Some("t"), None), "/execute", None),
+            Err(401)
+        );
+        assert_eq!(
+            principal_for(&settings(None, Some("s")), "/execute", None),
+            Err(401)
+        );
+        assert_eq!(
+            principal_for(&settings(None, Some("s")), "/v1/tasks", None),
             Ok("loopback")
         );
     }
 
     #[test]
-    fn internal_callers_and_metrics_have_tokens_of_their_own() {
+    fn internal_and_metrics_tokens_are_separate() {
         let settings = ApiSettings {
             internal_token: Some(Credential::new("i")),
             metrics_token: Some(Credential::new("m")),
             ..settings(Some("t"), Some("s"))
         };
-        for (path, bearer, verdict) in [
+        for (path, bearer, expected) in [
             ("/execute", "i", Ok("cluster")),
             ("/execute", "s", Err(401)),
             ("/execute", "t", Err(401)),
@@ -280,16 +298,16 @@ mod tests {
             ("/v1/tasks", "i", Err(401)),
         ] {
             assert_eq!(
-                ask(&settings, path, Some(bearer)),
-                verdict,
+                principal_for(&settings, path, Some(bearer)),
+                expected,
                 "{path} {bearer}"
             );
         }
-        assert_eq!(ask(&settings, "/readyz", None), Ok("anyone"));
+        assert_eq!(principal_for(&settings, "/readyz", None), Ok("anyone"));
     }
 
     #[test]
-    fn loopback_is_seen_in_every_spelling() {
+    fn recognises_all_loopback_forms() {
         for (text, loopback) in [
             ("127.0.0.1", true),
             ("127.9.9.9", true),

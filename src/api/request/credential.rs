@@ -1,13 +1,13 @@
-//! What callers prove themselves with.
+//! Configured tokens and secrets, with constant-time comparison and rotation.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
 
-/// A token or secret, as a hash; it cannot be shown by accident.
+/// A token or secret, stored as a hash so that it cannot be leaked by accident.
 ///
-/// It may have several values side by side, so that it can be changed without a gap: the new one is
-/// added on every node, callers switch, the old one is taken out. Clones share the values.
+/// Several values can be valid at the same time, which allows rotation without downtime: add the
+/// new value on every node, switch the clients, then remove the old one. Clones share the values.
 #[derive(Clone)]
 pub struct Credential(Arc<Shared>);
 
@@ -17,7 +17,7 @@ struct Shared {
 }
 
 impl Credential {
-    /// Values are separated by white space.
+    /// Creates a credential from whitespace-separated values.
     pub fn new(text: &str) -> Credential {
         Credential(Arc::new(Shared {
             values: RwLock::new(hashes(text)),
@@ -25,8 +25,8 @@ impl Credential {
         }))
     }
 
-    /// Puts other values in place of these. A text without any changes nothing: what was closed
-    /// does not open by itself.
+    /// Replaces the valid values. Blank text is ignored, so that a reload cannot disable
+    /// authentication.
     pub fn renew(&self, text: &str) {
         let hashes = hashes(text);
         if !hashes.is_empty() {
@@ -39,7 +39,7 @@ impl Credential {
         }
     }
 
-    /// Takes the same time whatever is offered.
+    /// Returns whether `offered` is a valid value, in constant time.
     pub fn matches(&self, offered: &str) -> bool {
         self.contains(&blake3::hash(offered.as_bytes()))
     }
@@ -52,10 +52,10 @@ impl Credential {
     /// Whether a hash is that of a current value, in constant time.
     pub(super) fn contains(&self, offered: &blake3::Hash) -> bool {
         let values = self.0.values.read().unwrap_or_else(PoisonError::into_inner);
-        let fits = values.iter().fold(subtle::Choice::from(0), |fits, value| {
-            fits | value.as_bytes().ct_eq(offered.as_bytes())
+        let found = values.iter().fold(subtle::Choice::from(0), |found, value| {
+            found | value.as_bytes().ct_eq(offered.as_bytes())
         });
-        fits.into()
+        found.into()
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_value_is_accepted_until_it_is_taken_out() {
+    fn accepts_each_value_until_removed() {
         let token = Credential::new("old\n");
         let in_use = token.clone();
         for (text, old, new) in [

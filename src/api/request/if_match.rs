@@ -1,6 +1,7 @@
-//! `If-Match` (RFC 9110, 13.1.1): the version that a change is based on, or several.
+//! `If-Match` preconditions (RFC 9110, 13.1.1) for optimistic concurrency control.
 //!
-//! An event carries one version. Of several, that is the one which the task or schedule has at the moment.
+//! An event carries a single expected version. If the header lists several, the one that the task
+//! or schedule currently has is used.
 
 use axum::http::{HeaderMap, header};
 
@@ -8,11 +9,11 @@ use super::Api;
 use crate::api::base::problem::Problem;
 use crate::model::{IfMatch, Key, Seq, Task};
 
-/// The version of no task, and of no schedule.
-const NONE: (Seq, u32) = (Seq(u64::MAX), u32::MAX);
+/// A version that never matches any task or schedule.
+const NO_MATCH: (Seq, u32) = (Seq(u64::MAX), u32::MAX);
 
-/// The tags that are given. None: any version will do.
-fn tags(headers: &HeaderMap) -> Result<Option<Vec<&str>>, Problem> {
+/// Returns the entity tags of all `If-Match` headers, or `None` if any version is acceptable.
+fn entity_tags(headers: &HeaderMap) -> Result<Option<Vec<&str>>, Problem> {
     let mut tags = Vec::new();
     for value in headers.get_all(header::IF_MATCH) {
         let text = value.to_str().unwrap_or_default();
@@ -21,62 +22,67 @@ fn tags(headers: &HeaderMap) -> Result<Option<Vec<&str>>, Problem> {
     match tags[..] {
         _ if !headers.contains_key(header::IF_MATCH) => Ok(None),
         ["*"] => Ok(None),
-        [] => Err(Problem::malformed("If-Match: give an entity tag, or *")),
-        _ if tags.contains(&"*") => {
-            Err(Problem::malformed("If-Match: give entity tags, or * alone"))
-        }
+        [] => Err(Problem::malformed("If-Match: expected an entity tag or *")),
+        _ if tags.contains(&"*") => Err(Problem::malformed(
+            "If-Match: * cannot be combined with entity tags",
+        )),
         _ => Ok(Some(tags)),
     }
 }
 
-/// The versions that a schedule or a calendar may have: numbers, quoted or not.
-pub fn versions(headers: &HeaderMap) -> Result<Option<Vec<u32>>, Problem> {
+/// Parses `If-Match` as schedule or calendar version numbers, with or without quotes.
+pub fn expected_versions(headers: &HeaderMap) -> Result<Option<Vec<u32>>, Problem> {
     let number = |tag: &str| match tag.starts_with("W/") {
-        true => Ok(NONE.1),
+        true => Ok(NO_MATCH.1),
         false => tag.trim_matches('"').parse(),
     };
     let read = |tags: Vec<&str>| tags.into_iter().map(number).collect::<Result<_, _>>();
-    let wrong = |_| Problem::malformed("If-Match: give the version, as in the ETag, or *");
-    tags(headers)?.map(read).transpose().map_err(wrong)
+    let to_problem = |_| Problem::malformed("If-Match: expected a version from an ETag, or *");
+    entity_tags(headers)?
+        .map(read)
+        .transpose()
+        .map_err(to_problem)
 }
 
 impl Api {
-    /// The version that a task must have. A tag that was never given out, or a weak one, matches none.
-    pub(crate) async fn if_match(
+    /// Returns the version that the task must have. An invalid or weak tag never matches.
+    pub(crate) async fn expected_task_version(
         &self,
         headers: &HeaderMap,
         key: &Key,
     ) -> Result<IfMatch, Problem> {
-        let Some(tags) = tags(headers)? else {
+        let Some(tags) = entity_tags(headers)? else {
             return Ok(None);
         };
         let mut versions = tags
             .into_iter()
-            .map(|tag| Task::parse_etag(tag).unwrap_or(NONE));
+            .map(|tag| Task::parse_etag(tag).unwrap_or(NO_MATCH));
         if versions.len() == 1 {
             return Ok(versions.next());
         }
         let task = self.task(key, false).await?;
         Ok(versions
             .find(|version| *version == (task.seq, task.version))
-            .or(Some(NONE)))
+            .or(Some(NO_MATCH)))
     }
 
-    /// The version that a schedule must have.
-    pub(crate) async fn if_version(
+    /// Returns the version that the schedule must have.
+    pub(crate) async fn expected_schedule_version(
         &self,
         headers: &HeaderMap,
         id: &str,
     ) -> Result<Option<u32>, Problem> {
-        let Some(versions) = versions(headers)? else {
+        let Some(versions) = expected_versions(headers)? else {
             return Ok(None);
         };
         if let [version] = versions[..] {
             return Ok(Some(version));
         }
         let schedule = self.schedule(id, false).await?;
-        let now = schedule.version().map(|version| version.number);
-        Ok(now.filter(|now| versions.contains(now)).or(Some(NONE.1)))
+        let current = schedule.version().map(|version| version.number);
+        Ok(current
+            .filter(|current| versions.contains(current))
+            .or(Some(NO_MATCH.1)))
     }
 }
 
@@ -85,13 +91,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_read_in_one_header_or_several() {
+    fn parses_lists_and_repeated_headers() {
         let read = |values: &[&str]| {
             let mut headers = HeaderMap::new();
             for value in values {
                 headers.append(header::IF_MATCH, value.parse().unwrap());
             }
-            tags(&headers).map(|tags| tags.map(|tags| tags.join(" ")))
+            entity_tags(&headers).map(|tags| tags.map(|tags| tags.join(" ")))
         };
         assert_eq!(read(&[]).unwrap(), None);
         assert_eq!(read(&[" * "]).unwrap(), None);

@@ -1,26 +1,26 @@
-//! What every request meets: who asks and whether it may, the access log, and the way of an event into
-//! the log and back.
+//! Request handling shared by all routes: authentication, authorisation, the access log, reading
+//! state and proposing events.
 
-pub(crate) mod access;
+pub(crate) mod access_log;
 pub(crate) mod auth;
-pub(crate) mod compat;
 pub(crate) mod credential;
-pub(crate) mod grant;
+pub(crate) mod cross_site;
 pub(crate) mod if_match;
-pub(crate) mod query;
-pub(crate) mod read;
-pub(crate) mod rights;
-pub(crate) mod sender;
-pub(crate) mod session;
+pub(crate) mod legacy_settings;
+pub(crate) mod permissions;
+pub(crate) mod propose;
+pub(crate) mod query_validation;
+pub(crate) mod read_state;
+pub(crate) mod revocation;
+pub(crate) mod session_crypto;
 pub(crate) mod settings;
-pub(crate) mod site;
-pub(crate) mod write;
+pub(crate) mod submitter;
 
 use prometheus_client::registry::Registry;
 use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
-use self::access::AccessLog;
+use self::access_log::AccessLog;
 use self::settings::ApiSettings;
 use crate::api::base::problem::{Kind, Problem};
 use crate::executor::TargetView;
@@ -28,34 +28,34 @@ use crate::executor::signing::Keyring;
 use crate::model::{Clock, Http};
 use crate::raft::Cluster;
 
-/// Says whether a target may be called, or names the setting that forbids it.
+/// Checks whether an HTTP target is allowed. The error names the setting that forbids it.
 pub type CheckTarget = Arc<dyn Fn(&Http) -> Result<(), String> + Send + Sync>;
-/// Makes a fresh task id.
+/// Generates a new task ID.
 pub type NewId = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// The targets as the executor sees them.
-pub type SeeTargets = Arc<dyn Fn() -> Vec<TargetView> + Send + Sync>;
+/// Returns the executor's current view of its targets.
+pub type ListTargets = Arc<dyn Fn() -> Vec<TargetView> + Send + Sync>;
 
-/// What the handlers share.
+/// State shared by all route handlers.
 pub struct Api {
-    /// Empty until this node is part of a cluster: the process answers `/livez` before that.
+    /// Empty until this node has joined a cluster. `/livez` is served before that.
     pub cluster: Arc<OnceLock<Cluster>>,
     pub clock: Arc<dyn Clock>,
     pub settings: ApiSettings,
     pub metrics: Arc<Registry>,
     pub check_target: CheckTarget,
     pub new_id: NewId,
-    pub targets: SeeTargets,
-    /// Encrypts the keys that calls are signed with.
+    pub targets: ListTargets,
+    /// Encrypts the keys that sign deliveries.
     pub keyring: Arc<Keyring>,
-    /// Answers without an end come to one when the server stops.
-    pub leaving: CancellationToken,
-    /// None: no access log is kept.
-    pub access: Option<AccessLog>,
+    /// Cancelled at shutdown, to end long polls and streaming responses.
+    pub shutdown: CancellationToken,
+    /// `None` if the access log is disabled.
+    pub access_log: Option<AccessLog>,
 }
 
 impl Api {
-    /// The cluster, or 503 while there is none.
+    /// Returns the cluster, or a 503 if this node has not joined one yet.
     pub(crate) fn cluster(&self) -> Result<&Cluster, Problem> {
         self.cluster.get().ok_or_else(|| Problem {
             retry_after: Some(1),

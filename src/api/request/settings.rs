@@ -1,25 +1,25 @@
-//! What the API is told at the start.
+//! The API's startup configuration.
 
-use super::compat::Compat;
 use super::credential::Credential;
+use super::legacy_settings::Compat;
 use crate::model::Span;
 
-/// See the settings page for their keys and defaults.
+/// API settings. `docs/settings.md` lists their keys and defaults.
 #[derive(Clone)]
 pub struct ApiSettings {
-    /// Demanded of clients when set.
+    /// If set, clients must present this token.
     pub token: Option<Credential>,
-    /// The cluster secret, demanded on the internal paths when `internal_token` is not set.
+    /// The cluster secret. Required on internal routes if `internal_token` is not set.
     pub secret: Option<Credential>,
-    /// Demanded on the internal paths when set.
+    /// If set, required on internal routes.
     pub internal_token: Option<Credential>,
-    /// Reads the metrics, and nothing else.
+    /// A token that only grants access to `/metrics`.
     pub metrics_token: Option<Credential>,
-    /// Names that this node is called by, for requests without a credential.
+    /// Host names that are accepted on requests without a credential.
     pub hosts: Vec<String>,
-    /// Longest `?wait=` and longest synchronous execution.
+    /// Upper limit for `?wait=` and for synchronous execution.
     pub wait_max: Span,
-    /// The old paths.
+    /// Settings for the legacy routes.
     pub compat: Compat,
 }
 

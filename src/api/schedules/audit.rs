@@ -1,61 +1,64 @@
-//! The proof of the ledger: what every version should have fired, worked out anew from the
-//! definitions, held against what is recorded.
+//! Audits a schedule's run history by recomputing the occurrences of every version and comparing
+//! them with what was recorded.
 //!
-//! Twice: by count and a sum of hashes over the whole span of each version, which also covers
-//! lines that have given way; and line by line for those that are still there.
+//! There are two checks. The count and hash sum cover the whole lifetime of each version, including
+//! evicted history entries. The entries that remain are also compared one by one.
 
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::plan::plan_of;
+use super::stored_plan::parse_plan;
 use crate::calendar::Plan;
 use crate::model::limits::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 use crate::model::{Cause, Fate, Fire, Schedule, Span, Time, Version, proof_with};
 
-/// What was planned less than this ago may not have been taken up yet: a change of leader takes
-/// its time.
+/// Occurrences more recent than this may not have been processed yet, for example during a leader
+/// change.
 pub const GRACE: Span = Span::seconds(5);
 
-/// Where ledger and definitions differ.
+/// A discrepancy between a schedule's run history and its definitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[schema(as = AuditFinding)]
-pub struct Finding {
+pub struct AuditFinding {
     #[schema(value_type = String)]
     schedule: Arc<str>,
     version: u32,
-    /// The occurrence, if it is about one.
+    /// The affected occurrence, if any.
     planned: Option<Time>,
-    /// `missing`, `double`, `unexpected`, `count`; `unreadable`: its plan, so that nothing fires;
-    /// `behind`: the planner has not come to them yet
+    /// The kind of discrepancy: `missing`, `double` (duplicate), `unexpected`, `count` (count or
+    /// hash mismatch), `unreadable` (the plan cannot be parsed, so nothing runs), or `behind` (the
+    /// planner has not reached these occurrences yet).
     what: &'static str,
     detail: Option<String>,
 }
 
-/// What was compared, over all schedules.
+/// The audit totals across all schedules.
 #[derive(Debug, Default, Serialize, ToSchema)]
 #[schema(as = Compared)]
-pub struct Audit {
+pub struct AuditReport {
     pub schedules: u64,
-    /// Occurrences that should have an outcome.
+    /// The number of occurrences that should have an outcome.
     pub expected: u64,
     pub outcomes: BTreeMap<&'static str, u64>,
-    /// Of those expected, how many are proven by count and sum only: their lines have given way.
+    /// The number of occurrences verified only by count and hash sum, because their history entries
+    /// were evicted.
     pub by_count_only: u64,
-    /// Versions with more occurrences than one question works out: only their lines were compared.
+    /// Unverified versions: they have too many occurrences to enumerate in one request, so only
+    /// their remaining history entries were compared.
     pub unproven: Vec<String>,
-    /// How many differences there are; 0 is proof.
+    /// The number of discrepancies; 0 means that the run history is verified.
     #[serde(rename = "differences")]
     pub count: u64,
-    /// The first of them.
-    pub found: Vec<Finding>,
+    /// The first discrepancies found.
+    pub found: Vec<AuditFinding>,
 }
 
-impl Audit {
-    fn find(
+impl AuditReport {
+    fn record(
         &mut self,
-        s: &Schedule,
+        schedule: &Schedule,
         version: u32,
         planned: Option<Time>,
         what: &'static str,
@@ -63,8 +66,8 @@ impl Audit {
     ) {
         self.count += 1;
         if self.found.len() < OCCURRENCES_LISTED_MAX {
-            self.found.push(Finding {
-                schedule: s.id.clone(),
+            self.found.push(AuditFinding {
+                schedule: schedule.id.clone(),
                 version,
                 planned,
                 what,
@@ -74,24 +77,37 @@ impl Audit {
     }
 }
 
-/// Holds the ledger of one schedule against its definitions, for what was planned within a range.
-pub fn audit(s: &Schedule, from: Time, to: Time, whole: &mut Audit) {
-    whole.schedules += 1;
-    // Lines of what was planned before this have given way, or may have.
-    let kept_from = Time(s.lost.0 + 1);
-    for version in &s.versions {
-        let plan = match plan_of(&s.id, &version.definition) {
+/// Audits one schedule's run history for occurrences from `from` to `to`, and adds the results to
+/// `report`.
+pub fn audit(schedule: &Schedule, from: Time, to: Time, report: &mut AuditReport) {
+    report.schedules += 1;
+    // History entries for earlier occurrences may have been evicted.
+    let retained_from = Time(schedule.lost.0 + 1);
+    for version in &schedule.versions {
+        let plan = match parse_plan(&schedule.id, &version.definition) {
             Ok(plan) => plan,
             Err(problem) => {
-                whole.find(s, version.number, None, "unreadable", Some(problem.detail));
+                report.record(
+                    schedule,
+                    version.number,
+                    None,
+                    "unreadable",
+                    Some(problem.detail),
+                );
                 continue;
             }
         };
-        by_count(s, version, &plan, whole);
-        by_line(s, version, &plan, (from.max(kept_from), to), whole);
-        if from < kept_from {
-            let until = version.until.unwrap_or(to).min(to).min(kept_from);
-            let (first, n) = (from.max(version.from), &mut whole.by_count_only);
+        check_totals(schedule, version, &plan, report);
+        check_entries(
+            schedule,
+            version,
+            &plan,
+            (from.max(retained_from), to),
+            report,
+        );
+        if from < retained_from {
+            let until = version.until.unwrap_or(to).min(to).min(retained_from);
+            let (first, n) = (from.max(version.from), &mut report.by_count_only);
             if first < until {
                 *n += plan.count_between(Time(first.0 + 1), until).n;
             }
@@ -99,94 +115,97 @@ pub fn audit(s: &Schedule, from: Time, to: Time, whole: &mut Audit) {
     }
 }
 
-/// Count and sum over the whole span of a version, as far as it was planned.
-fn by_count(s: &Schedule, version: &Version, plan: &Plan, whole: &mut Audit) {
+/// Compares the occurrence count and hash sum over the version's whole lifetime, up to the
+/// watermark.
+fn check_totals(schedule: &Schedule, version: &Version, plan: &Plan, report: &mut AuditReport) {
     let end = version
         .until
-        .map_or(s.watermark, |until| until.min(s.watermark));
+        .map_or(schedule.watermark, |until| until.min(schedule.watermark));
     let (mut count, mut proof) = (0u64, 0u64);
     let all = plan.after(version.from).without_limit();
     for planned in all.take_while(|planned| *planned <= end) {
         count += 1;
         proof = proof_with(proof, planned);
         if count > OCCURRENCES_ENUMERATED_MAX {
-            whole
+            report
                 .unproven
-                .push(format!("{} version {}", s.id, version.number));
+                .push(format!("{} version {}", schedule.id, version.number));
             return;
         }
     }
     if (count, proof) != (version.taken, version.proof) {
         let detail = format!(
-            "{count} occurrences up to {end}, {} taken up, or others",
+            "expected {count} occurrences up to {end}, recorded {}; the count or the times differ",
             version.taken
         );
-        whole.find(s, version.number, None, "count", Some(detail));
+        report.record(schedule, version.number, None, "count", Some(detail));
     }
 }
 
-/// Every occurrence in a range has one line; every line is an occurrence.
-fn by_line(
-    s: &Schedule,
+/// Checks that occurrences and history entries in the range match one to one.
+fn check_entries(
+    schedule: &Schedule,
     version: &Version,
     plan: &Plan,
     (from, to): (Time, Time),
-    whole: &mut Audit,
+    report: &mut AuditReport,
 ) {
     let begin = from.max(Time(version.from.0 + 1));
     let end = version.until.map_or(to, |until| until.min(to));
-    let mut lines: BTreeMap<Time, u32> = BTreeMap::new();
-    let own = s
+    let mut entries: BTreeMap<Time, u32> = BTreeMap::new();
+    let version_entries = schedule
         .fires
         .iter()
         .filter(|f| f.cause == Cause::Planned && f.version == version.number);
-    // Beyond its end a version has lines only of what ran while a clock was ahead.
+    // After its end, a version only has entries for runs that started while a clock was ahead.
     let last = version.until.unwrap_or(to).min(to);
-    let own = own.filter(|f| f.planned >= from && f.planned <= last);
-    let (withdrawn, decided): (Vec<&Fire>, _) = own.partition(|f| f.fate == Fate::Cancelled);
+    let version_entries = version_entries.filter(|f| f.planned >= from && f.planned <= last);
+    let (withdrawn, decided): (Vec<&Fire>, _) =
+        version_entries.partition(|f| f.fate == Fate::Cancelled);
     for fire in decided.into_iter().chain(withdrawn) {
-        // What was withdrawn when the clock was right again was decided anew, in a line of its own.
-        if fire.fate == Fate::Cancelled && lines.contains_key(&fire.planned) {
+        // An occurrence withdrawn after a clock correction was planned again and has a second
+        // entry.
+        if fire.fate == Fate::Cancelled && entries.contains_key(&fire.planned) {
             continue;
         }
-        *lines.entry(fire.planned).or_default() += 1;
-        *whole.outcomes.entry(fire.fate.names().0).or_default() += 1;
+        *entries.entry(fire.planned).or_default() += 1;
+        *report.outcomes.entry(fire.fate.names().0).or_default() += 1;
     }
-    let held = s
+    let held = schedule
         .held
         .iter()
         .filter(|(number, _)| *number == version.number);
     for (_, planned) in held.filter(|(_, planned)| *planned >= from && *planned <= to) {
-        *lines.entry(*planned).or_default() += 1;
-        *whole.outcomes.entry("pending").or_default() += 1;
+        *entries.entry(*planned).or_default() += 1;
+        *report.outcomes.entry("pending").or_default() += 1;
     }
     let all = plan.since(begin).without_limit();
     let all = all.take_while(|planned| *planned <= end);
     let (mut behind, mut first) = (0u64, None);
     for planned in all.take(OCCURRENCES_ENUMERATED_MAX as usize) {
-        whole.expected += 1;
-        match lines.remove(&planned) {
+        report.expected += 1;
+        match entries.remove(&planned) {
             Some(1) => {}
-            Some(n) => whole.find(
-                s,
+            Some(n) => report.record(
+                schedule,
                 version.number,
                 Some(planned),
                 "double",
-                Some(format!("{n} lines")),
+                Some(format!("{n} history entries")),
             ),
-            None if planned > s.watermark => {
+            None if planned > schedule.watermark => {
                 behind += 1;
                 first = first.or(Some(planned));
             }
-            None => whole.find(s, version.number, Some(planned), "missing", None),
+            None => report.record(schedule, version.number, Some(planned), "missing", None),
         }
     }
     if behind > 0 {
-        let detail = format!("{behind} from here on are not taken up yet");
-        whole.find(s, version.number, first, "behind", Some(detail));
+        let detail = format!("{behind} occurrences from this one on have not been processed yet");
+        report.record(schedule, version.number, first, "behind", Some(detail));
     }
-    for planned in lines.into_keys() {
-        whole.find(s, version.number, Some(planned), "unexpected", None);
+    for planned in entries.into_keys() {
+        report.record(schedule, version.number, Some(planned), "unexpected", None);
     }
 }
 
@@ -196,8 +215,9 @@ mod tests {
     use crate::calendar::PlanSpec;
     use crate::model::{CatchUp, Definition, OverlapPolicy};
 
-    /// A schedule that fires every second, planned up to 100 s, with a ledger as it should be.
-    fn sound() -> Schedule {
+    /// Returns a schedule that runs every second, planned up to 100 s, with a consistent run
+    /// history.
+    fn consistent_schedule() -> Schedule {
         let every = PlanSpec {
             every: Some("1s".to_owned()),
             ..PlanSpec::default()
@@ -262,65 +282,72 @@ mod tests {
         }
     }
 
-    fn found(s: &Schedule, to: u64) -> Vec<(&'static str, Option<Time>)> {
-        let mut whole = Audit::default();
-        audit(s, Time(0), Time(to), &mut whole);
-        assert_eq!(whole.count as usize, whole.found.len());
-        whole.found.iter().map(|f| (f.what, f.planned)).collect()
+    fn findings(schedule: &Schedule, to: u64) -> Vec<(&'static str, Option<Time>)> {
+        let mut report = AuditReport::default();
+        audit(schedule, Time(0), Time(to), &mut report);
+        assert_eq!(report.count as usize, report.found.len());
+        report.found.iter().map(|f| (f.what, f.planned)).collect()
     }
 
     #[test]
-    fn every_kind_of_difference_is_found() {
-        assert_eq!(found(&sound(), 100_000), []);
-        let mut s = sound();
-        s.fires.remove(9);
-        assert_eq!(found(&s, 100_000), [("missing", Some(Time(10_000)))]);
-        let mut s = sound();
-        let twice = s.fires[9].clone();
-        s.fires.push_back(twice);
-        assert_eq!(found(&s, 100_000), [("double", Some(Time(10_000)))]);
-        let mut s = sound();
-        s.fires[9].planned = Time(10_500);
+    fn detects_every_kind_of_discrepancy() {
+        assert_eq!(findings(&consistent_schedule(), 100_000), []);
+        let mut schedule = consistent_schedule();
+        schedule.fires.remove(9);
+        assert_eq!(
+            findings(&schedule, 100_000),
+            [("missing", Some(Time(10_000)))]
+        );
+        let mut schedule = consistent_schedule();
+        let duplicate = schedule.fires[9].clone();
+        schedule.fires.push_back(duplicate);
+        assert_eq!(
+            findings(&schedule, 100_000),
+            [("double", Some(Time(10_000)))]
+        );
+        let mut schedule = consistent_schedule();
+        schedule.fires[9].planned = Time(10_500);
         let moved = [
             ("missing", Some(Time(10_000))),
             ("unexpected", Some(Time(10_500))),
         ];
-        assert_eq!(found(&s, 100_000), moved);
-        let mut s = sound();
-        s.versions[0].proof ^= 1;
-        assert_eq!(found(&s, 100_000), [("count", None)]);
-        // After weeks without any node it is one finding, and not thousands.
+        assert_eq!(findings(&schedule, 100_000), moved);
+        let mut schedule = consistent_schedule();
+        schedule.versions[0].proof ^= 1;
+        assert_eq!(findings(&schedule, 100_000), [("count", None)]);
+        // A long outage produces one finding, not thousands.
         assert_eq!(
-            found(&sound(), 900_000),
+            findings(&consistent_schedule(), 900_000),
             [("behind", Some(Time(101_000)))],
-            "nobody planned it yet"
+            "not planned yet"
         );
     }
 
     #[test]
-    fn a_plan_that_cannot_be_read_is_told_and_hides_no_other() {
-        let mut s = sound();
-        s.versions[0].definition.plan = r#"{"every":"1s","zone":"Europe/Atlantis"}"#.into();
-        assert_eq!(found(&s, 100_000), [("unreadable", None)]);
-        let standing = crate::api::schedules::view::standing(&s, Time(100_000));
-        assert_eq!((standing.state, standing.next), ("active", None));
-        assert!(standing.problem.unwrap().contains("Europe/Atlantis"));
+    fn reports_unparsable_plan() {
+        let mut schedule = consistent_schedule();
+        schedule.versions[0].definition.plan = r#"{"every":"1s","zone":"Europe/Atlantis"}"#.into();
+        assert_eq!(findings(&schedule, 100_000), [("unreadable", None)]);
+        let status =
+            crate::api::schedules::schedule_response::schedule_status(&schedule, Time(100_000));
+        assert_eq!((status.state, status.next), ("active", None));
+        assert!(status.problem.unwrap().contains("Europe/Atlantis"));
     }
 
     #[test]
-    fn lines_that_gave_way_are_proven_by_count() {
-        let mut s = sound();
-        let cut: Vec<Fire> = s.fires.drain(..40).collect();
-        (s.first, s.lost) = (40, cut[39].planned);
-        assert_eq!(found(&s, 100_000), []);
-        let mut whole = Audit::default();
-        audit(&s, Time(0), Time(100_000), &mut whole);
-        assert_eq!((whole.expected, whole.by_count_only), (60, 40));
-        s.versions[0].taken -= 1;
+    fn verifies_evicted_entries_by_count() {
+        let mut schedule = consistent_schedule();
+        let evicted: Vec<Fire> = schedule.fires.drain(..40).collect();
+        (schedule.first, schedule.lost) = (40, evicted[39].planned);
+        assert_eq!(findings(&schedule, 100_000), []);
+        let mut report = AuditReport::default();
+        audit(&schedule, Time(0), Time(100_000), &mut report);
+        assert_eq!((report.expected, report.by_count_only), (60, 40));
+        schedule.versions[0].taken -= 1;
         assert_eq!(
-            found(&s, 100_000),
+            findings(&schedule, 100_000),
             [("count", None)],
-            "one of them was lost before"
+            "an evicted occurrence was never recorded"
         );
     }
 }

@@ -1,7 +1,7 @@
-//! `POST /v1/schedules/bulk`: one action for every schedule that a filter names.
+//! `POST /v1/schedules/bulk`: applies one action to every schedule that matches a filter.
 //!
-//! As with tasks, a request does a bounded part and answers how far it came; the same body with the
-//! answer's `next` as `cursor` goes on from there. Each schedule is its own event.
+//! Each request does a bounded amount of work. To continue, resend the body with the response's
+//! `next` as `cursor`. Each schedule gets its own event, so the operation is not atomic.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -10,60 +10,62 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::view::{labels, standing};
-use crate::api::base::body::Json;
-use crate::api::base::dto::PauseRequest;
-use crate::api::base::problem::{Answer, Kind, Problem};
+use super::schedule_response::{labels, schedule_status};
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::Json;
+use crate::api::base::task_request::PauseRequest;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::write::{at_index, json};
+use crate::api::request::propose::{json, with_index_header};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{By, DeleteSchedule, Event, Outcome, PauseSchedule, Refusal, Schedule};
 use crate::model::{Span, Time, split_schedule_id};
-use crate::raft::{Busy, Class, Decided};
+use crate::raft::{Busy, CommittedEvent, ProposalClass};
 
-/// Schedules whose events go to the log together.
-const PIECE: usize = 100;
-/// Refusals that an answer spells out.
-const REFUSED_TOLD: usize = 10;
+/// Number of schedules whose events are proposed together.
+const BATCH_SIZE: usize = 100;
+/// Maximum number of rejection reasons in a response.
+const MAX_REPORTED_REJECTIONS: usize = 10;
 
-/// What to do with which schedules.
+/// An action and the schedules to apply it to.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ScheduleBulk {
-    /// `{}` means every schedule.
+#[schema(as = ScheduleBulk)]
+pub struct ScheduleBulkRequest {
+    /// `{}` matches every schedule.
     filter: ScheduleFilter,
-    action: Action,
-    /// For `pause`.
+    action: ScheduleAction,
+    /// The reason to record for `pause`.
     #[serde(default)]
     reason: Option<String>,
-    /// For `change`: merged into each definition, as by `PATCH`.
+    /// For `change`: a merge patch applied to each definition, as with `PATCH`.
     #[serde(default)]
     #[schema(value_type = Option<Object>)]
     change: Option<Box<RawValue>>,
-    /// Says what would happen, and does nothing.
+    /// Report what would happen without changing anything.
     #[serde(default)]
     dry_run: bool,
-    /// `next` of the answer before.
+    /// The `next` value of the previous response.
     #[serde(default)]
     cursor: Option<String>,
 }
 
-/// Which schedules; all that is said must hold.
+/// A schedule filter. All given criteria must match.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ScheduleFilter {
     pub group: Option<String>,
-    /// `active`, `paused`, `finished` or `deleted`; all but the deleted ones by default.
+    /// `active`, `paused`, `finished` or `deleted`. By default, all but deleted schedules match.
     pub state: Option<String>,
     pub labels: BTreeMap<String, String>,
-    /// Part of the id.
+    /// A substring of the schedule ID.
     pub id: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-enum Action {
+#[schema(as = Action)]
+enum ScheduleAction {
     Pause,
     Resume,
     Run,
@@ -71,40 +73,42 @@ enum Action {
     Delete,
 }
 
-/// How far one request came.
+/// The progress made by one bulk request.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct ScheduleProgress {
-    /// Those that the filter names.
+    /// The number of schedules that matched the filter.
     matched: usize,
-    /// Those that the action took effect on, or would.
+    /// The number of schedules changed, or that a dry run would change.
     changed: usize,
-    /// The others by reason: `same`, `running`, `changed` meanwhile, `deleted`, `refused`.
+    /// The remaining schedules, counted by reason: `same` (no change needed), `running`, `changed`
+    /// (concurrently), `deleted` or `refused`.
     skipped: BTreeMap<&'static str, usize>,
-    /// Why the first of those were refused, by id.
+    /// The reasons for the first few rejections, by schedule ID.
     refused: BTreeMap<String, String>,
-    /// Send the same with this as `cursor`; null: that was all.
+    /// Resend the request with this as `cursor` to continue; null when finished.
     next: Option<String>,
     dry_run: bool,
 }
 
 impl ScheduleFilter {
-    /// The schedules that are meant, of those behind a cursor; or that one of them cannot be read.
-    pub fn among<'a>(
+    /// Iterates over the matching schedules after `cursor`. Yields an error for a schedule that
+    /// cannot be decoded.
+    pub fn select<'a>(
         &'a self,
         all: &'a [Arc<Schedule>],
         cursor: Option<&'a str>,
         now: Time,
     ) -> impl Iterator<Item = Result<&'a Arc<Schedule>, Problem>> {
-        let behind = all
+        let after_cursor = all
             .iter()
             .filter(move |s| &*s.id > cursor.unwrap_or_default());
-        behind.filter_map(move |s| {
-            let takes = self.takes(s, now);
-            takes.map(|takes| takes.then_some(s)).transpose()
+        after_cursor.filter_map(move |s| {
+            let is_match = self.matches(s, now);
+            is_match.map(|is_match| is_match.then_some(s)).transpose()
         })
     }
 
-    fn takes(&self, s: &Schedule, now: Time) -> Result<bool, Problem> {
+    fn matches(&self, s: &Schedule, now: Time) -> Result<bool, Problem> {
         let (group, _) = split_schedule_id(&s.id);
         if self.group.as_deref().is_some_and(|wanted| wanted != group) {
             return Ok(false);
@@ -113,70 +117,71 @@ impl ScheduleFilter {
             return Ok(false);
         }
         if !self.labels.is_empty() {
-            let has = labels(s)?;
+            let actual = labels(s)?;
             if !self
                 .labels
                 .iter()
-                .all(|(key, value)| has.get(key) == Some(value))
+                .all(|(key, value)| actual.get(key) == Some(value))
             {
                 return Ok(false);
             }
         }
         Ok(match &self.state {
-            Some(state) => standing(s, now).state == state,
+            Some(state) => schedule_status(s, now).state == state,
             None => s.deleted.is_none(),
         })
     }
 }
 
-/// Does one thing to every schedule that a filter names.
+/// Applies one action to every schedule that matches a filter.
 #[utoipa::path(post, path = "/v1/schedules/bulk", operation_id = "bulk_schedules", tag = "schedules", responses(
-    (status = 200, description = "How far it came", body = ScheduleProgress),
-    (status = 504, description = "The outcome is unknown; send the same again"),
+    (status = 200, description = "The progress made by this request", body = ScheduleProgress),
+    (status = 504, description = "The outcome is unknown; resend the same request"),
 ))]
 pub async fn bulk(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
-    Json(request): Json<ScheduleBulk>,
-) -> Answer {
+    Json(request): Json<ScheduleBulkRequest>,
+) -> ApiResult {
     let reason = request.reason.clone();
-    PauseRequest { reason }.checked()?;
-    if request.change.is_some() != (request.action == Action::Change) {
-        let reason = "`change` belongs to the action \"change\", which needs it";
+    PauseRequest { reason }.into_reason()?;
+    if request.change.is_some() != (request.action == ScheduleAction::Change) {
+        let reason =
+            "`change` is required for the action \"change\" and not allowed for other actions";
         return Err(Problem::invalid(reason));
     }
-    let (progress, index) = walk(&api, &request, &by).await?;
-    Ok(at_index(index, json(&progress)))
+    let (progress, index) = run_bulk(&api, &request, &by).await?;
+    Ok(with_index_header(index, json(&progress)))
 }
 
-/// Goes through the schedules, a piece at a time. What was done before an error is told; the next
-/// request begins behind it.
-async fn walk(
+/// Processes the matching schedules in batches. If a later batch fails, returns the progress so far
+/// with a cursor to resume from.
+async fn run_bulk(
     api: &Api,
-    request: &ScheduleBulk,
+    request: &ScheduleBulkRequest,
     by: &By,
 ) -> Result<(ScheduleProgress, u64), Problem> {
     let now = api.clock.wall();
     let all: Vec<Arc<Schedule>> = api
-        .reading(false)
+        .read_barrier(false)
         .await?
         .state()
         .read(|state| state.schedules().cloned().collect());
-    let meant = request.filter.among(&all, request.cursor.as_deref(), now);
-    // One more than a request does tells that there are more.
-    let meant: Vec<_> = meant.take(PAGE_MAX + 1).collect::<Result<_, _>>()?;
+    let matching = request.filter.select(&all, request.cursor.as_deref(), now);
+    // Take one extra to detect whether there are more.
+    let matching: Vec<_> = matching.take(PAGE_MAX + 1).collect::<Result<_, _>>()?;
     let mut progress = ScheduleProgress {
         dry_run: request.dry_run,
         ..ScheduleProgress::default()
     };
     let (mut index, mut last) = (0, request.cursor.clone());
-    for piece in meant.chunks(PIECE) {
+    for batch in matching.chunks(BATCH_SIZE) {
         if progress.matched >= PAGE_MAX {
             progress.next = last;
             break;
         }
         let before = progress.clone();
-        match act(api, request, by, piece, &mut progress).await {
+        match apply_batch(api, request, by, batch, &mut progress).await {
             Ok(at) => index = index.max(at),
             Err(problem) if before.matched == 0 => return Err(problem),
             Err(_) => {
@@ -185,62 +190,62 @@ async fn walk(
                 break;
             }
         }
-        progress.matched += piece.len();
-        last = piece.last().map(|s| s.id.to_string());
+        progress.matched += batch.len();
+        last = batch.last().map(|s| s.id.to_string());
     }
     Ok((progress, index))
 }
 
-/// Acts on some schedules together; the highest log index decided.
-async fn act(
+/// Applies the action to one batch of schedules. Returns the highest log index written.
+async fn apply_batch(
     api: &Api,
-    request: &ScheduleBulk,
+    request: &ScheduleBulkRequest,
     by: &By,
-    piece: &[&Arc<Schedule>],
-    told: &mut ScheduleProgress,
+    batch: &[&Arc<Schedule>],
+    progress: &mut ScheduleProgress,
 ) -> Result<u64, Problem> {
-    let (mut events, mut of) = (Vec::new(), Vec::new());
-    for schedule in piece {
-        let event = event(api, request, by, schedule);
-        let permitted = |event: Option<Event>| match &event {
-            Some(wanted) => api.may(wanted).map(|()| event),
+    let (mut events, mut ids) = (Vec::new(), Vec::new());
+    for schedule in batch {
+        let event = action_event(api, request, by, schedule);
+        let authorize = |event: Option<Event>| match &event {
+            Some(wanted) => api.authorize(wanted).map(|()| event),
             None => Ok(None),
         };
-        match event.and_then(permitted) {
+        match event.and_then(authorize) {
             Ok(Some(event)) => {
                 events.push(event);
-                of.push(&schedule.id);
+                ids.push(&schedule.id);
             }
-            Ok(None) => told.skip("same"),
-            Err(problem) => told.refuse(&schedule.id, problem.detail),
+            Ok(None) => progress.skip("same"),
+            Err(problem) => progress.reject(&schedule.id, problem.detail),
         }
     }
     let mut index = 0;
     if request.dry_run {
-        told.changed += events.len();
+        progress.changed += events.len();
     } else if !events.is_empty() {
-        let answers = api.cluster()?.decide(Class::Cancel, events).await;
-        for (decided, id) in all_decided(answers)?.into_iter().zip(of) {
+        let results = api.cluster()?.decide(ProposalClass::Cancel, events).await;
+        for (decided, id) in all_decided(results)?.into_iter().zip(ids) {
             index = index.max(decided.index);
             match decided.outcome {
-                Outcome::Refused(Refusal::ScheduleChanged { .. }) => told.skip("changed"),
-                Outcome::Refused(Refusal::ScheduleRuns) => told.skip("running"),
-                Outcome::Refused(Refusal::NoSchedule) => told.skip("deleted"),
-                Outcome::Refused(refusal) => told.refuse(id, refusal.to_string()),
-                Outcome::Schedule { new: false, .. } => told.skip("same"),
-                _ => told.changed += 1,
+                Outcome::Refused(Refusal::ScheduleChanged { .. }) => progress.skip("changed"),
+                Outcome::Refused(Refusal::ScheduleRuns) => progress.skip("running"),
+                Outcome::Refused(Refusal::NoSchedule) => progress.skip("deleted"),
+                Outcome::Refused(refusal) => progress.reject(id, refusal.to_string()),
+                Outcome::Schedule { new: false, .. } => progress.skip("same"),
+                _ => progress.changed += 1,
             }
         }
     }
     Ok(index)
 }
 
-/// What was decided, if all of it was. A refusal would promise that nothing happened, so it is only
-/// handed on when that is so.
-fn all_decided(answers: Vec<Result<Decided, Busy>>) -> Result<Vec<Decided>, Problem> {
+/// Returns the outcomes if every proposal was committed. A 429 or 503 promises that nothing
+/// happened, so a partial failure is reported as an unknown outcome.
+fn all_decided(results: Vec<Result<CommittedEvent, Busy>>) -> Result<Vec<CommittedEvent>, Problem> {
     let (mut decided, mut failed) = (Vec::new(), None);
-    for answer in answers {
-        match answer.map_err(Problem::from) {
+    for result in results {
+        match result.map_err(Problem::from) {
             Ok(one) => decided.push(one),
             Err(problem) if failed.is_none() || problem.kind == Kind::Outcome => {
                 failed = Some(problem);
@@ -255,18 +260,19 @@ fn all_decided(answers: Vec<Result<Decided, Busy>>) -> Result<Vec<Decided>, Prob
     }
 }
 
-/// The event that the action comes to for a schedule as it is; `None`: it is so already.
-fn event(
+/// Builds the event that applies the action to `schedule`, or returns `None` if nothing would
+/// change.
+fn action_event(
     api: &Api,
-    request: &ScheduleBulk,
+    request: &ScheduleBulkRequest,
     by: &By,
     schedule: &Schedule,
 ) -> Result<Option<Event>, Problem> {
     let (id, by) = (schedule.id.clone(), by.clone());
     let if_version = schedule.version().map(|version| version.number);
     Ok(match request.action {
-        Action::Pause | Action::Resume => {
-            let paused = request.action == Action::Pause;
+        ScheduleAction::Pause | ScheduleAction::Resume => {
+            let paused = request.action == ScheduleAction::Pause;
             let event = PauseSchedule {
                 id,
                 paused,
@@ -279,13 +285,12 @@ fn event(
             };
             changes.then(|| event.into())
         }
-        Action::Run => Some(api.run_event(id, Vec::new(), Span::ZERO, by).into()),
-        Action::Delete => Some(DeleteSchedule { id, if_version, by }.into()),
-        Action::Change => {
+        ScheduleAction::Run => Some(api.run_event(id, Vec::new(), Span::ZERO, by).into()),
+        ScheduleAction::Delete => Some(DeleteSchedule { id, if_version, by }.into()),
+        ScheduleAction::Change => {
             let change = request.change.as_ref();
-            let change =
-                change.ok_or_else(|| Problem::invalid("`change` is missing; say what changes"))?;
-            let event = api.patched_schedule(schedule, change, by)?;
+            let change = change.ok_or_else(|| Problem::invalid("`change` is required"))?;
+            let event = api.patch_event(schedule, change, by)?;
             let same = schedule.version().map(|v| v.digest) == Some(event.definition.digest());
             (!same).then(|| event.into())
         }
@@ -297,10 +302,10 @@ impl ScheduleProgress {
         *self.skipped.entry(reason).or_default() += 1;
     }
 
-    fn refuse(&mut self, id: &str, why: String) {
+    fn reject(&mut self, id: &str, reason: String) {
         self.skip("refused");
-        if self.refused.len() < REFUSED_TOLD {
-            self.refused.insert(id.to_owned(), why);
+        if self.refused.len() < MAX_REPORTED_REJECTIONS {
+            self.refused.insert(id.to_owned(), reason);
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Schedules: their definitions and versions, their ledger, and the proof that it is whole.
+//! Routes for schedules and calendars: definitions, versions, run history and its audit.
 
 pub(crate) mod audit;
 pub(crate) mod bulk;
+pub(crate) mod calendar_lookup;
 pub(crate) mod calendars;
-pub(crate) mod coming;
-pub(crate) mod define;
-pub(crate) mod dto;
-pub(crate) mod fires;
-mod id;
-pub(crate) mod next;
-pub(crate) mod observed;
+pub(crate) mod definition_request;
+pub(crate) mod forecast;
+pub(crate) mod manual_run;
 pub(crate) mod patch;
-pub(crate) mod plan;
-pub(crate) mod run;
-pub(crate) mod schedule;
-pub(crate) mod target;
-pub(crate) mod view;
+mod resolve_id;
+pub(crate) mod run_history;
+pub(crate) mod schedule_crud;
+pub(crate) mod schedule_response;
+pub(crate) mod schedule_target;
+pub(crate) mod stored_plan;
+pub(crate) mod upcoming;
+pub(crate) mod validate;

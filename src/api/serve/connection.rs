@@ -1,5 +1,5 @@
-//! One connection, from its first byte on: TLS where it is spoken, then HTTP, until the client goes,
-//! asks for nothing any more, or the server stops.
+//! Serves one connection: the optional TLS handshake, then HTTP until the client disconnects, the
+//! connection goes idle, or the server shuts down.
 
 use axum::Router;
 use axum::body::Body;
@@ -21,176 +21,192 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use super::idle::{IdleBody, IdleStream};
-use super::places::{Place, Places};
-use super::tls::{Opened, ServerTls};
+use super::connection_limit::{ConnectionLimiter, ConnectionPermit};
+use super::idle_timeout::{IdleBody, IdleStream};
+use super::tls::{AcceptedStream, ServerTls};
 use crate::api::base::problem::{Kind, Problem};
 use crate::api::serve::Limits;
 use crate::raft::Duplex;
 
-/// How long somebody in a spare place may take, and how long a client may take to hear a goodbye.
-const SHORT: Duration = Duration::from_secs(5);
+/// Time limit for an overflow connection, and for a client to react to a graceful close.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where a connection comes from; the accept loop leaves it with each request.
+/// Request extension with the client's address.
 #[derive(Clone, Copy, Debug)]
-pub struct Remote(pub SocketAddr);
+pub struct RemoteAddr(pub SocketAddr);
 
-/// What every connection of a listener is served with.
-pub struct Door {
+/// State shared by all connections of one listener.
+pub struct ConnectionServer {
     pub router: Router,
     pub limits: Limits,
     pub builder: Builder<TokioExecutor>,
-    pub places: Arc<Places>,
-    /// None: plain HTTP is spoken.
+    pub limiter: Arc<ConnectionLimiter>,
+    /// `None` for plain HTTP.
     pub tls: Option<Arc<ServerTls>>,
 }
 
-/// Who is answered, and how.
+/// Handles the requests of one connection.
 #[derive(Clone)]
-struct Guest {
+struct RequestHandler {
     router: Router,
     remote: SocketAddr,
-    body: Duration,
-    refused: Option<Refused>,
-    seat: Arc<Seat>,
+    body_timeout: Duration,
+    restriction: Option<Restriction>,
+    slot: Arc<ConnectionSlot>,
 }
 
-/// Where a connection sits. Who asks for more than health in a spare place gets a regular one, should
-/// one become free in time.
-struct Seat {
-    places: Arc<Places>,
-    from: IpAddr,
-    place: Mutex<Place>,
+/// A connection's permit. An overflow connection that requests more than a health check is upgraded
+/// to a regular permit if one becomes free in time.
+struct ConnectionSlot {
+    limiter: Arc<ConnectionLimiter>,
+    client_ip: IpAddr,
+    permit: Mutex<ConnectionPermit>,
 }
 
-impl Seat {
-    fn is_spare(&self) -> bool {
-        let place = self.place.lock().unwrap_or_else(PoisonError::into_inner);
-        place.is_spare()
+impl ConnectionSlot {
+    fn is_overflow(&self) -> bool {
+        let permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
+        permit.is_overflow()
     }
 
-    /// Whether it is a regular one, or became so.
-    async fn is_regular_soon(&self) -> bool {
-        if self.is_spare()
-            && let Some(regular) = self.places.wait(self.from).await
+    /// Returns whether the connection has a regular permit, waiting briefly for one if necessary.
+    async fn try_upgrade(&self) -> bool {
+        if self.is_overflow()
+            && let Some(regular) = self.limiter.acquire_regular(self.client_ip).await
         {
-            *self.place.lock().unwrap_or_else(PoisonError::into_inner) = regular;
+            *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = regular;
         }
-        !self.is_spare()
+        !self.is_overflow()
     }
 }
 
-/// Why a connection does not get all that it asks for.
+/// Why a connection's requests are restricted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Refused {
-    /// It may only ask for health.
-    Crowded,
-    /// It does not speak TLS.
-    Plain,
+enum Restriction {
+    /// The connection limit was reached, so only health checks are allowed.
+    OverLimit,
+    /// The client speaks plain HTTP to a TLS port.
+    PlainHttp,
 }
 
-impl Door {
-    /// Serves a connection to its end.
-    pub async fn attend(
+impl ConnectionServer {
+    /// Serves a connection until it closes.
+    pub async fn serve(
         &self,
         stream: TcpStream,
         remote: SocketAddr,
-        place: Place,
+        permit: ConnectionPermit,
         stop: CancellationToken,
     ) {
-        let mut refused = place.is_spare().then_some(Refused::Crowded);
+        let mut restriction = permit.is_overflow().then_some(Restriction::OverLimit);
         let stream: Box<dyn Duplex> = match &self.tls {
             None => Box::new(stream),
-            // A handshake that fails is the client's affair, as is a broken connection.
-            Some(tls) => match self.shake_hands(tls, stream, &place, &stop).await {
-                Some(Opened::Tls(stream)) => stream,
-                Some(Opened::Plain(stream)) => {
-                    refused = Some(Refused::Plain);
+            // Failed handshakes, like broken connections, are not the server's problem and are
+            // ignored.
+            Some(tls) => match self.tls_handshake(tls, stream, &permit, &stop).await {
+                Some(AcceptedStream::Tls(stream)) => stream,
+                Some(AcceptedStream::Plain(stream)) => {
+                    restriction = Some(Restriction::PlainHttp);
                     Box::new(stream)
                 }
                 None => return,
             },
         };
-        let seat = Arc::new(Seat {
-            places: Arc::clone(&self.places),
-            from: remote.ip(),
-            place: Mutex::new(place),
+        let slot = Arc::new(ConnectionSlot {
+            limiter: Arc::clone(&self.limiter),
+            client_ip: remote.ip(),
+            permit: Mutex::new(permit),
         });
-        let guest = Guest {
+        let handler = RequestHandler {
             router: self.router.clone(),
             remote,
-            body: self.limits.body,
-            refused,
-            seat: Arc::clone(&seat),
+            body_timeout: self.limits.body,
+            restriction,
+            slot: Arc::clone(&slot),
         };
-        let mut talk = pin!(self.converse(stream, guest, stop));
-        // Whoever has not asked by then will not.
-        let ended = refused.is_some() && tokio::time::timeout(SHORT, talk.as_mut()).await.is_ok();
-        if !ended && refused != Some(Refused::Plain) && !seat.is_spare() {
-            talk.await;
+        let mut serving = pin!(self.serve_http(stream, handler, stop));
+        // A restricted connection is closed after a short time, unless it has been upgraded.
+        let ended = restriction.is_some()
+            && tokio::time::timeout(SHORT_TIMEOUT, serving.as_mut())
+                .await
+                .is_ok();
+        if !ended && restriction != Some(Restriction::PlainHttp) && !slot.is_overflow() {
+            serving.await;
         }
     }
 
-    async fn shake_hands(
+    async fn tls_handshake(
         &self,
         tls: &ServerTls,
         stream: TcpStream,
-        place: &Place,
+        permit: &ConnectionPermit,
         stop: &CancellationToken,
-    ) -> Option<Opened> {
-        let patience = if place.is_spare() {
-            SHORT
+    ) -> Option<AcceptedStream> {
+        let time_limit = if permit.is_overflow() {
+            SHORT_TIMEOUT
         } else {
             self.limits.head
         };
         tokio::select! {
             () = stop.cancelled() => None,
-            opened = tokio::time::timeout(patience, tls.open(stream)) => opened.ok()?.ok(),
+            opened = tokio::time::timeout(time_limit, tls.accept(stream)) => opened.ok()?.ok(),
         }
     }
 
-    async fn converse(&self, stream: Box<dyn Duplex>, guest: Guest, stop: CancellationToken) {
-        let busy = Arc::new(Busy::default());
+    async fn serve_http(
+        &self,
+        stream: Box<dyn Duplex>,
+        handler: RequestHandler,
+        stop: CancellationToken,
+    ) {
+        let activity = Arc::new(RequestActivity::default());
         let service = service_fn(|request| {
-            let (turn, guest) = (Turn::begin(&busy), guest.clone());
+            let (guard, handler) = (InFlightGuard::begin(&activity), handler.clone());
             async move {
-                let answer = guest.answer(request).await;
-                Ok::<_, Infallible>(answer.map(|body| Counted { body, _turn: turn }))
+                let response = handler.handle(request).await;
+                Ok::<_, Infallible>(response.map(|body| TrackedBody {
+                    body,
+                    _guard: guard,
+                }))
             }
         });
         let io = TokioIo::new(IdleStream::new(stream, self.limits.head, self.limits.idle));
         let mut connection = pin!(self.builder.serve_connection(io, service));
-        let mut leaving = false;
+        let mut closing = false;
         loop {
-            let rest = if leaving { SHORT } else { self.limits.head };
+            let idle_limit = if closing {
+                SHORT_TIMEOUT
+            } else {
+                self.limits.head
+            };
             tokio::select! {
                 biased;
-                // A broken connection is the client's affair.
+                // Connection errors are ignored.
                 _ = connection.as_mut() => return,
-                () = stop.cancelled(), if !leaving => {}
-                () = busy.rests(rest) => if leaving { return },
+                () = stop.cancelled(), if !closing => {}
+                () = activity.wait_until_idle(idle_limit) => if closing { return },
             }
-            leaving = true;
+            closing = true;
             connection.as_mut().graceful_shutdown();
         }
     }
 }
 
-impl Guest {
-    async fn answer(self, request: Request<Incoming>) -> Response {
+impl RequestHandler {
+    async fn handle(self, request: Request<Incoming>) -> Response {
         let version = request.version();
-        let asks_health = matches!(request.uri().path(), "/livez" | "/readyz");
-        let problem = match self.refused {
-            Some(Refused::Plain) => Some(Problem::malformed(
-                "this port speaks HTTPS: write https:// in place of http://",
+        let is_health_check = matches!(request.uri().path(), "/livez" | "/readyz");
+        let problem = match self.restriction {
+            Some(Restriction::PlainHttp) => Some(Problem::malformed(
+                "this port requires HTTPS; use https:// instead of http://",
             )),
-            Some(Refused::Crowded) if !asks_health && !self.seat.is_regular_soon().await => {
+            Some(Restriction::OverLimit) if !is_health_check && !self.slot.try_upgrade().await => {
                 Some(Problem {
                     retry_after: Some(1),
                     ..Problem::new(
                         Kind::Connections,
-                        "until others close theirs, only health checks are answered; limits.connections \
-                         and limits.connections_per_address say how many there may be",
+                        "the connection limit has been reached, so only health checks are \
+                         served; see limits.connections and limits.connections_per_address",
                     )
                 })
             }
@@ -200,8 +216,8 @@ impl Guest {
             Some(problem) => problem.into_response(),
             None => self.route(request).await,
         };
-        // HTTP/2 has no such header, and is sent away after a short while.
-        if self.refused.is_some() && version < Version::HTTP_2 {
+        // HTTP/2 has no `Connection` header; such connections are closed by the short timeout.
+        if self.restriction.is_some() && version < Version::HTTP_2 {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         }
@@ -209,12 +225,12 @@ impl Guest {
     }
 
     async fn route(&self, request: Request<Incoming>) -> Response {
-        let idle = self.body;
+        let idle = self.body_timeout;
         let mut request = request.map(|body| match body.is_end_stream() {
             true => Body::empty(),
             false => Body::new(IdleBody::new(body, idle)),
         });
-        request.extensions_mut().insert(Remote(self.remote));
+        request.extensions_mut().insert(RemoteAddr(self.remote));
         match self.router.clone().oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
@@ -222,52 +238,53 @@ impl Guest {
     }
 }
 
-/// What a connection is doing. Bytes do not tell: a client may answer pings for ever.
+/// Tracks a connection's requests. Traffic alone does not show activity, because a client can
+/// answer pings forever.
 #[derive(Default)]
-struct Busy {
-    begun: AtomicU64,
-    under_way: AtomicU64,
+struct RequestActivity {
+    started: AtomicU64,
+    in_flight: AtomicU64,
 }
 
-impl Busy {
-    /// Waits until there was no request for so long, or up to twice that.
+impl RequestActivity {
+    /// Completes once no request has been active for `limit`. Detection can take up to twice that.
     #[allow(clippy::disallowed_methods)] // reason: that nothing happens wakes nobody
-    async fn rests(&self, limit: Duration) {
+    async fn wait_until_idle(&self, limit: Duration) {
         loop {
-            let begun = self.begun.load(Ordering::Relaxed);
+            let started = self.started.load(Ordering::Relaxed);
             tokio::time::sleep(limit).await;
-            let same = self.begun.load(Ordering::Relaxed) == begun;
-            if same && self.under_way.load(Ordering::Relaxed) == 0 {
+            let no_new_requests = self.started.load(Ordering::Relaxed) == started;
+            if no_new_requests && self.in_flight.load(Ordering::Relaxed) == 0 {
                 return;
             }
         }
     }
 }
 
-/// A request under way, until its answer is sent or nobody wants it any more.
-struct Turn(Arc<Busy>);
+/// Counts a request as in flight until its response is sent or dropped.
+struct InFlightGuard(Arc<RequestActivity>);
 
-impl Turn {
-    fn begin(busy: &Arc<Busy>) -> Turn {
-        busy.begun.fetch_add(1, Ordering::Relaxed);
-        busy.under_way.fetch_add(1, Ordering::Relaxed);
-        Turn(Arc::clone(busy))
+impl InFlightGuard {
+    fn begin(activity: &Arc<RequestActivity>) -> InFlightGuard {
+        activity.started.fetch_add(1, Ordering::Relaxed);
+        activity.in_flight.fetch_add(1, Ordering::Relaxed);
+        InFlightGuard(Arc::clone(activity))
     }
 }
 
-impl Drop for Turn {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// An answer's body that keeps the turn.
-struct Counted {
+/// A response body that keeps its request counted as in flight.
+struct TrackedBody {
     body: Body,
-    _turn: Turn,
+    _guard: InFlightGuard,
 }
 
-impl hyper::body::Body for Counted {
+impl hyper::body::Body for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

@@ -1,13 +1,15 @@
-//! The accept loop: HTTP/1.1 and HTTP/2 on one listener, with a bound on everything.
+//! The HTTP server's accept loop: HTTP/1.1 and HTTP/2 on one listener, with timeouts and connection
+//! limits.
 //!
-//! A client can be slow in four places, and each has its clock: the first byte, the request head,
-//! the body, and the connection as a whole (which also covers a client that reads no answer). One
-//! that asks for nothing is let go, whatever else it sends (`connection`), and none can take all
-//! places (`places`). At shutdown nothing new is accepted, and what runs gets a grace to finish.
+//! Four timeouts guard against slow clients: for the first byte, the request head, the body, and
+//! the whole connection (which also covers a client that never reads the response). A connection
+//! that sends no requests is closed even if it sends other traffic (`connection`), and no client
+//! can take all connection slots (`connection_limit`). At shutdown the listener closes, and
+//! requests in flight get a grace period.
 
 mod connection;
-mod idle;
-mod places;
+mod connection_limit;
+mod idle_timeout;
 pub(crate) mod tls;
 
 use axum::Router;
@@ -20,43 +22,43 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::connection::Door;
-pub(crate) use self::connection::Remote;
-use self::places::{Place, Places};
+use self::connection::ConnectionServer;
+pub(crate) use self::connection::RemoteAddr;
+use self::connection_limit::{ConnectionLimiter, ConnectionPermit};
 use self::tls::ServerTls;
 
-/// Where clients connect, and what is spoken there.
-pub struct Port {
+/// A listening socket and its TLS configuration.
+pub struct HttpListener {
     pub listener: TcpListener,
-    /// None: plain HTTP.
+    /// `None` for plain HTTP.
     pub tls: Option<Arc<ServerTls>>,
 }
 
-impl From<TcpListener> for Port {
-    fn from(listener: TcpListener) -> Port {
-        Port {
+impl From<TcpListener> for HttpListener {
+    fn from(listener: TcpListener) -> HttpListener {
+        HttpListener {
             listener,
             tls: None,
         }
     }
 }
 
-/// The bounds of the accept loop.
+/// Connection limits and timeouts of the HTTP server.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Connections at once; the next ones are answered nothing but their health checks.
+    /// Maximum concurrent connections. Further connections may only make health checks.
     pub connections: usize,
-    /// The same for one address; 0: three quarters of all.
+    /// Maximum concurrent connections per client address; 0 means three quarters of the total.
     pub connections_per_address: usize,
-    /// For the first byte and for a request's head; also how long a kept connection may rest.
-    /// Longer than the minute for which common load balancers keep theirs: one that is closed while
-    /// a request is on its way costs that request.
+    /// Timeout for the first byte and for a request head, and also the keep-alive timeout. Exceeds
+    /// the 60 s that common load balancers use, because closing a connection that they are reusing
+    /// loses a request.
     pub head: Duration,
-    /// Between two pieces of a body.
+    /// Maximum gap between two chunks of a request body.
     pub body: Duration,
-    /// Without a byte in either direction. Longer than any `?wait=`.
+    /// Maximum time without traffic in either direction. Longer than any `?wait=`.
     pub idle: Duration,
-    /// For what runs when the stop signal comes.
+    /// How long requests in flight may take to finish at shutdown.
     pub grace: Duration,
 }
 
@@ -74,35 +76,36 @@ impl Default for Limits {
 }
 
 impl Limits {
-    fn each(&self) -> usize {
+    fn per_address_limit(&self) -> usize {
         match self.connections_per_address {
             0 => self.connections - self.connections / 4,
-            each => each,
+            limit => limit,
         }
     }
 }
 
-/// Largest request head over HTTP/1, and header list over HTTP/2.
+/// Maximum size of an HTTP/1 request head or an HTTP/2 header list.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Requests at once on one HTTP/2 connection.
+/// Maximum concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
-/// After a failed accept (too many open files), so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a failed accept, for example when out of file descriptors, so that the loop does not
+/// spin.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Serves until `stop` is done, then finishes what runs, up to the grace.
+/// Serves requests until `stop` completes, then shuts down gracefully.
 pub async fn serve(
-    port: impl Into<Port>,
+    port: impl Into<HttpListener>,
     router: Router,
     limits: Limits,
     stop: impl Future<Output = ()>,
 ) {
-    let Port { listener, tls } = port.into();
-    let places = Places::new(limits.connections, limits.each());
-    let door = Arc::new(Door {
+    let HttpListener { listener, tls } = port.into();
+    let limiter = ConnectionLimiter::new(limits.connections, limits.per_address_limit());
+    let server = Arc::new(ConnectionServer {
         router,
         limits,
         builder: builder(&limits),
-        places: Arc::clone(&places),
+        limiter: Arc::clone(&limiter),
         tls,
     });
     let stopping = CancellationToken::new();
@@ -112,44 +115,46 @@ pub async fn serve(
         let accepted = tokio::select! {
             () = &mut stop => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = accept(&listener, &places) => accepted,
+            accepted = accept(&listener, &limiter) => accepted,
         };
-        let Some((stream, remote, place)) = accepted else {
-            pause().await;
+        let Some((stream, remote, permit)) = accepted else {
+            accept_backoff().await;
             continue;
         };
-        // A token of its own: looking at a shared one takes a lock that all want.
-        let (door, stopping) = (Arc::clone(&door), stopping.child_token());
-        connections.spawn(async move { door.attend(stream, remote, place, stopping).await });
+        // Give each connection a child token, because polling a shared one contends on its lock.
+        let (server, stopping) = (Arc::clone(&server), stopping.child_token());
+        connections.spawn(async move { server.serve(stream, remote, permit, stopping).await });
     }
     drop(listener);
     stopping.cancel();
-    let ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(limits.grace, ended).await.is_err() {
-        tracing::warn!("requests were still running after the grace; their connections are closed");
+    let finished = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(limits.grace, finished).await.is_err() {
+        tracing::warn!(
+            "shutdown grace period expired; closing connections with requests still in flight"
+        );
     }
     connections.shutdown().await;
 }
 
-/// There is nothing to wait for but that somebody else closes a file.
+/// Sleeps after a failed accept. There is no event to wait for when a file descriptor becomes free.
 #[allow(clippy::disallowed_methods)] // reason: see above
-async fn pause() {
-    tokio::time::sleep(ACCEPT_PAUSE).await;
+async fn accept_backoff() {
+    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
 }
 
 async fn accept(
     listener: &TcpListener,
-    places: &Arc<Places>,
-) -> Option<(TcpStream, SocketAddr, Place)> {
-    let spare = places.any().await?;
+    limiter: &Arc<ConnectionLimiter>,
+) -> Option<(TcpStream, SocketAddr, ConnectionPermit)> {
+    let spare = limiter.reserve().await?;
     match listener.accept().await {
         Ok((stream, remote)) => {
-            // Answers are small and awaited: Nagle's delay would be all of their latency.
+            // Responses are small and latency-sensitive, so disable Nagle's algorithm.
             let _ = stream.set_nodelay(true);
-            Some((stream, remote, places.seat(remote.ip(), spare)))
+            Some((stream, remote, limiter.admit(remote.ip(), spare)))
         }
         Err(error) => {
-            tracing::warn!(%error, "a connection could not be accepted");
+            tracing::warn!(%error, "cannot accept a connection");
             None
         }
     }
@@ -191,28 +196,28 @@ mod tests {
         }
     }
 
-    type Started = (
+    type TestServer = (
         SocketAddr,
         tokio::sync::oneshot::Sender<()>,
         tokio::task::JoinHandle<()>,
     );
 
-    /// A server on a free port, and the way to stop it.
-    async fn start() -> Started {
+    /// Starts a server on a free port. Returns its address, shutdown trigger and task handle.
+    async fn start() -> TestServer {
         start_with(limits()).await
     }
 
-    async fn start_with(limits: Limits) -> Started {
+    async fn start_with(limits: Limits) -> TestServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = tokio::sync::oneshot::channel();
         let slow = get(|| async {
-            BEGUN.notify_one();
+            SLOW_REQUEST_STARTED.notify_one();
             tokio::time::sleep(Duration::from_millis(200)).await;
             "slow"
         });
         let read = post(|body: Body| async {
-            crate::api::base::body::read(body, 100)
+            crate::api::base::request_body::read(body, 100)
                 .await
                 .map(|bytes| bytes.len().to_string())
         });
@@ -238,16 +243,16 @@ mod tests {
     async fn send(address: SocketAddr, text: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(text.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        let _ = stream.read_to_string(&mut answer).await;
-        answer
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response).await;
+        response
     }
 
-    /// The slow request has reached its handler.
-    static BEGUN: tokio::sync::Notify = tokio::sync::Notify::const_new();
+    /// Notified when the slow request reaches its handler.
+    static SLOW_REQUEST_STARTED: tokio::sync::Notify = tokio::sync::Notify::const_new();
 
     #[tokio::test]
-    async fn what_runs_at_shutdown_is_finished() {
+    async fn shutdown_completes_requests_in_flight() {
         let (address, stop, server) = start_with(Limits {
             head: Duration::from_secs(60),
             ..limits()
@@ -257,7 +262,7 @@ mod tests {
             tokio::spawn(
                 async move { send(address, "GET /slow HTTP/1.1\r\nhost: a\r\n\r\n").await },
             );
-        BEGUN.notified().await;
+        SLOW_REQUEST_STARTED.notified().await;
         stop.send(()).unwrap();
         assert!(request.await.unwrap().ends_with("slow"));
         server.await.unwrap();
@@ -265,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_clients_are_let_go() {
+    async fn closes_slow_connections() {
         // A paused clock jumps to the next timer even while I/O is pending: keep its steps small.
         tokio::spawn(async {
             loop {
@@ -274,13 +279,14 @@ mod tests {
         });
 
         let (address, _stop, _server) = start().await;
-        // No byte at all, half a version, half a head: closed.
+        // No bytes, a partial protocol preface, or a partial head: the server closes each
+        // connection.
         for text in ["", "P", "PRI * HT", "GET /slow HT"] {
-            let answer = tokio::time::timeout(Duration::from_secs(5), send(address, text));
-            let answer = answer.await.expect("the connection's end");
+            let response = tokio::time::timeout(Duration::from_secs(5), send(address, text));
+            let response = response.await.expect("the connection should be closed");
             assert!(
-                answer.is_empty() || answer.starts_with("HTTP/1.1 408"),
-                "{answer}"
+                response.is_empty() || response.starts_with("HTTP/1.1 408"),
+                "{response}"
             );
         }
         let stuck = send(
@@ -292,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_only_answers_pings_is_let_go() {
+    async fn closes_connection_that_only_answers_pings() {
         // This limit also bounds the handshake and each ping, on the real clock.
         let (address, _stop, _server) = start_with(Limits {
             head: Duration::from_secs(2),
@@ -307,41 +313,45 @@ mod tests {
                 .unwrap();
         let connection = tokio::spawn(connection);
         let request = hyper::Request::get("http://a/outlast").body(String::new());
-        let answer = sender.send_request(request.unwrap()).await.unwrap();
-        assert_eq!(answer.status(), 200, "it takes longer than one may rest");
-        let ended = tokio::time::timeout(Duration::from_secs(60), connection).await;
+        let response = sender.send_request(request.unwrap()).await.unwrap();
+        assert_eq!(
+            response.status(),
+            200,
+            "a request may outlast the keep-alive timeout"
+        );
+        let finished = tokio::time::timeout(Duration::from_secs(60), connection).await;
         assert!(
-            ended.is_ok(),
-            "it answers pings, and has its place for ever"
+            finished.is_ok(),
+            "a connection that only answers pings must be closed"
         );
         drop(sender);
     }
 
     #[tokio::test]
-    async fn health_is_answered_whoever_holds_the_places() {
+    async fn serves_health_checks_at_connection_limit() {
         let (address, _stop, _server) = start_with(Limits {
             head: Duration::from_secs(60),
             ..limits()
         })
         .await;
         let mut held = Vec::new();
-        for _ in 0..limits().each() {
+        for _ in 0..limits().per_address_limit() {
             held.push(TcpStream::connect(address).await.unwrap());
         }
-        let answer = send(address, "GET /livez HTTP/1.1\r\nhost: a\r\n\r\n").await;
-        assert!(answer.ends_with("alive"), "{answer}");
-        let answer = send(address, "GET /nap HTTP/1.1\r\nhost: a\r\n\r\n").await;
-        assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-        assert!(answer.contains("limits.connections"), "{answer}");
+        let response = send(address, "GET /livez HTTP/1.1\r\nhost: a\r\n\r\n").await;
+        assert!(response.ends_with("alive"), "{response}");
+        let response = send(address, "GET /nap HTTP/1.1\r\nhost: a\r\n\r\n").await;
+        assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+        assert!(response.contains("limits.connections"), "{response}");
         drop(held);
         let request = "GET /nap HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
-        let again = async { while !send(address, request).await.ends_with("slept") {} };
-        let again = tokio::time::timeout(Duration::from_secs(20), again).await;
-        assert!(again.is_ok(), "places are given back");
+        let retried = async { while !send(address, request).await.ends_with("slept") {} };
+        let retried = tokio::time::timeout(Duration::from_secs(20), retried).await;
+        assert!(retried.is_ok(), "connection slots must be released");
     }
 
     #[tokio::test]
-    async fn an_oversized_body_is_read_so_that_the_answer_is_seen() {
+    async fn drains_oversized_body_before_413() {
         let never = Duration::from_secs(3_600);
         let (address, _stop, _server) = start_with(Limits {
             head: never,
@@ -354,7 +364,7 @@ mod tests {
             "POST /read HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
-        let answer = send(address, &(head + &body)).await;
-        assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+        let response = send(address, &(head + &body)).await;
+        assert!(response.starts_with("HTTP/1.1 413"), "{response}");
     }
 }

@@ -1,4 +1,4 @@
-//! TLS of the API: a certificate and its key, read anew on demand.
+//! TLS for the HTTP API, with a certificate and key that can be reloaded at run time.
 
 use rustls::{Error, ServerConfig};
 use std::io;
@@ -9,67 +9,67 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::model::{Span, Time};
-use crate::raft::{certified, ends_at};
+use crate::raft::{certificate_expiry, load_certified_key};
 
-/// The settings, for errors.
-const CERT: &str = "api.tls.cert";
-const KEY: &str = "api.tls.key";
-/// From when on the certificate's end is warned of.
-const ENDS_SOON: Span = Span::days(14);
-/// Content type of a record that carries a handshake: the first byte of any TLS connection. No
-/// HTTP request begins with it.
-const TLS_FIRST: u8 = 22;
+/// Setting names, for error messages.
+const CERT_SETTING: &str = "api.tls.cert";
+const KEY_SETTING: &str = "api.tls.key";
+/// A warning is logged if the certificate expires within this period.
+const EXPIRY_WARNING_PERIOD: Span = Span::days(14);
+/// The TLS record type for a handshake, which is the first byte of every TLS connection. No HTTP
+/// request starts with it.
+const TLS_HANDSHAKE_BYTE: u8 = 22;
 
-/// Where certificate and key are, as PEM.
+/// Paths of the PEM certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerTlsFiles {
-    /// The certificate, and after it any between it and its authority.
+    /// The certificate, followed by any intermediate CA certificates.
     pub cert: PathBuf,
-    /// Its key, which nobody else may read.
+    /// The private key. The file must not be readable by other users.
     pub key: PathBuf,
 }
 
-/// What clients are answered with.
+/// The server's current TLS configuration.
 pub struct ServerTls {
     files: ServerTlsFiles,
     config: RwLock<Arc<ServerConfig>>,
 }
 
-/// What somebody has opened.
-pub enum Opened {
+/// A connection accepted on a TLS port.
+pub enum AcceptedStream {
     Tls(Box<TlsStream<TcpStream>>),
-    /// It speaks HTTP where HTTPS is spoken.
+    /// The client sent plain HTTP.
     Plain(TcpStream),
 }
 
 impl ServerTls {
-    /// Reads the files and checks them against each other and the clock.
+    /// Loads the certificate and key, and checks that they match and have not expired.
     ///
     /// # Errors
-    /// Names the setting, the file, and what is wrong with it.
+    /// The message names the setting, the file and the problem.
     pub fn load(files: ServerTlsFiles, now: Time) -> Result<ServerTls, String> {
-        let config = RwLock::new(Arc::new(read(&files, now)?));
+        let config = RwLock::new(Arc::new(load_config(&files, now)?));
         Ok(ServerTls { files, config })
     }
 
-    /// Reads the files again; from then on new connections use what they hold.
+    /// Reloads the files. New connections use the new certificate.
     ///
     /// # Errors
-    /// As [`ServerTls::load`]; what was in use stays in use.
+    /// As for [`ServerTls::load`]. The previous certificate stays in use.
     pub fn reload(&self, now: Time) -> Result<(), String> {
-        let config = Arc::new(read(&self.files, now)?);
+        let config = Arc::new(load_config(&self.files, now)?);
         *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
     }
 
-    /// Takes a new connection.
-    pub async fn open(&self, stream: TcpStream) -> io::Result<Opened> {
+    /// Performs the TLS handshake, unless the client speaks plain HTTP.
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<AcceptedStream> {
         let mut first = [0];
-        if stream.peek(&mut first).await? > 0 && first[0] != TLS_FIRST {
-            return Ok(Opened::Plain(stream));
+        if stream.peek(&mut first).await? > 0 && first[0] != TLS_HANDSHAKE_BYTE {
+            return Ok(AcceptedStream::Plain(stream));
         }
         let stream = TlsAcceptor::from(self.config()).accept(stream).await?;
-        Ok(Opened::Tls(Box::new(stream)))
+        Ok(AcceptedStream::Tls(Box::new(stream)))
     }
 
     fn config(&self) -> Arc<ServerConfig> {
@@ -78,29 +78,31 @@ impl ServerTls {
     }
 }
 
-fn read(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, String> {
-    let (chain, key) = certified((CERT, &files.cert), (KEY, &files.key))?;
+fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, String> {
+    let (chain, key) = load_certified_key((CERT_SETTING, &files.cert), (KEY_SETTING, &files.key))?;
     let (cert_file, key_file) = (files.cert.display(), files.key.display());
-    let ends = chain.first().map(ends_at).transpose();
-    let ends = ends.map_err(|e| format!("{CERT}: {cert_file}: is not good: {e}"))?;
-    match ends {
+    let expires = chain.first().map(certificate_expiry).transpose();
+    let expires =
+        expires.map_err(|e| format!("{CERT_SETTING}: {cert_file}: invalid certificate: {e}"))?;
+    match expires {
         Some(at) if at <= now => {
             return Err(format!(
-                "{CERT}: {cert_file}: expired at {at}: issue a new one"
+                "{CERT_SETTING}: {cert_file}: expired at {at}: issue a new one"
             ));
         }
-        Some(at) if at <= now.plus(ENDS_SOON) => {
+        Some(at) if at <= now.plus(EXPIRY_WARNING_PERIOD) => {
             tracing::warn!(
-                "{cert_file}: ends at {at}; after that no client will talk to this node"
+                "{cert_file}: certificate expires at {at}; clients will then be unable to \
+                 connect to this node"
             );
         }
         _ => {}
     }
     let unusable = |e: Error| match e {
         Error::InconsistentKeys(_) => {
-            format!("{KEY}: {key_file}: is not the key of the certificate in {CERT}")
+            format!("{KEY_SETTING}: {key_file}: does not match the certificate in {CERT_SETTING}")
         }
-        e => format!("{KEY}: {key_file}: cannot be used: {e}"),
+        e => format!("{KEY_SETTING}: {key_file}: cannot be used: {e}"),
     };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)

@@ -1,4 +1,4 @@
-//! What happened to a task: its events, its attempts, and the story they tell.
+//! Routes for a task's history: its events, its attempts, and a plain-language explanation.
 
 use axum::extract::State;
 use serde::Serialize;
@@ -6,17 +6,17 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::explain::explain;
-use super::explain::words::{explain_handler, explain_pause};
-use crate::api::base::params::{Params, TaskKey};
-use crate::api::base::problem::{Answer, Problem};
+use super::explain::phrases::{explain_handler, explain_pause};
+use crate::api::base::problem::{ApiResult, Problem};
+use crate::api::base::url_params::{Params, TaskKey};
 use crate::api::request::Api;
-use crate::api::request::read::unknown;
-use crate::api::request::write::json;
+use crate::api::request::propose::json;
+use crate::api::request::read_state::task_not_found;
 use crate::executor::{BreakerState, target_of};
 use crate::model::{Key, NodeId, Row, RowKind, Spec, Stage, Time};
-use crate::state::History;
+use crate::state::TaskHistory;
 
-/// One event of a task.
+/// An event in a task's history.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TaskEvent)]
 pub struct EventView {
@@ -26,29 +26,30 @@ pub struct EventView {
     attempt: u32,
     node: Option<NodeId>,
     fence: Option<u64>,
-    /// The HTTP status, when an attempt ended with it.
+    /// The HTTP status, if the event ended an attempt.
     status: Option<u16>,
     #[schema(value_type = Option<String>)]
     error: Option<Arc<str>>,
-    /// The principal that asked for it.
+    /// The principal that requested the event.
     #[schema(value_type = Option<String>)]
     by: Option<Arc<str>>,
 }
 
-/// What is told beside the history of a task that is gone; nothing, of one that is there.
+/// Additional information about a purged task. Empty if the task still exists.
 #[derive(Debug, Default, Serialize, ToSchema)]
-pub struct Retirement {
-    /// The task was retired: its id is free, or names another task by now.
+#[schema(as = Retirement)]
+pub struct PurgeInfo {
+    /// True if the task has been purged. Its ID is free, or now belongs to another task.
     #[serde(skip_serializing_if = "Option::is_none")]
     retired: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<PastView>,
+    task: Option<PurgedTaskView>,
 }
 
-/// What stays of a retired task.
+/// The summary that is retained of a purged task.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = PastTask)]
-pub struct PastView {
+pub struct PurgedTaskView {
     app: String,
     id: String,
     stage: &'static str,
@@ -61,12 +62,12 @@ pub struct PastView {
     error: Option<Arc<str>>,
 }
 
-impl Retirement {
-    fn of(history: &History) -> Retirement {
+impl PurgeInfo {
+    fn from_history(history: &TaskHistory) -> PurgeInfo {
         let task = &history.task;
-        Retirement {
-            retired: history.retired.then_some(true),
-            task: history.retired.then(|| PastView {
+        PurgeInfo {
+            retired: history.purged.then_some(true),
+            task: history.purged.then(|| PurgedTaskView {
                 app: task.key.app.to_string(),
                 id: task.key.id.to_string(),
                 stage: task.stage.name(),
@@ -81,14 +82,15 @@ impl Retirement {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Events {
+#[schema(as = Events)]
+pub struct TaskEvents {
     events: Vec<EventView>,
     #[serde(flatten)]
-    retirement: Retirement,
-    /// Tasks that had this id before, the newest first; absent when there are none.
+    retirement: PurgeInfo,
+    /// Earlier tasks with the same ID, newest first. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
-    past: Vec<Events>,
+    past: Vec<TaskEvents>,
 }
 
 /// One attempt of a task.
@@ -103,107 +105,112 @@ pub struct AttemptView {
     status: Option<u16>,
     #[schema(value_type = Option<String>)]
     error: Option<Arc<str>>,
-    /// The first KiB of what the receiver answered.
+    /// The first KiB of the receiver's response.
     #[schema(value_type = Option<String>)]
     answer: Option<Arc<str>>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Attempts {
+#[schema(as = Attempts)]
+pub struct TaskAttempts {
     attempts: Vec<AttemptView>,
     #[serde(flatten)]
-    retirement: Retirement,
-    /// As in the events.
+    retirement: PurgeInfo,
+    /// Earlier tasks with the same ID, newest first. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
-    past: Vec<Attempts>,
+    past: Vec<TaskAttempts>,
 }
 
-/// Why a task is where it is.
+/// A plain-language account of how a task reached its current stage.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Explanation {
     app: String,
     id: String,
     stage: &'static str,
-    /// In order of time; the last one says how it stands now.
+    /// The sentences in chronological order. The last one describes the current state.
     sentences: Vec<String>,
     #[serde(flatten)]
-    retirement: Retirement,
-    /// As in the events.
+    retirement: PurgeInfo,
+    /// Earlier tasks with the same ID, newest first. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
     past: Vec<Explanation>,
 }
 
-/// Lists what happened to a task, in the order of the log.
+/// Lists the events of a task, in log order.
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}/events", tag = "history", params(("read" = Option<String>, Query)), responses(
-    (status = 200, description = "The events of the task, or of the last one that had this id and was retired", body = Events)))]
-pub async fn events(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Params) -> Answer {
-    let (now, past) = api.histories(&key, &params).await?;
-    let answer = Events {
+    (status = 200, description = "The events of the task, or of the most recently purged task with this ID", body = TaskEvents)))]
+pub async fn events(
+    State(api): State<Arc<Api>>,
+    TaskKey(key): TaskKey,
+    params: Params,
+) -> ApiResult {
+    let (current, past) = api.histories(&key, &params).await?;
+    let response = TaskEvents {
         past: past.iter().map(events_of).collect(),
-        ..events_of(&now)
+        ..events_of(&current)
     };
-    Ok(json(&answer))
+    Ok(json(&response))
 }
 
 /// Lists the attempts of a task.
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}/attempts", tag = "history", params(("read" = Option<String>, Query)), responses(
-    (status = 200, description = "The attempts of the task, or of the last one that had this id", body = Attempts)))]
+    (status = 200, description = "The attempts of the task, or of the most recently purged task with this ID", body = TaskAttempts)))]
 pub async fn attempts(
     State(api): State<Arc<Api>>,
     TaskKey(key): TaskKey,
     params: Params,
-) -> Answer {
-    let (now, past) = api.histories(&key, &params).await?;
-    let told = |history: &History| Attempts {
+) -> ApiResult {
+    let (current, past) = api.histories(&key, &params).await?;
+    let view = |history: &TaskHistory| TaskAttempts {
         attempts: attempts_of(&history.rows),
-        retirement: Retirement::of(history),
+        retirement: PurgeInfo::from_history(history),
         past: Vec::new(),
     };
-    let answer = Attempts {
-        past: past.iter().map(told).collect(),
-        ..told(&now)
+    let response = TaskAttempts {
+        past: past.iter().map(view).collect(),
+        ..view(&current)
     };
-    Ok(json(&answer))
+    Ok(json(&response))
 }
 
-/// Explains in plain sentences why a task was late, was tried again, moved, or has not run yet.
+/// Explains in plain language why a task was late, retried or redispatched, or has not run yet.
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}/explain", tag = "history", params(("read" = Option<String>, Query)), responses(
-    (status = 200, description = "The story of the task, or of the last one that had this id", body = Explanation)))]
+    (status = 200, description = "The explanation of the task, or of the most recently purged task with this ID", body = Explanation)))]
 pub async fn explanation(
     State(api): State<Arc<Api>>,
     TaskKey(key): TaskKey,
     params: Params,
-) -> Answer {
-    let (now, past) = api.histories(&key, &params).await?;
-    let told = |history: &History| Explanation {
+) -> ApiResult {
+    let (current, past) = api.histories(&key, &params).await?;
+    let view = |history: &TaskHistory| Explanation {
         app: key.app.to_string(),
         id: key.id.to_string(),
         stage: history.task.stage.name(),
         sentences: explain(&history.task, &history.rows, api.clock.wall()),
-        retirement: Retirement::of(history),
+        retirement: PurgeInfo::from_history(history),
         past: Vec::new(),
     };
-    let mut answer = Explanation {
-        past: past.iter().map(told).collect(),
-        ..told(&now)
+    let mut response = Explanation {
+        past: past.iter().map(view).collect(),
+        ..view(&current)
     };
-    if let Some(stall) = api.stalled_on(&now)? {
+    if let Some(stall) = api.explain_stall(&current)? {
         // Replaces the last sentence, which guesses what the task waits for.
-        answer.sentences.pop();
-        answer.sentences.push(stall);
+        response.sentences.pop();
+        response.sentences.push(stall);
     }
-    answer.sentences.extend(api.held_up(&now)?);
-    Ok(json(&answer))
+    response.sentences.extend(api.explain_blocker(&current)?);
+    Ok(json(&response))
 }
 
 impl Api {
     /// Names the stalled node that a due task is waiting for, if there is one.
-    fn stalled_on(&self, history: &History) -> Result<Option<String>, Problem> {
+    fn explain_stall(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
         let (cluster, task) = (self.cluster()?, &history.task);
         let node = match task.stage {
-            _ if history.retired || task.at > self.clock.wall() => None,
+            _ if history.purged || task.at > self.clock.wall() => None,
             Stage::Triggered => Some(task.owner),
             Stage::Scheduled | Stage::Retrying => cluster.leader(),
             _ => None,
@@ -216,14 +223,15 @@ impl Api {
         }))
     }
 
-    /// What a due task waits for at this moment, as far as this node knows.
-    fn held_up(&self, history: &History) -> Result<Option<String>, Problem> {
+    /// Describes what currently blocks a waiting task, if this node knows: a pause, a missing
+    /// handler or a circuit breaker.
+    fn explain_blocker(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
         let task = &history.task;
-        let waits = matches!(
+        let is_waiting = matches!(
             task.stage,
             Stage::Scheduled | Stage::Retrying | Stage::Triggered
         );
-        if history.retired || !waits {
+        if history.purged || !is_waiting {
             return Ok(None);
         }
         let cluster = self.cluster()?;
@@ -233,55 +241,56 @@ impl Api {
             .read(|state| Some(explain_pause(app, state.paused(app)?)));
         let spec = Spec::decode(&task.spec).ok();
         let handler = spec.as_ref().and_then(|spec| spec.target.handler());
-        let unknown = handler.and_then(|name| explain_handler(name, &cluster.picture()));
-        let known = paused.or(unknown);
-        if known.is_some() || task.owner != cluster.node() {
-            return Ok(known);
+        let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.picture()));
+        let blocker = paused.or(missing_handler);
+        if blocker.is_some() || task.owner != cluster.node() {
+            return Ok(blocker);
         }
         let target = spec.and_then(|spec| target_of(&spec.target));
-        let seen = (self.targets)().into_iter();
-        let broken = seen
-            .filter(|seen| seen.breaker != BreakerState::Closed)
-            .find(|seen| Some(&seen.target) == target.as_ref());
-        Ok(broken.map(|seen| {
+        let status = (self.targets)().into_iter();
+        let tripped = status
+            .filter(|status| status.breaker != BreakerState::Closed)
+            .find(|status| Some(&status.target) == target.as_ref());
+        Ok(tripped.map(|status| {
             format!(
-                "The circuit breaker of {} is {} on this node: its last calls failed. What is due \
-                 there waits, until it is well again.",
-                seen.target,
-                seen.breaker.name().replace('_', "-")
+                "The circuit breaker of {} is {} on this node because recent deliveries failed. \
+                 Due attempts wait until the target recovers.",
+                status.target,
+                status.breaker.name().replace('_', "-")
             )
         }))
     }
 
-    /// The task of an id, or the last one that was, and those before it.
+    /// Returns the history of the current or most recent task with this key, and the histories of
+    /// earlier ones.
     async fn histories(
         &self,
         key: &Key,
         params: &Params,
-    ) -> Result<(History, Vec<History>), Problem> {
-        let cluster = self.reading(params.local_read()?).await?;
+    ) -> Result<(TaskHistory, Vec<TaskHistory>), Problem> {
+        let cluster = self.read_barrier(params.local_read()?).await?;
         let mut found = cluster.read(|state| state.histories(key))?.into_iter();
-        let now = found.next().ok_or_else(|| unknown(key))?;
-        Ok((now, found.collect()))
+        let current = found.next().ok_or_else(|| task_not_found(key))?;
+        Ok((current, found.collect()))
     }
 }
 
-fn events_of(history: &History) -> Events {
-    Events {
-        events: events_told(&history.rows).collect(),
-        retirement: Retirement::of(history),
+fn events_of(history: &TaskHistory) -> TaskEvents {
+    TaskEvents {
+        events: event_views(&history.rows).collect(),
+        retirement: PurgeInfo::from_history(history),
         past: Vec::new(),
     }
 }
 
-/// The rows that are events. A refused result is none: nothing changed. Attempts and explain
-/// show it.
-pub fn events_told(rows: &[Row]) -> impl Iterator<Item = EventView> {
+/// Converts history rows into events. Rejected stale results changed nothing and are omitted; they
+/// only appear in attempts and `explain`.
+pub fn event_views(rows: &[Row]) -> impl Iterator<Item = EventView> {
     let rows = rows.iter().filter(|row| row.kind != RowKind::Stale);
-    rows.map(event)
+    rows.map(event_view)
 }
 
-pub fn event(row: &Row) -> EventView {
+pub fn event_view(row: &Row) -> EventView {
     let end = row.end.as_deref();
     EventView {
         index: row.index,
@@ -299,22 +308,23 @@ pub fn event(row: &Row) -> EventView {
     }
 }
 
-/// Attempts in order of their fences: begun by a trigger or a move, filled in by what ended them.
+/// Reconstructs a task's attempts from its history rows, in fencing token order. A trigger or
+/// redispatch opens an attempt, and later rows fill in its outcome.
 pub fn attempts_of(rows: &[Row]) -> Vec<AttemptView> {
     let mut attempts: Vec<AttemptView> = Vec::new();
     for row in rows.iter().filter(|row| row.fence.attempt != 0) {
         let fence = row.fence.number();
-        let begins = matches!(
+        let opens_attempt = matches!(
             row.kind,
             RowKind::Triggered | RowKind::Redispatched | RowKind::Run
         );
-        let known = attempts.iter().rposition(|attempt| attempt.fence == fence);
+        let existing = attempts.iter().rposition(|attempt| attempt.fence == fence);
         if row.kind == RowKind::Redispatched {
-            overtaken(attempts.last_mut(), row);
+            mark_superseded(attempts.last_mut(), row);
         }
-        let place = match known {
-            Some(place) => place,
-            None if begins || row.end.is_some() || row.kind == RowKind::Started => {
+        let position = match existing {
+            Some(position) => position,
+            None if opens_attempt || row.end.is_some() || row.kind == RowKind::Started => {
                 attempts.push(AttemptView {
                     attempt: row.fence.attempt,
                     fence,
@@ -324,17 +334,17 @@ pub fn attempts_of(rows: &[Row]) -> Vec<AttemptView> {
             }
             None => continue,
         };
-        fill(&mut attempts[place], row);
+        update_attempt(&mut attempts[position], row);
     }
     attempts
 }
 
-fn fill(attempt: &mut AttemptView, row: &Row) {
+fn update_attempt(attempt: &mut AttemptView, row: &Row) {
     if row.node != 0 {
         attempt.node = Some(row.node);
     }
     if row.kind == RowKind::Started {
-        // Reported a little later than it was; the end brings the exact instant.
+        // This row is written slightly after the start. The attempt's end row has the exact time.
         attempt.started = Some(row.at);
     }
     if let Some(end) = row.end.as_deref() {
@@ -344,14 +354,14 @@ fn fill(attempt: &mut AttemptView, row: &Row) {
         attempt.error = end.error.clone();
         attempt.answer = end.answer.clone();
     } else if attempt.ended.is_none() && matches!(row.kind, RowKind::Retry | RowKind::Dead) {
-        // It was given up: its own end never came.
+        // The attempt was abandoned without reporting an outcome.
         attempt.ended = Some(row.at);
         attempt.error = row.error.clone();
     }
 }
 
-/// The attempt lost its shard before its outcome was known.
-fn overtaken(attempt: Option<&mut AttemptView>, row: &Row) {
+/// Ends an attempt that was redispatched before its outcome was known.
+fn mark_superseded(attempt: Option<&mut AttemptView>, row: &Row) {
     let Some(attempt) = attempt.filter(|attempt| attempt.ended.is_none()) else {
         return;
     };
@@ -383,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_are_gathered_from_rows() {
+    fn reconstructs_attempts_from_rows() {
         let end = |status| {
             Some(AttemptEnd {
                 started: Time(5),
@@ -414,16 +424,16 @@ mod tests {
     }
 
     #[test]
-    fn an_event_has_the_contracts_members() {
-        let json = serde_json::to_value(event(&row(1, RowKind::Submitted, 0, None))).unwrap();
-        let members: Vec<_> = json
+    fn event_has_documented_fields() {
+        let json = serde_json::to_value(event_view(&row(1, RowKind::Submitted, 0, None))).unwrap();
+        let fields: Vec<_> = json
             .as_object()
             .unwrap()
             .keys()
             .map(String::as_str)
             .collect();
         assert_eq!(
-            members,
+            fields,
             [
                 "at", "attempt", "by", "error", "fence", "index", "kind", "node", "status"
             ]

@@ -1,4 +1,4 @@
-//! Lists and counts.
+//! Routes to list and count tasks, and the task filter that other routes share.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -7,48 +7,50 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::order::{Cursor, Listed, Order, page};
-use crate::api::base::params::Params;
-use crate::api::base::problem::{Answer, INDEX_HEADER, Problem};
-use crate::api::base::view::{TaskPage, TaskView};
+use super::pagination::{ListCursor, ListOrder, ListPage, list_page};
+use crate::api::base::problem::{ApiResult, INDEX_HEADER, Problem};
+use crate::api::base::task_response::{TaskPage, TaskView};
+use crate::api::base::url_params::Params;
 use crate::api::request::Api;
-use crate::api::request::write::json;
+use crate::api::request::propose::json;
 use crate::model::limits::{LABELS_MAX, PAGE_MAX};
 use crate::model::{Key, Stage, Time, check_label};
-use crate::state::Filter;
+use crate::state::TaskFilter;
 
-/// Which tasks; all that is said must hold.
+/// A task filter. All given criteria must match.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct BulkFilter {
+#[schema(as = BulkFilter)]
+pub struct TaskFilterDto {
     app: Option<String>,
     #[schema(value_type = Option<String>)]
     stage: Option<String>,
     labels: BTreeMap<String, String>,
-    /// Inclusive.
+    /// The earliest due time (inclusive).
     due_from: Option<Time>,
-    /// Exclusive.
+    /// The latest due time (exclusive).
     due_to: Option<Time>,
     /// Only tasks that wait for an attempt that is due before this time. Unlike `due_to`, this
     /// judges a retrying task by its next attempt.
     next_attempt_to: Option<Time>,
-    /// Only dead tasks with this mistake: an `id` of `GET /v1/mistakes`.
+    /// Only dead tasks in this error group: an `id` from `GET /v1/mistakes`.
     mistake: Option<String>,
 }
 
-/// How many tasks are in which stage.
+/// The number of tasks in each stage.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Stats {
+#[schema(as = Stats)]
+pub struct TaskStats {
     /// The log index at which the counts are exact.
     index: u64,
     tasks: BTreeMap<&'static str, u64>,
-    /// How many tasks all applications have ever had.
+    /// The total number of tasks ever submitted, across all applications.
     submitted: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     apps: Option<Vec<AppStats>>,
 }
 
-/// The tasks of an application.
+/// The task counts of one application.
 #[derive(Debug, Serialize, ToSchema)]
 struct AppStats {
     #[schema(value_type = String)]
@@ -56,41 +58,45 @@ struct AppStats {
     tasks: BTreeMap<&'static str, u64>,
 }
 
-/// Lists tasks in the order of their applications and ids, or of their instants.
+/// Lists tasks, sorted by application and ID, or by time.
 #[utoipa::path(get, path = "/v1/tasks", operation_id = "list_tasks", tag = "tasks", params(
     ("app" = Option<String>, Query),
-    ("stage" = Option<String>, Query, description = "only tasks in this stage"),
+    ("stage" = Option<String>, Query, description = "Only tasks in this stage"),
     ("label.KEY" = Option<String>, Query),
-    ("due_from" = Option<String>, Query, description = "due at this instant or later"),
-    ("due_to" = Option<String>, Query, description = "due before this instant"),
-    ("mistake" = Option<String>, Query, description = "only dead tasks with this mistake, an `id` of `GET /v1/mistakes`"),
-    ("id" = Option<String>, Query, description = "only tasks whose id begins with this; they are listed as far as one page goes"),
-    ("order" = Option<String>, Query, description = "`name`, or `time`: of the `stage` asked for, the soonest due first, or the latest ended"),
+    ("due_from" = Option<String>, Query, description = "Only tasks due at or after this time"),
+    ("due_to" = Option<String>, Query, description = "Only tasks due before this time"),
+    ("mistake" = Option<String>, Query, description = "Only dead tasks in this error group: an `id` from `GET /v1/mistakes`"),
+    ("id" = Option<String>, Query, description = "Only tasks whose ID starts with this prefix; returns at most one page"),
+    ("order" = Option<String>, Query, description = "`name` (the default) or `time`. `time` requires `stage`, and lists waiting tasks by \
+         earliest due time and finished tasks by latest finish time"),
     ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "One page", body = TaskPage)))]
-pub async fn list(State(api): State<Arc<Api>>, params: Params) -> Answer {
-    let filter = BulkFilter::asked(&params)?;
+pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let filter = TaskFilterDto::from_params(&params)?;
     let limit = params.limit()?;
     let order = match params.get("order") {
-        None | Some("name") => Order::Name,
-        Some("time") => Order::Time,
+        None | Some("name") => ListOrder::Name,
+        Some("time") => ListOrder::Time,
         Some(other) => {
             let detail = format!("`order`: {other:?} is neither name nor time");
             return Err(Problem::invalid(detail));
         }
     };
-    let after = params.get("cursor").map(|text| Cursor::read(order, text));
+    let after = params
+        .get("cursor")
+        .map(|text| ListCursor::decode(order, text));
     let after = after.transpose()?;
-    let cluster = api.reading(params.local_read()?).await?;
-    // As of before the list: what happened meanwhile is told again to whoever goes on from there.
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    // Read the index before listing, so that a client that follows the feed from it misses no
+    // change.
     let (index, shards) = cluster.read(|state| Ok((state.applied(), state.shard_total())))?;
     let page = match params.get("id") {
-        Some(prefix) => Listed {
-            tasks: cluster.read(|state| state.named(&filter, prefix, limit))?,
+        Some(prefix) => ListPage {
+            tasks: cluster.read(|state| state.find_by_id_prefix(&filter, prefix, limit))?,
             examined: 0,
             next: None,
         },
-        None => page(cluster, &filter, order, after.as_ref(), limit)?,
+        None => list_page(cluster, &filter, order, after.as_ref(), limit)?,
     };
     let tasks: Result<_, _> = page
         .tasks
@@ -99,28 +105,29 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> Answer {
         .collect();
     let page = TaskPage {
         tasks: tasks?,
-        next: page.next.as_ref().map(Cursor::write),
+        next: page.next.as_ref().map(ListCursor::encode),
     };
-    let mut answer = json(&page);
-    answer.headers_mut().insert(INDEX_HEADER, index.into());
-    Ok(answer)
+    let mut response = json(&page);
+    response.headers_mut().insert(INDEX_HEADER, index.into());
+    Ok(response)
 }
 
-/// Counts the tasks in each stage, of one application or of all.
+/// Counts the tasks in each stage, for one application or for all.
 #[utoipa::path(get, path = "/v1/stats", tag = "tasks", params(
     ("app" = Option<String>, Query),
-    ("apps" = Option<u32>, Query, description = "counts so many applications one by one: those that have the most tasks under way"),
+    ("apps" = Option<u32>, Query, description = "Also return separate counts for this many applications, choosing those with the most \
+         unfinished tasks"),
     ("read" = Option<String>, Query),
-), responses((status = 200, description = "The counts", body = Stats)))]
-pub async fn stats(State(api): State<Arc<Api>>, params: Params) -> Answer {
-    let app = BulkFilter::asked(&params)?.app;
-    let cluster = api.reading(params.local_read()?).await?;
-    let most = params.number("apps", 1, PAGE_MAX)?;
-    let stats = cluster.state().read(|state| Stats {
+), responses((status = 200, description = "The counts", body = TaskStats)))]
+pub async fn stats(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let app = TaskFilterDto::from_params(&params)?.app;
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let limit = params.number("apps", 1, PAGE_MAX)?;
+    let stats = cluster.state().read(|state| TaskStats {
         index: state.applied(),
         tasks: by_stage(&state.stats(app.as_deref())),
         submitted: state.submitted(),
-        apps: most.map(|most| busiest(state.stats_by_app(), most)),
+        apps: limit.map(|limit| busiest(state.stats_by_app(), limit)),
     });
     Ok(json(&stats))
 }
@@ -130,10 +137,10 @@ fn by_stage(counts: &[u64; 8]) -> BTreeMap<&'static str, u64> {
     names.zip(counts.iter().copied()).collect()
 }
 
-/// Those with the most tasks under way; where there are none, those with the most tasks.
+/// Returns the `limit` applications with the most unfinished tasks, breaking ties by total tasks.
 fn busiest<'a>(
     apps: impl Iterator<Item = (&'a Arc<str>, &'a [u64; 8])>,
-    most: usize,
+    limit: usize,
 ) -> Vec<AppStats> {
     let rank = |counts: &[u64; 8]| {
         let stages = Stage::ALL.into_iter().zip(counts);
@@ -144,19 +151,19 @@ fn busiest<'a>(
         .map(|(app, counts)| (rank(counts), app, counts))
         .collect();
     apps.sort_unstable();
-    let apps = apps.into_iter().take(most);
-    let told = |(_, app, counts): (_, &Arc<str>, &[u64; 8])| AppStats {
+    let apps = apps.into_iter().take(limit);
+    let to_stats = |(_, app, counts): (_, &Arc<str>, &[u64; 8])| AppStats {
         app: app.clone(),
         tasks: by_stage(counts),
     };
-    apps.map(told).collect()
+    apps.map(to_stats).collect()
 }
 
-impl BulkFilter {
-    /// What the parameters of a request say.
-    pub fn asked(params: &Params) -> Result<Filter, Problem> {
+impl TaskFilterDto {
+    /// Builds a validated filter from query parameters.
+    pub fn from_params(params: &Params) -> Result<TaskFilter, Problem> {
         let text = |name| params.get(name).map(str::to_owned);
-        let asked = BulkFilter {
+        let filter = TaskFilterDto {
             app: text("app"),
             stage: text("stage"),
             labels: params.labels(),
@@ -165,58 +172,68 @@ impl BulkFilter {
             next_attempt_to: None,
             mistake: text("mistake"),
         };
-        asked.checked()
+        filter.validate()
     }
 
-    /// The same, if there can be such tasks.
-    pub fn checked(self) -> Result<Filter, Problem> {
+    /// Validates the filter and converts it into the state's filter type.
+    pub fn validate(self) -> Result<TaskFilter, Problem> {
         if let Some(app) = &self.app {
             Key::new(app, "any")?;
         }
-        let wrong = |reason: String| Problem::invalid(format!("no task has such labels: {reason}"));
+        let invalid = |reason: String| Problem::invalid(format!("invalid label filter: {reason}"));
         if self.labels.len() > LABELS_MAX {
-            return Err(wrong(format!("at most {LABELS_MAX} are allowed")));
+            return Err(invalid(format!("at most {LABELS_MAX} are allowed")));
         }
         for (key, value) in &self.labels {
-            check_label(key, value).map_err(wrong)?;
+            check_label(key, value).map_err(invalid)?;
         }
-        let named = self.stage.as_deref().map(stage).transpose()?;
-        let mistake = self.mistake.as_deref().map(mistake).transpose()?;
-        Ok(Filter {
+        let requested_stage = self.stage.as_deref().map(parse_stage).transpose()?;
+        let mistake = self
+            .mistake
+            .as_deref()
+            .map(parse_error_group_id)
+            .transpose()?;
+        Ok(TaskFilter {
             app: self.app,
-            // Only dead tasks have one.
-            stage: named.or(mistake.map(|_| Stage::Dead)),
-            mistake,
+            // Only dead tasks belong to an error group.
+            stage: requested_stage.or(mistake.map(|_| Stage::Dead)),
+            error_group: mistake,
             labels: self.labels.into_iter().collect(),
             due_from: self.due_from,
             due_to: self.due_to,
             next_attempt_to: self.next_attempt_to,
-            ..Filter::default()
+            ..TaskFilter::default()
         })
     }
 }
 
-fn mistake(id: &str) -> Result<u64, Problem> {
-    let wrong = |_| Problem::invalid("`mistake` is no `id` of GET /v1/mistakes");
-    u64::from_str_radix(id, 16).map_err(wrong)
+fn parse_error_group_id(id: &str) -> Result<u64, Problem> {
+    let invalid = |_| Problem::invalid("`mistake` must be an `id` from GET /v1/mistakes");
+    u64::from_str_radix(id, 16).map_err(invalid)
 }
 
-fn stage(name: &str) -> Result<Stage, Problem> {
+fn parse_stage(name: &str) -> Result<Stage, Problem> {
     Stage::parse(name).ok_or_else(|| {
         let names: Vec<_> = Stage::ALL.iter().map(|stage| stage.name()).collect();
-        Problem::invalid(format!("`stage`: {name:?} is none of {}", names.join(", ")))
+        Problem::invalid(format!(
+            "`stage`: {name:?} is not one of {}",
+            names.join(", ")
+        ))
     })
 }
 
-/// A key has no slash in either part, so that one separates them.
+/// Encodes a task key as a cursor. Neither part of a key can contain a slash, so that is the
+/// separator.
 pub fn to_cursor(key: &Key) -> String {
-    Cursor::Name(key.clone()).write()
+    ListCursor::Name(key.clone()).encode()
 }
 
 pub fn from_cursor(text: &str) -> Result<Key, Problem> {
-    match Cursor::read(Order::Name, text)? {
-        Cursor::Name(key) => Ok(key),
-        Cursor::Time(_) => Err(Problem::invalid("`cursor` is one of another order")),
+    match ListCursor::decode(ListOrder::Name, text)? {
+        ListCursor::Name(key) => Ok(key),
+        ListCursor::Time(_) => Err(Problem::invalid(
+            "`cursor` belongs to a different sort order",
+        )),
     }
 }
 
@@ -224,14 +241,14 @@ pub fn from_cursor(text: &str) -> Result<Key, Problem> {
 mod tests {
     use super::*;
 
-    fn read(query: &str) -> Result<Filter, Problem> {
-        let known = ["app", "stage", "label.", "due_from", "due_to"];
+    fn read(query: &str) -> Result<TaskFilter, Problem> {
+        let allowed = ["app", "stage", "label.", "due_from", "due_to"];
         let uri = format!("/?{query}").parse().unwrap();
-        BulkFilter::asked(&Params::read(&uri, &known)?)
+        TaskFilterDto::from_params(&Params::read(&uri, &allowed)?)
     }
 
     #[test]
-    fn filters_are_read() {
+    fn parses_filter_parameters() {
         let filter =
             read("app=shop&stage=dead&label.order=17&due_from=0&due_to=1893456000000").unwrap();
         assert_eq!(filter.app.as_deref(), Some("shop"));
@@ -253,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn cursors_come_back() {
+    fn cursor_round_trips() {
         let key = Key::new("shop", "order:17~x").unwrap();
         assert_eq!(from_cursor(&to_cursor(&key)).unwrap(), key);
         for bad in ["", "!", "AAAA", "c2hvcA"] {

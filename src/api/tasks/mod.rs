@@ -1,15 +1,15 @@
-//! Tasks: submitted, read, changed, one or many at once; what happened to them, and why.
+//! Routes for tasks: single, batch and bulk operations, listing, history and `explain`.
 
-pub(crate) mod actions;
-pub(crate) mod batch;
-pub(crate) mod batch_lines;
-pub(crate) mod bulk;
+pub(crate) mod batch_submit;
+pub(crate) mod bulk_action;
+pub(crate) mod error_groups;
 pub(crate) mod explain;
 pub(crate) mod history;
-pub(crate) mod late;
+pub(crate) mod lateness;
 pub(crate) mod list;
-pub(crate) mod mistakes;
-pub(crate) mod order;
+pub(crate) mod ndjson_reader;
+pub(crate) mod pagination;
 pub(crate) mod patch;
 mod patch_schema;
-pub(crate) mod task;
+pub(crate) mod run_and_complete;
+pub(crate) mod task_crud;

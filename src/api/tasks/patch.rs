@@ -1,5 +1,5 @@
-//! A change of a task: a merge patch (RFC 7396). What is absent stays as it is, `null` goes back to the
-//! default, objects are merged; a body is replaced as a whole.
+//! Task updates as a JSON Merge Patch (RFC 7396). Absent fields are unchanged, `null` resets a
+//! field to its default, and objects are merged. An HTTP body is replaced whole.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -7,34 +7,34 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use super::patch_schema::TargetPatch;
-use crate::api::base::body::{self, maybe_object, object};
-use crate::api::base::dto::{RetryDto, when};
-use crate::api::base::hidden::unmask;
-use crate::api::base::merge::{Members, Part, merge};
+use crate::api::base::merge_patch::{MergeScope, RawObject, merge};
 use crate::api::base::problem::{Kind, Problem};
-use crate::api::base::target::{HttpDto, TargetDto};
-use crate::api::base::view;
+use crate::api::base::request_body::{self, object, optional_object};
+use crate::api::base::secret_headers::unmask;
+use crate::api::base::task_request::{RetryDto, parse_due_time};
+use crate::api::base::task_response;
+use crate::api::base::task_target::{HttpDto, TargetDto};
 use crate::model::{Placement, Retry, Span, Spec, Target, Time, When};
 
-/// Keeps `null`, which means another thing than nothing.
+/// Deserialises a field as raw JSON, to distinguish `null` from an absent field.
 fn raw<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Box::deserialize(deserializer).map(Some)
 }
 
-/// The members to change.
+/// The task fields to change, as a JSON Merge Patch.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct Patch {
+#[schema(as = Patch)]
+pub struct TaskPatch {
     #[serde(skip_serializing_if = "Option::is_none")]
     due_at: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<Span>,
-    /// Merged into the target, as of a new task. `http` takes the place of `invoke`, and the other way
-    /// round.
+    /// Merged into the task's target. Setting `http` removes `invoke`, and vice versa.
     #[serde(deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TargetPatch>)]
     target: Option<Box<RawValue>>,
-    /// Merged likewise; one `backoff` takes the place of another.
+    /// Merged into the retry policy. Setting a `backoff` strategy replaces a different one.
     #[serde(deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<RetryDto>)]
     retry: Option<Box<RawValue>>,
@@ -52,13 +52,13 @@ pub struct Patch {
     placement: Option<Box<RawValue>>,
 }
 
-/// What a patch is merged into: what the task was given, without defaults.
+/// The document that a patch is merged into: the task's spec as submitted, without defaults.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct PatchableSpec {
     #[serde(deserialize_with = "object")]
     target: TargetDto,
-    #[serde(default, deserialize_with = "maybe_object")]
+    #[serde(default, deserialize_with = "optional_object")]
     retry: Option<RetryDto>,
     accept_timeout: Option<Span>,
     expires_at: Option<Time>,
@@ -67,13 +67,13 @@ struct Given {
     placement: Option<Placement>,
 }
 
-impl Patch {
-    /// The new instant, if it changes.
+impl TaskPatch {
+    /// Returns the new due time, if the patch sets one.
     pub fn when(&self) -> Result<Option<When>, Problem> {
-        when(self.due_at, self.delay)
+        parse_due_time(self.due_at, self.delay)
     }
 
-    /// Whether more than the instant changes.
+    /// Returns whether the patch changes anything besides the due time.
     pub fn touches_spec(&self) -> bool {
         self.target.is_some()
             || self.retry.is_some()
@@ -83,26 +83,27 @@ impl Patch {
             || self.placement.is_some()
     }
 
-    /// The spec with the members changed, unchecked.
+    /// Applies the patch to `spec`. The caller must validate the result.
     pub fn apply(self, spec: &mut Spec) -> Result<(), Problem> {
-        let fault = |_| Problem::new(Kind::Fault, "the stored task cannot be read");
-        let now = serde_json::to_string(&Given::of(spec)?).map_err(fault)?;
-        let now = Members::read(&now)?.given().to_string();
+        let fault = |_| Problem::new(Kind::Fault, "cannot decode the stored task");
+        let current = serde_json::to_string(&PatchableSpec::from_spec(spec)?).map_err(fault)?;
+        let current = RawObject::read(&current)?.without_nulls().to_string();
         // The due time is not part of the spec.
-        let patch = Patch {
+        let patch = TaskPatch {
             due_at: None,
             delay: None,
             ..self
         };
         let patch = serde_json::to_string(&patch).map_err(fault)?;
-        let given: Given = body::parse(merge(&now, &patch, Part::Task)?.as_bytes())?;
+        let merged: PatchableSpec =
+            request_body::parse(merge(&current, &patch, MergeScope::Task)?.as_bytes())?;
         let mut new = Spec {
-            target: given.target.into_target()?,
-            retry: given.retry.map(RetryDto::into_retry).transpose()?,
-            accept_timeout: given.accept_timeout,
-            expires_at: given.expires_at,
-            labels: given.labels,
-            placement: given.placement,
+            target: merged.target.into_target()?,
+            retry: merged.retry.map(RetryDto::into_retry).transpose()?,
+            accept_timeout: merged.accept_timeout,
+            expires_at: merged.expires_at,
+            labels: merged.labels,
+            placement: merged.placement,
             next: spec.next.clone(),
         };
         unmask(&mut new, spec);
@@ -117,29 +118,29 @@ impl Patch {
     }
 }
 
-impl Given {
-    fn of(spec: &Spec) -> Result<Given, Problem> {
+impl PatchableSpec {
+    fn from_spec(spec: &Spec) -> Result<PatchableSpec, Problem> {
         let target = match &spec.target {
             Target::Http(http) => TargetDto {
                 http: Some(HttpDto {
                     method: http.method.clone(),
                     timeout: http.timeout,
-                    ..view::http(http.clone())?
+                    ..task_response::http_dto(http.clone())?
                 }),
                 ..TargetDto::default()
             },
             Target::Handler(handled) => TargetDto {
                 timeout: handled.timeout,
-                ..view::target(spec.target.clone())?
+                ..task_response::target_dto(spec.target.clone())?
             },
             Target::Queue(work) => TargetDto {
                 timeout: work.timeout,
-                ..view::target(spec.target.clone())?
+                ..task_response::target_dto(spec.target.clone())?
             },
         };
-        Ok(Given {
+        Ok(PatchableSpec {
             target,
-            retry: spec.retry.as_ref().map(given),
+            retry: spec.retry.as_ref().map(explicit_retry),
             accept_timeout: spec.accept_timeout,
             expires_at: spec.expires_at,
             labels: spec.labels.clone(),
@@ -148,12 +149,14 @@ impl Given {
     }
 }
 
-fn given(retry: &Retry) -> RetryDto {
-    let shown = view::retry(retry);
+fn explicit_retry(retry: &Retry) -> RetryDto {
+    let with_defaults = task_response::retry_dto(retry);
     RetryDto {
         attempts: retry.attempts,
-        backoff: shown.backoff.filter(|_| retry.backoff.is_some()),
-        jitter: shown.jitter.filter(|_| retry.jitter_milli.is_some()),
+        backoff: with_defaults.backoff.filter(|_| retry.backoff.is_some()),
+        jitter: with_defaults
+            .jitter
+            .filter(|_| retry.jitter_milli.is_some()),
         max_age: retry.max_age,
     }
 }
@@ -161,8 +164,8 @@ fn given(retry: &Retry) -> RetryDto {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::base::body::parse;
-    use crate::api::base::dto::Submission;
+    use crate::api::base::request_body::parse;
+    use crate::api::base::task_request::Submission;
     use crate::model::{Backoff, Body};
 
     fn patched(patch: &str) -> Spec {
@@ -172,7 +175,7 @@ mod tests {
             .unwrap()
             .split()
             .unwrap();
-        parse::<Patch>(patch.as_bytes())
+        parse::<TaskPatch>(patch.as_bytes())
             .unwrap()
             .apply(&mut spec)
             .unwrap();
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_absent_stays() {
+    fn absent_fields_are_unchanged() {
         assert_eq!(patched("{}"), patched(r#"{"delay":"1s"}"#));
         let spec = patched(r#"{"target":{"http":{"url":"http://b"}}}"#);
         let http = spec.target.http().unwrap();
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn null_goes_back_to_the_default() {
+    fn null_resets_to_default() {
         let spec = patched(r#"{"retry":null,"labels":{"k":null},"expires_at":null}"#);
         assert_eq!((spec.retry, spec.expires_at), (None, None));
         assert_eq!(spec.labels.keys().collect::<Vec<_>>(), ["l"]);
@@ -199,14 +202,14 @@ mod tests {
     }
 
     #[test]
-    fn retry_is_merged_member_by_member() {
+    fn merges_retry_field_by_field() {
         let retry = patched(r#"{"retry":{"attempts":2,"backoff":{"fixed":"1s"}}}"#).retry();
         assert_eq!((retry.attempts, retry.jitter_milli), (Some(2), Some(500)));
         assert_eq!(retry.backoff, Some(Backoff::Fixed(Span(1_000))));
     }
 
     #[test]
-    fn a_masked_value_means_what_it_hides() {
+    fn masked_header_keeps_stored_value() {
         let spec =
             patched(r#"{"target":{"http":{"headers":{"authorization":"***","x":null,"y":"2"}}}}"#);
         let http = spec.target.http().unwrap();
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_hidden_does_not_go_to_another_host() {
+    fn drops_secret_headers_when_host_changes() {
         let headers = |patch: &str| {
             let target = format!(r#"{{"target":{{"http":{patch}}}}}"#);
             let headers = patched(&target).target.http().unwrap().headers.clone();
@@ -233,14 +236,14 @@ mod tests {
             ["authorization: s", "x: 1"]
         );
         assert_eq!(headers(r#"{"url":"http://b"}"#), ["x: 1"]);
-        let back = r#"{"url":"http://b","headers":{"authorization":"***"}}"#;
-        assert_eq!(headers(back), ["x: 1"]);
-        let anew = r#"{"url":"http://b","headers":{"authorization":"t"}}"#;
-        assert_eq!(headers(anew), ["authorization: t", "x: 1"]);
+        let masked = r#"{"url":"http://b","headers":{"authorization":"***"}}"#;
+        assert_eq!(headers(masked), ["x: 1"]);
+        let replaced = r#"{"url":"http://b","headers":{"authorization":"t"}}"#;
+        assert_eq!(headers(replaced), ["authorization: t", "x: 1"]);
     }
 
     #[test]
-    fn a_handlers_call_is_changed_and_stays_one() {
+    fn patches_handler_target() {
         let first = r#"{"app":"a","target":{"invoke":"a.b(1)","params":{"n":1},"timeout":"3s"}}"#;
         let spec = || {
             parse::<Submission>(first.as_bytes())
@@ -250,38 +253,38 @@ mod tests {
                 .1
         };
         let patch =
-            |text: &str, spec: &mut Spec| parse::<Patch>(text.as_bytes()).unwrap().apply(spec);
+            |text: &str, spec: &mut Spec| parse::<TaskPatch>(text.as_bytes()).unwrap().apply(spec);
         let mut changed = spec();
         let text = r#"{"target":{"invoke":"a.c","params":null}}"#;
         patch(text, &mut changed).unwrap();
         let Target::Handler(handled) = &changed.target else {
-            panic!("a handler")
+            panic!("expected a handler target")
         };
         assert_eq!((handled.name(), &handled.params), ("a.c", &None));
         assert_eq!(changed.timeout(), Span(3_000));
         let problem = patch(r#"{"target":{"params":[]}}"#, &mut spec()).unwrap_err();
         assert!(
-            problem.detail.contains("is an object"),
+            problem.detail.contains("must be an object"),
             "{}",
             problem.detail
         );
-        // The one takes the place of the other.
+        // Setting one kind of target replaces the other.
         patch(r#"{"target":{"http":{"url":"http://b"}}}"#, &mut changed).unwrap();
         assert_eq!(changed.target.http().unwrap().url, "http://b");
         patch(r#"{"target":{"invoke":"a.c"}}"#, &mut changed).unwrap();
         assert!(changed.target.http().is_none());
         let problem = patch(r#"{"target":{"timeout":"3s"}}"#, &mut patched("{}")).unwrap_err();
         assert!(
-            problem.detail.contains("within `http`"),
+            problem.detail.contains("inside `http`"),
             "{}",
             problem.detail
         );
     }
 
     #[test]
-    fn unknown_members_are_refused() {
-        assert!(parse::<Patch>(br#"{"stage":"done"}"#).is_err());
-        let patch: Patch = parse(br#"{"target":{"http":{"uri":"x"}}}"#).unwrap();
+    fn rejects_unknown_fields() {
+        assert!(parse::<TaskPatch>(br#"{"stage":"done"}"#).is_err());
+        let patch: TaskPatch = parse(br#"{"target":{"http":{"uri":"x"}}}"#).unwrap();
         let problem = patch.apply(&mut patched("{}")).unwrap_err();
         assert!(
             problem.detail.contains("`target.http.uri`"),

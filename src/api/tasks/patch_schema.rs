@@ -7,7 +7,7 @@ use utoipa::openapi::schema::{Object, ObjectBuilder, OneOfBuilder, SchemaType, T
 use utoipa::openapi::{Ref, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-use crate::api::base::target::{HttpDto, TargetDto};
+use crate::api::base::task_target::{HttpDto, TargetDto};
 
 pub struct TargetPatch;
 

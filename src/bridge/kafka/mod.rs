@@ -1,8 +1,8 @@
-//! Kafka, by librdkafka: topics whose records become tasks, and topics that are told what happens.
+//! Kafka source, sink and target, using librdkafka.
 //!
-//! Partitions are assigned here and not by the consumer group: the log says which node reads, and from
-//! where. So there is no rebalance that could take them away while the cluster is busy. Offsets are
-//! committed under the group for others to see, such as tools that watch the lag.
+//! The source assigns partitions itself instead of joining a consumer group, because the log
+//! decides which node reads and from which offset. No rebalance can therefore revoke partitions
+//! while the cluster is busy. Offsets are committed to the group only for tools that monitor lag.
 
 mod sink;
 mod source;
@@ -12,12 +12,12 @@ use rdkafka::consumer::BaseConsumer;
 
 use super::settings::{Client, KafkaTopic, client};
 
-pub use sink::{Sink, Target};
-pub use source::{Source, peek};
+pub use sink::{KafkaSink, KafkaTarget};
+pub use source::{KafkaSource, peek};
 
-/// Whether a topic is there.
+/// Checks that a topic exists.
 pub async fn find_topic(settings: &KafkaTopic) -> Result<(), String> {
-    let config = config(&settings.brokers, &SURELY, &settings.client)?;
+    let config = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
     let topic = settings.topic.clone();
     let find = move || {
         let consumer: BaseConsumer = config.create().map_err(|error| error.to_string())?;
@@ -27,27 +27,27 @@ pub async fn find_topic(settings: &KafkaTopic) -> Result<(), String> {
     found.map_err(|error| error.to_string())?
 }
 
-/// What librdkafka is told: the settings of this project, and over them those of the user.
+/// Builds the librdkafka configuration. The user's settings override `defaults`.
 fn config(
     brokers: &[String],
-    own: &[(&str, &str)],
-    given: &Client,
+    defaults: &[(&str, &str)],
+    overrides: &Client,
 ) -> Result<ClientConfig, String> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", brokers.join(","));
     config.set("client.id", "horolog");
-    for (name, value) in own {
+    for (name, value) in defaults {
         config.set(*name, *value);
     }
-    for (name, value) in client(given)? {
+    for (name, value) in client(overrides)? {
         config.set(name, value);
     }
     Ok(config)
 }
 
-/// What a producer does that must neither lose nor reorder anything. An unreachable broker is said
-/// after half a minute.
-const SURELY: [(&str, &str); 3] = [
+/// Producer settings that prevent loss and reordering. An unreachable broker is reported after 30
+/// seconds.
+const PRODUCER_DEFAULTS: [(&str, &str); 3] = [
     ("enable.idempotence", "true"),
     ("message.timeout.ms", "30000"),
     ("linger.ms", "5"),

@@ -1,76 +1,76 @@
-//! A topic that is told what happens: an event a record, under the key of its task.
+//! Publishes to Kafka: change-feed events keyed by task, and due tasks that target a topic.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
-use super::{SURELY, config};
-use crate::api::{Compat, old_record};
-use crate::bridge::BY;
+use super::{PRODUCER_DEFAULTS, config};
+use crate::api::{Compat, to_legacy_record};
+use crate::bridge::BRIDGE_ACTOR;
 use crate::bridge::settings::KafkaTopic;
-use crate::bridge::sink::{self, Event};
-use crate::bridge::source::OWN_HEADER;
+use crate::bridge::sink::{self, SinkEvent};
+use crate::bridge::source::CLUSTER_ID_HEADER;
 use crate::bridge::template::Format;
 use crate::model::{News, RowKind, Spec};
 
-/// See the module.
-pub struct Sink {
+/// A sink that writes one Kafka record per change-feed event.
+pub struct KafkaSink {
     producer: FutureProducer,
     topic: String,
-    /// Of records in the old form: the names of its members.
-    old: Option<Compat>,
+    /// The legacy field names, if records are written in the legacy format.
+    compat: Option<Compat>,
 }
 
-/// The task of an event in the old form, if it can be written so. Whoever wrote a record that became a task
-/// here has it already.
-fn record(old: &Compat, news: &News) -> Option<String> {
+/// Encodes an event's task in the legacy format, if possible. Skips tasks that a bridge submitted,
+/// because their producer already has the record.
+fn legacy_record(compat: &Compat, news: &News) -> Option<String> {
     let task = news.task()?;
-    if let News::Task(told) = news
-        && told.1.kind == RowKind::Submitted
-        && told.1.by.as_deref() == Some(BY)
+    if let News::Task(change) = news
+        && change.1.kind == RowKind::Submitted
+        && change.1.by.as_deref() == Some(BRIDGE_ACTOR)
     {
         return None;
     }
     let spec = Spec::decode(&task.spec).ok()?;
-    let record = old_record(old, &task.key, Some(task.due), &spec)?;
+    let record = to_legacy_record(compat, &task.key, Some(task.due), &spec)?;
     Some(record.to_string())
 }
 
-impl Sink {
-    pub fn open(settings: &KafkaTopic, old: &Compat) -> Result<Sink, String> {
-        let config = config(&settings.brokers, &SURELY, &settings.client)?;
-        Ok(Sink {
+impl KafkaSink {
+    pub fn open(settings: &KafkaTopic, compat: &Compat) -> Result<KafkaSink, String> {
+        let config = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
+        Ok(KafkaSink {
             producer: config.create().map_err(|error| error.to_string())?,
             topic: settings.topic.clone(),
-            old: (settings.format == Format::Old).then(|| old.clone()),
+            compat: (settings.format == Format::Old).then(|| compat.clone()),
         })
     }
 }
 
-impl sink::Sink for Sink {
-    async fn send(&mut self, events: &[Event]) -> Result<(), String> {
+impl sink::Sink for KafkaSink {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
         let mut sent = Vec::with_capacity(events.len());
         for event in events {
             let task = event.news.task();
-            let key = match (task, &self.old) {
+            let key = match (task, &self.compat) {
                 (Some(task), None) => task.key.to_string(),
                 (Some(task), Some(_)) => task.key.id.to_string(),
                 (None, _) => event.news.app().to_owned(),
             };
-            let (value, media_type) = match &self.old {
-                // As the Kafka binding of CloudEvents has it for whole events.
+            let (value, media_type) = match &self.compat {
+                // The structured content mode of the CloudEvents Kafka binding.
                 None => (event.json.clone(), "application/cloudevents+json"),
-                Some(old) => match record(old, &event.news) {
+                Some(compat) => match legacy_record(compat, &event.news) {
                     Some(record) => (record, "application/json"),
                     None => continue,
                 },
             };
-            let own = event.id.split('/').next().unwrap_or_default();
+            let cluster_id = event.id.split('/').next().unwrap_or_default();
             let headers = [
                 ("content-type", media_type),
                 ("ce_id", &event.id),
-                (OWN_HEADER, own),
+                (CLUSTER_ID_HEADER, cluster_id),
             ];
             let headers = headers
                 .into_iter()
@@ -94,34 +94,34 @@ impl sink::Sink for Sink {
                 ))) => {
                     tracing::error!(
                         event = event.id,
-                        "it is too large for {}, and left out",
+                        "skipping an event that is too large for topic {}",
                         self.topic
                     );
                 }
                 Ok(Err((error, _))) => return Err(format!("{}: {error}", self.topic)),
-                Err(_) => return Err("the producer has ended".to_owned()),
+                Err(_) => return Err("the producer has shut down".to_owned()),
             }
         }
         Ok(())
     }
 }
 
-/// A topic to which tasks are handed at their instant.
-pub struct Target {
+/// A Kafka topic that due tasks are published to.
+pub struct KafkaTarget {
     producer: FutureProducer,
     topic: String,
 }
 
-impl Target {
-    pub fn open(settings: &KafkaTopic) -> Result<Target, String> {
-        let config = config(&settings.brokers, &SURELY, &settings.client)?;
-        Ok(Target {
+impl KafkaTarget {
+    pub fn open(settings: &KafkaTopic) -> Result<KafkaTarget, String> {
+        let config = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
+        Ok(KafkaTarget {
             producer: config.create().map_err(|error| error.to_string())?,
             topic: settings.topic.clone(),
         })
     }
 
-    /// Returns when the broker has it.
+    /// Publishes a record and waits for the broker's acknowledgement.
     pub async fn send(&self, key: &str, value: &str) -> Result<(), String> {
         let record = FutureRecord::to(&self.topic).key(key).payload(value);
         let sent = self.producer.send(record, Timeout::Never).await;

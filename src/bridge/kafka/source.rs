@@ -1,4 +1,4 @@
-//! Topics whose records become tasks.
+//! Consumes Kafka topics and turns their records into tasks.
 
 use futures::FutureExt as _;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, StreamConsumer};
@@ -11,100 +11,108 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{SURELY, config};
+use super::{PRODUCER_DEFAULTS, config};
+use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::settings::{Begin, KafkaTopics};
 use crate::bridge::source;
-use crate::bridge::standing::{End, Hold};
-use crate::bridge::template::Record;
+use crate::bridge::template::SourceRecord;
 use crate::model::Time;
 
-/// Records that become one batch, at most.
+/// Maximum number of records per batch.
 const BATCH_MAX: usize = 1_000;
-/// What a broker is asked must be answered by then.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// How often the ends of the partitions are asked for, and whether there are more of them.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Librdkafka reads ahead by so much memory.
-const AHEAD: [(&str, &str); 4] = [
+/// Timeout for requests to a broker.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to refresh the partitions' end offsets and look for new partitions.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Consumer settings: manual commits, no automatic offset reset, and at most 16 MiB of read-ahead.
+const CONSUMER_DEFAULTS: [(&str, &str); 4] = [
     ("enable.auto.commit", "false"),
     ("auto.offset.reset", "error"),
     ("queued.max.messages.kbytes", "16384"),
     ("enable.partition.eof", "false"),
 ];
 
-/// A partition by its name: `orders/0`.
-type Places = BTreeMap<String, i64>;
+/// Offsets by partition name, such as `orders/0`.
+type PartitionOffsets = BTreeMap<String, i64>;
 
-/// See the module.
-pub struct Source {
+/// A source that reads every partition of the configured topics.
+pub struct KafkaSource {
     consumer: Arc<StreamConsumer>,
-    rejects: FutureProducer,
+    dead_letter_producer: FutureProducer,
     dead_letters: String,
     topics: Vec<String>,
-    /// Behind what was read.
-    places: Places,
-    looked: Instant,
-    /// The ends of the partitions, when they were looked at.
-    ends: Places,
+    /// The next offset to read in each partition.
+    offsets: PartitionOffsets,
+    refreshed_at: Instant,
+    /// Each partition's end offset at the last refresh.
+    end_offsets: PartitionOffsets,
 }
 
-fn named(topic: &str, partition: i32) -> String {
+fn partition_name(topic: &str, partition: i32) -> String {
     format!("{topic}/{partition}")
 }
 
-impl Source {
-    /// Goes on where the cluster has noted, or where somebody has said.
-    pub async fn open(settings: &KafkaTopics, hold: &mut Hold) -> Result<Source, End> {
+impl KafkaSource {
+    /// Connects and resumes from the saved offsets, or from the position that an operator
+    /// requested.
+    pub async fn open(
+        settings: &KafkaTopics,
+        claim: &mut BridgeClaim,
+    ) -> Result<KafkaSource, StopReason> {
         let text = |error: rdkafka::error::KafkaError| error.to_string();
-        let mut consumer = config(&settings.brokers, &AHEAD, &settings.client)?;
+        let mut consumer = config(&settings.brokers, &CONSUMER_DEFAULTS, &settings.client)?;
         consumer.set("group.id", &settings.group);
         let consumer: StreamConsumer = consumer.create().map_err(text)?;
-        let rejects = config(&settings.brokers, &SURELY, &settings.client)?;
+        let dead_letter_producer = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
         let first = settings
             .topics
             .first()
-            .ok_or("topics: names none".to_owned())?;
-        let mut source = Source {
+            .ok_or("`topics` must not be empty".to_owned())?;
+        let mut source = KafkaSource {
             consumer: Arc::new(consumer),
-            rejects: rejects.create().map_err(text)?,
+            dead_letter_producer: dead_letter_producer.create().map_err(text)?,
             dead_letters: match &settings.dead_letters {
                 Some(topic) => topic.clone(),
                 None => format!("{first}.rejected"),
             },
             topics: settings.topics.clone(),
-            places: Places::new(),
-            looked: Instant::now(),
-            ends: Places::new(),
+            offsets: PartitionOffsets::new(),
+            refreshed_at: Instant::now(),
+            end_offsets: PartitionOffsets::new(),
         };
-        let standing = &mut hold.standing;
-        let noted = standing.places.iter();
-        let noted = noted.filter_map(|(name, place)| Some((name.clone(), place.parse().ok()?)));
-        let known = match standing.from.take() {
-            Some(from) => Known::Asked(from),
-            None => Known::Noted(noted.collect()),
+        let status = &mut claim.status;
+        let saved = status.places.iter();
+        let saved = saved.filter_map(|(name, offset)| Some((name.clone(), offset.parse().ok()?)));
+        let start = match status.from.take() {
+            Some(from) => StartPosition::Requested(from),
+            None => StartPosition::Saved(saved.collect()),
         };
-        source.places = source.begin(known, settings.begin).await?;
+        source.offsets = source.start_offsets(start, settings.begin).await?;
         source.assign().map_err(text)?;
-        let places = source.places.iter();
-        standing.places = places
+        let offsets = source.offsets.iter();
+        status.places = offsets
             .map(|(name, at)| (name.clone(), at.to_string()))
             .collect();
-        standing.error = None;
-        hold.write().await?;
+        status.error = None;
+        claim.save_status().await?;
         Ok(source)
     }
 
-    /// Finds every partition, and where to begin in each.
-    async fn begin(&self, known: Known, begin: Begin) -> Result<Places, String> {
+    /// Discovers all partitions and determines the start offset of each.
+    async fn start_offsets(
+        &self,
+        start: StartPosition,
+        start_offsets: Begin,
+    ) -> Result<PartitionOffsets, String> {
         let (consumer, topics) = (self.consumer.clone(), self.topics.clone());
-        let find = move || find(&consumer, &topics, &known, begin);
+        let find = move || find_start_offsets(&consumer, &topics, &start, start_offsets);
         let found = tokio::task::spawn_blocking(find).await;
         found.map_err(|error| error.to_string())?
     }
 
     fn assign(&self) -> rdkafka::error::KafkaResult<()> {
         let mut all = TopicPartitionList::new();
-        for (name, offset) in &self.places {
+        for (name, offset) in &self.offsets {
             if let Some((topic, partition)) = name.rsplit_once('/') {
                 let partition = partition.parse().unwrap_or_default();
                 all.add_partition_offset(topic, partition, Offset::Offset(*offset))?;
@@ -113,79 +121,79 @@ impl Source {
         self.consumer.assign(&all)
     }
 
-    /// Asks for the ends of the partitions now and then, and takes in new ones from their beginning.
-    async fn look(&mut self) -> Result<(), String> {
-        if self.looked.elapsed() < LOOK_EVERY {
+    /// Periodically refreshes the end offsets. New partitions are read from their beginning.
+    async fn refresh(&mut self) -> Result<(), String> {
+        if self.refreshed_at.elapsed() < REFRESH_INTERVAL {
             return Ok(());
         }
-        self.looked = Instant::now();
-        let (consumer, places) = (self.consumer.clone(), self.places.clone());
-        let ends = move || ends(&consumer, &places);
-        self.ends = tokio::task::spawn_blocking(ends).await.unwrap_or_default();
-        let known = Known::Noted(self.places.clone());
-        let found = self.begin(known, Begin::Oldest).await?;
-        if found.len() > self.places.len() {
-            self.places = found;
+        self.refreshed_at = Instant::now();
+        let (consumer, offsets) = (self.consumer.clone(), self.offsets.clone());
+        let fetch = move || fetch_end_offsets(&consumer, &offsets);
+        self.end_offsets = tokio::task::spawn_blocking(fetch).await.unwrap_or_default();
+        let start = StartPosition::Saved(self.offsets.clone());
+        let found = self.start_offsets(start, Begin::Oldest).await?;
+        if found.len() > self.offsets.len() {
+            self.offsets = found;
             self.assign().map_err(|error| error.to_string())?;
         }
         Ok(())
     }
 }
 
-/// What is known of where to begin.
-enum Known {
-    /// In these partitions the cluster has come so far.
-    Noted(Places),
-    /// Somebody has said so.
-    Asked(String),
+/// Where a source starts reading.
+enum StartPosition {
+    /// The offsets saved in the log.
+    Saved(PartitionOffsets),
+    /// A position requested by an operator: `oldest`, `newest` or a time.
+    Requested(String),
 }
 
-/// The partitions of a topic. Blocks while a broker is asked.
+/// Returns the partitions of a topic. Blocks on a broker request.
 pub fn partitions(consumer: &impl Consumer, topic: &str) -> Result<Vec<i32>, String> {
-    let metadata = consumer.fetch_metadata(Some(topic), ANSWER_WITHIN);
+    let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
     let metadata = metadata.map_err(|error| format!("{topic}: {error}"))?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let found = found.filter(|found| found.error().is_none() && !found.partitions().is_empty());
-    let found = found.ok_or(format!("there is no topic {topic}"))?;
+    let found = found.ok_or(format!("topic {topic} does not exist"))?;
     Ok(found.partitions().iter().map(|one| one.id()).collect())
 }
 
-/// The last record of the first partition that has any; nothing is committed.
-pub async fn peek(settings: &KafkaTopics) -> Result<Option<Record>, String> {
-    let mut config = config(&settings.brokers, &AHEAD, &settings.client)?;
+/// Returns the last record of the first non-empty partition, without committing.
+pub async fn peek(settings: &KafkaTopics) -> Result<Option<SourceRecord>, String> {
+    let mut config = config(&settings.brokers, &CONSUMER_DEFAULTS, &settings.client)?;
     config.set("group.id", &settings.group);
     let topics = settings.topics.clone();
-    let look = move || {
+    let read_last = move || {
         let text = |error: rdkafka::error::KafkaError| error.to_string();
         let consumer: BaseConsumer = config.create().map_err(text)?;
         for topic in &topics {
             for partition in partitions(&consumer, topic)? {
-                let ends = consumer.fetch_watermarks(topic, partition, ANSWER_WITHIN);
-                let (low, high) = ends.map_err(text)?;
+                let watermarks = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
+                let (low, high) = watermarks.map_err(text)?;
                 if high > low {
                     let mut last = TopicPartitionList::new();
                     let offset = Offset::Offset(high - 1);
                     last.add_partition_offset(topic, partition, offset)
                         .map_err(text)?;
                     consumer.assign(&last).map_err(text)?;
-                    let read = consumer.poll(ANSWER_WITHIN).transpose().map_err(text)?;
-                    return Ok(read.map(|message| record(&message)));
+                    let read = consumer.poll(REQUEST_TIMEOUT).transpose().map_err(text)?;
+                    return Ok(read.map(|message| to_source_record(&message)));
                 }
             }
         }
         Ok(None)
     };
-    let seen = tokio::task::spawn_blocking(look).await;
+    let seen = tokio::task::spawn_blocking(read_last).await;
     seen.map_err(|error| error.to_string())?
 }
 
-/// Blocks while brokers are asked.
-fn find(
+/// Determines the start offset of every partition. Blocks on broker requests.
+fn find_start_offsets(
     consumer: &StreamConsumer,
     topics: &[String],
-    known: &Known,
+    start: &StartPosition,
     begin: Begin,
-) -> Result<Places, String> {
+) -> Result<PartitionOffsets, String> {
     let mut partitions = TopicPartitionList::new();
     for topic in topics {
         for partition in self::partitions(consumer, topic)? {
@@ -193,67 +201,67 @@ fn find(
         }
     }
     let text = |error: rdkafka::error::KafkaError| error.to_string();
-    let committed = match known {
-        Known::Noted(_) => consumer
-            .committed_offsets(partitions.clone(), ANSWER_WITHIN)
+    let committed = match start {
+        StartPosition::Saved(_) => consumer
+            .committed_offsets(partitions.clone(), REQUEST_TIMEOUT)
             .map_err(text)?,
-        Known::Asked(from) => match Time::parse(from) {
+        StartPosition::Requested(from) => match Time::parse(from) {
             Ok(at) if from != "oldest" && from != "newest" => {
                 let at = Offset::Offset(i64::try_from(at.0).unwrap_or(i64::MAX));
                 partitions.set_all_offsets(at).map_err(text)?;
-                let found = consumer.offsets_for_times(partitions.clone(), ANSWER_WITHIN);
+                let found = consumer.offsets_for_times(partitions.clone(), REQUEST_TIMEOUT);
                 found.map_err(text)?
             }
             _ => partitions.clone(),
         },
     };
-    let begin = match known {
-        Known::Asked(from) if from == "oldest" => Begin::Oldest,
-        Known::Asked(_) => Begin::Newest,
-        Known::Noted(_) => begin,
+    let begin = match start {
+        StartPosition::Requested(from) if from == "oldest" => Begin::Oldest,
+        StartPosition::Requested(_) => Begin::Newest,
+        StartPosition::Saved(_) => begin,
     };
-    let mut places = Places::new();
+    let mut offsets = PartitionOffsets::new();
     for element in committed.elements() {
         let (topic, partition) = (element.topic(), element.partition());
-        let ends = consumer.fetch_watermarks(topic, partition, ANSWER_WITHIN);
-        let (low, high) = ends.map_err(text)?;
-        let name = named(topic, partition);
-        let noted = match known {
-            Known::Noted(places) => places.get(&name).copied(),
-            Known::Asked(_) => None,
+        let watermarks = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
+        let (low, high) = watermarks.map_err(text)?;
+        let name = partition_name(topic, partition);
+        let saved = match start {
+            StartPosition::Saved(offsets) => offsets.get(&name).copied(),
+            StartPosition::Requested(_) => None,
         };
-        let place = match (noted, element.offset(), begin) {
-            (Some(noted), ..) => noted,
+        let offset = match (saved, element.offset(), begin) {
+            (Some(saved), ..) => saved,
             (None, Offset::Offset(committed), _) => committed,
             (None, _, Begin::Oldest) => low,
             (None, _, Begin::Newest) => high,
         };
-        if place < low {
-            tracing::error!("{name}: records {place} to {low} were deleted before they were read");
+        if offset < low {
+            tracing::error!("{name}: records {offset} to {low} were deleted before they were read");
         }
-        // Beyond the end: the topic was made anew.
-        places.insert(name, if place > high { low } else { place.max(low) });
+        // An offset beyond the end means that the topic was recreated.
+        offsets.insert(name, if offset > high { low } else { offset.max(low) });
     }
-    Ok(places)
+    Ok(offsets)
 }
 
-/// Where these partitions end, as far as brokers say.
-fn ends(consumer: &StreamConsumer, places: &Places) -> Places {
+/// Returns the end offsets of the given partitions, omitting any whose request fails.
+fn fetch_end_offsets(consumer: &StreamConsumer, offsets: &PartitionOffsets) -> PartitionOffsets {
     let end = |name: &String| {
         let (topic, partition) = name.rsplit_once('/')?;
         let partition = partition.parse().ok()?;
-        let ends = consumer.fetch_watermarks(topic, partition, ANSWER_WITHIN);
-        Some((name.clone(), ends.ok()?.1))
+        let watermarks = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
+        Some((name.clone(), watermarks.ok()?.1))
     };
-    places.keys().filter_map(end).collect()
+    offsets.keys().filter_map(end).collect()
 }
 
-fn record(message: &BorrowedMessage<'_>) -> Record {
+fn to_source_record(message: &BorrowedMessage<'_>) -> SourceRecord {
     let (topic, partition, offset) = (message.topic(), message.partition(), message.offset());
     let headers = message.headers().into_iter().flat_map(|all| all.iter());
     let at = message.timestamp().to_millis();
-    Record {
-        place: (named(topic, partition), (offset + 1).to_string()),
+    SourceRecord {
+        offset: (partition_name(topic, partition), (offset + 1).to_string()),
         name: format!("{topic}-{partition}-{offset}"),
         key: message.key().map(Into::into),
         value: message.payload().map(Into::into),
@@ -269,18 +277,18 @@ fn record(message: &BorrowedMessage<'_>) -> Record {
     }
 }
 
-impl source::Source for Source {
-    async fn next(&mut self) -> Result<Vec<Record>, String> {
+impl source::Source for KafkaSource {
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
         let mut batch = Vec::new();
         while batch.is_empty() {
-            self.look().await?;
-            let first = tokio::time::timeout(LOOK_EVERY, self.consumer.recv()).await;
+            self.refresh().await?;
+            let first = tokio::time::timeout(REFRESH_INTERVAL, self.consumer.recv()).await;
             let Ok(first) = first else { continue };
             let mut next = Some(first);
             while let Some(message) = next {
                 match message {
-                    Ok(message) => batch.push(record(&message)),
-                    // Librdkafka connects again by itself; what has come is taken first.
+                    Ok(message) => batch.push(to_source_record(&message)),
+                    // librdkafka reconnects by itself. Process the records received so far first.
                     Err(error) if batch.is_empty() => return Err(error.to_string()),
                     Err(_) => break,
                 }
@@ -291,50 +299,53 @@ impl source::Source for Source {
             }
         }
         for record in &batch {
-            let (name, place) = &record.place;
-            self.places
-                .insert(name.clone(), place.parse().unwrap_or_default());
+            let (name, offset) = &record.offset;
+            self.offsets
+                .insert(name.clone(), offset.parse().unwrap_or_default());
         }
         Ok(batch)
     }
 
-    async fn reject(&mut self, record: &Record, why: &str) -> Result<(), String> {
-        let named = [("horolog-reason", why), ("horolog-record", &record.name)];
-        let named = named.map(|(name, text)| (name.to_owned(), text.as_bytes().to_vec()));
+    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), String> {
+        let extra = [("horolog-reason", reason), ("horolog-record", &record.name)];
+        let extra = extra.map(|(name, text)| (name.to_owned(), text.as_bytes().to_vec()));
         let mut headers = OwnedHeaders::new();
-        for (key, value) in record.headers.iter().chain(&named) {
+        for (key, value) in record.headers.iter().chain(&extra) {
             let value = Some(value);
             headers = headers.insert(Header { key, value });
         }
-        let mut letter = FutureRecord::to(&self.dead_letters).headers(headers);
-        letter.key = record.key.as_ref();
-        letter.payload = record.value.as_ref();
-        let sent = self.rejects.send(letter, Timeout::Never).await;
+        let mut dead_letter = FutureRecord::to(&self.dead_letters).headers(headers);
+        dead_letter.key = record.key.as_ref();
+        dead_letter.payload = record.value.as_ref();
+        let sent = self
+            .dead_letter_producer
+            .send(dead_letter, Timeout::Never)
+            .await;
         sent.map(drop)
             .map_err(|(error, _)| format!("dead_letters: {}: {error}", self.dead_letters))
     }
 
-    async fn commit(&mut self, _: &[Record]) -> Result<(), String> {
+    async fn commit(&mut self, _: &[SourceRecord]) -> Result<(), String> {
         let mut all = TopicPartitionList::new();
-        for (name, place) in &self.places {
+        for (name, offset) in &self.offsets {
             if let Some((topic, partition)) = name.rsplit_once('/') {
                 let partition = partition.parse().unwrap_or_default();
-                // The list takes any number.
-                let _ = all.add_partition_offset(topic, partition, Offset::Offset(*place));
+                // Adding an offset to the list cannot fail.
+                let _ = all.add_partition_offset(topic, partition, Offset::Offset(*offset));
             }
         }
-        // The cluster goes by what it has noted; the group is for others to see.
+        // The offsets in the log are authoritative. The group's offsets are only for monitoring.
         if let Err(error) = self.consumer.commit(&all, CommitMode::Async) {
-            tracing::debug!("offsets are not committed for others to see: {error}");
+            tracing::debug!("cannot commit offsets to the consumer group: {error}");
         }
         Ok(())
     }
 
     fn lag(&self) -> Option<u64> {
-        let behind = |(name, end): (&String, &i64)| {
-            let place = self.places.get(name)?;
-            Some(u64::try_from(end - place).unwrap_or(0))
+        let partition_lag = |(name, end): (&String, &i64)| {
+            let offset = self.offsets.get(name)?;
+            Some(u64::try_from(end - offset).unwrap_or(0))
         };
-        self.ends.iter().map(behind).sum()
+        self.end_offsets.iter().map(partition_lag).sum()
     }
 }

@@ -1,107 +1,109 @@
-//! A list whose messages become tasks.
+//! A Redis list as a source or as a task target.
 //!
-//! A message is moved to a list of this bridge's own, and leaves that when the cluster has noted its task.
-//! So nothing is lost when a node dies, and whoever takes the bridge over begins with what is there.
+//! The source moves each message to a processing list, and removes it from there once its task is
+//! in the log. A crash therefore loses nothing: the next owner starts with the processing list.
 
 use redis::cmd;
 use tokio::sync::Mutex;
 
-use super::{Server, WAIT};
+use super::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::settings::{RedisList, RedisTarget};
 use crate::bridge::source;
-use crate::bridge::template::Record;
+use crate::bridge::template::SourceRecord;
 
-/// Messages that become one batch, at most.
+/// Maximum number of messages per batch.
 const BATCH_MAX: usize = 500;
 
-/// See the module.
-pub struct List {
-    server: Server,
+/// A source that consumes a Redis list.
+pub struct ListSource {
+    connection: RedisConnection,
     list: String,
-    /// Both lists of one cluster must lie on one node: their names have the same part in braces.
-    taken: String,
+    /// The processing list. It shares a hash tag with `list`, so that both are on the same cluster
+    /// node.
+    processing: String,
     dead_letters: String,
-    /// What another node has left was looked at.
-    is_clean: bool,
-    /// How many wait.
+    /// Whether messages left in the processing list by a previous owner have been handled.
+    recovered: bool,
+    /// Number of messages left in the list.
     lag: u64,
 }
 
-impl List {
-    pub async fn open(settings: &RedisList) -> Result<List, String> {
+impl ListSource {
+    pub async fn open(settings: &RedisList) -> Result<ListSource, String> {
         let list = settings.list.clone();
-        let beside = |end: &str| match list.contains('{') {
+        let sibling_key = |end: &str| match list.contains('{') {
             true => format!("{list}:{end}"),
             false => format!("{{{list}}}:{end}"),
         };
-        Ok(List {
-            server: Server::connect(&settings.redis).await?,
-            taken: beside("horolog"),
+        Ok(ListSource {
+            connection: RedisConnection::connect(&settings.redis).await?,
+            processing: sibling_key("horolog"),
             dead_letters: settings
                 .dead_letters
                 .clone()
-                .unwrap_or_else(|| beside("rejected")),
+                .unwrap_or_else(|| sibling_key("rejected")),
             list,
-            is_clean: false,
+            recovered: false,
             lag: 0,
         })
     }
 
-    /// The next message, which stays there.
-    pub async fn peek(&self) -> Result<Option<Record>, String> {
+    /// Returns the next message without consuming it.
+    pub async fn peek(&self) -> Result<Option<SourceRecord>, String> {
         let next = cmd("LINDEX").arg(&self.list).arg(-1).clone();
-        let next: Option<Vec<u8>> = self.server.ask(&next).await?;
+        let next: Option<Vec<u8>> = self.connection.query(&next).await?;
         Ok(next.map(|message| self.record(message)))
     }
 
-    /// A list gives no numbers: the same message again is the same task.
-    fn record(&self, message: Vec<u8>) -> Record {
-        Record {
+    /// Builds a record named by the message's hash, because lists have no offsets. Identical
+    /// messages therefore give the same task.
+    fn record(&self, message: Vec<u8>) -> SourceRecord {
+        SourceRecord {
             name: format!("{}-{}", self.list, &blake3::hash(&message).to_hex()[..32]),
             value: Some(message),
-            ..Record::default()
+            ..SourceRecord::default()
         }
     }
 
-    /// Moves the next message, from the end where others take theirs.
-    async fn take(&self, wait: bool) -> Result<Option<Vec<u8>>, String> {
+    /// Moves the next message from the tail of the list to the processing list.
+    async fn move_next(&self, wait: bool) -> Result<Option<Vec<u8>>, String> {
         let mut command = cmd(if wait { "BLMOVE" } else { "LMOVE" });
         command
             .arg(&self.list)
-            .arg(&self.taken)
+            .arg(&self.processing)
             .arg("RIGHT")
             .arg("LEFT");
         if wait {
-            command.arg(WAIT.as_secs());
+            command.arg(BLOCK_TIMEOUT.as_secs());
         }
-        self.server.ask(&command).await
+        self.connection.query(&command).await
     }
 }
 
-impl source::Source for List {
-    async fn next(&mut self) -> Result<Vec<Record>, String> {
+impl source::Source for ListSource {
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
         let mut messages: Vec<Vec<u8>> = Vec::new();
-        if !self.is_clean {
+        if !self.recovered {
             let left = cmd("LRANGE")
-                .arg(&self.taken)
+                .arg(&self.processing)
                 .arg(-(BATCH_MAX as i64))
                 .arg(-1)
                 .clone();
-            messages = self.server.ask(&left).await?;
-            self.is_clean = messages.is_empty();
+            messages = self.connection.query(&left).await?;
+            self.recovered = messages.is_empty();
         }
         while messages.is_empty() {
-            messages.extend(self.take(true).await?);
+            messages.extend(self.move_next(true).await?);
         }
-        while self.is_clean && messages.len() < BATCH_MAX {
-            match self.take(false).await? {
+        while self.recovered && messages.len() < BATCH_MAX {
+            match self.move_next(false).await? {
                 Some(message) => messages.push(message),
                 None => break,
             }
         }
         self.lag = self
-            .server
-            .ask(&cmd("LLEN").arg(&self.list).clone())
+            .connection
+            .query(&cmd("LLEN").arg(&self.list).clone())
             .await?;
         Ok(messages
             .into_iter()
@@ -109,16 +111,19 @@ impl source::Source for List {
             .collect())
     }
 
-    async fn reject(&mut self, record: &Record, _: &str) -> Result<(), String> {
+    async fn reject(&mut self, record: &SourceRecord, _: &str) -> Result<(), String> {
         let value = record.value.as_deref().unwrap_or_default();
         let push = cmd("LPUSH").arg(&self.dead_letters).arg(value).clone();
-        self.server.ask(&push).await
+        self.connection.query(&push).await
     }
 
-    async fn commit(&mut self, records: &[Record]) -> Result<(), String> {
+    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), String> {
         let values = records.iter().filter_map(|record| record.value.as_deref());
-        let remove = values.map(|value| cmd("LREM").arg(&self.taken).arg(-1).arg(value).clone());
-        self.server.do_all(&remove.collect::<Vec<_>>()).await
+        let remove =
+            values.map(|value| cmd("LREM").arg(&self.processing).arg(-1).arg(value).clone());
+        self.connection
+            .run_concurrently(&remove.collect::<Vec<_>>())
+            .await
     }
 
     fn lag(&self) -> Option<u64> {
@@ -126,31 +131,31 @@ impl source::Source for List {
     }
 }
 
-/// A list to which tasks are handed at their instant.
-pub struct Target {
+/// A Redis list that due tasks are pushed to.
+pub struct ListTarget {
     settings: RedisTarget,
-    /// The connection, until it breaks.
-    server: Mutex<Option<Server>>,
+    /// The cached connection, dropped after an error.
+    connection: Mutex<Option<RedisConnection>>,
 }
 
-impl Target {
-    pub fn new(settings: &RedisTarget) -> Target {
-        Target {
+impl ListTarget {
+    pub fn new(settings: &RedisTarget) -> ListTarget {
+        ListTarget {
             settings: settings.clone(),
-            server: Mutex::new(None),
+            connection: Mutex::new(None),
         }
     }
 
-    /// Returns when the server has it.
+    /// Pushes a message and waits for the server's reply.
     pub async fn send(&self, value: &str) -> Result<(), String> {
-        let mut held = self.server.lock().await;
-        let server = match held.take() {
-            Some(server) => server,
-            None => Server::connect(&self.settings.redis).await?,
+        let mut cached = self.connection.lock().await;
+        let connection = match cached.take() {
+            Some(connection) => connection,
+            None => RedisConnection::connect(&self.settings.redis).await?,
         };
         let push = cmd("LPUSH").arg(&self.settings.list).arg(value).clone();
-        server.ask::<u64>(&push).await?;
-        *held = Some(server);
+        connection.query::<u64>(&push).await?;
+        *cached = Some(connection);
         Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! Redis, one server or a cluster: lists and streams whose messages become tasks, a key for the stage of
-//! each task, and a stream that is told what happens.
+//! Redis bridges, for one server or a cluster: list and stream sources, a stage mirror, an event
+//! stream sink and a list target.
 
 mod list;
 mod sinks;
@@ -16,36 +16,36 @@ use std::time::Duration;
 
 use super::settings::RedisServers;
 
-pub use list::{List, Target};
-pub use sinks::{Events, Stages};
-pub use stream::Stream;
+pub use list::{ListSource, ListTarget};
+pub use sinks::{StageMirror, StreamSink};
+pub use stream::StreamSource;
 
-/// A command that waits for messages does so for that long.
-const WAIT: Duration = Duration::from_secs(2);
-/// An answer must have come by then: longer than any command waits.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Timeout of a blocking read.
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Connect and response timeout. Must be longer than a blocking read.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection that many commands can share.
+/// A multiplexed connection to a Redis server or cluster.
 #[derive(Clone)]
-enum Server {
-    One(MultiplexedConnection),
+enum RedisConnection {
+    Single(MultiplexedConnection),
     Cluster(ClusterConnection),
 }
 
-fn text(error: RedisError) -> String {
+fn error_text(error: RedisError) -> String {
     error.to_string()
 }
 
-/// Whether the servers are there.
-pub async fn greet(settings: &RedisServers) -> Result<(), String> {
-    Server::connect(settings)
+/// Checks that Redis is reachable.
+pub async fn ping(settings: &RedisServers) -> Result<(), String> {
+    RedisConnection::connect(settings)
         .await?
-        .ask(&redis::cmd("PING"))
+        .query(&redis::cmd("PING"))
         .await
 }
 
-impl Server {
-    async fn connect(settings: &RedisServers) -> Result<Server, String> {
+impl RedisConnection {
+    async fn connect(settings: &RedisServers) -> Result<RedisConnection, String> {
         let password = match &settings.password_file {
             Some(path) => {
                 let read = std::fs::read_to_string(path);
@@ -55,7 +55,10 @@ impl Server {
             None => None,
         };
         let info = |server: &super::settings::Value| -> Result<ConnectionInfo, String> {
-            let info = server.to_string().into_connection_info().map_err(text)?;
+            let info = server
+                .to_string()
+                .into_connection_info()
+                .map_err(error_text)?;
             let Some(password) = &password else {
                 return Ok(info);
             };
@@ -69,42 +72,45 @@ impl Server {
             .collect::<Result<_, _>>()?;
         if let [one] = &servers[..] {
             let config = AsyncConnectionConfig::new()
-                .set_connection_timeout(Some(ANSWER_WITHIN))
-                .set_response_timeout(Some(ANSWER_WITHIN));
-            let client = Client::open(one.clone()).map_err(text)?;
+                .set_connection_timeout(Some(RESPONSE_TIMEOUT))
+                .set_response_timeout(Some(RESPONSE_TIMEOUT));
+            let client = Client::open(one.clone()).map_err(error_text)?;
             let connection = client.get_multiplexed_async_connection_with_config(&config);
-            return connection.await.map(Server::One).map_err(text);
+            return connection
+                .await
+                .map(RedisConnection::Single)
+                .map_err(error_text);
         }
         let client = ClusterClientBuilder::new(servers)
-            .connection_timeout(ANSWER_WITHIN)
-            .response_timeout(ANSWER_WITHIN)
+            .connection_timeout(RESPONSE_TIMEOUT)
+            .response_timeout(RESPONSE_TIMEOUT)
             .build();
-        let connection = client.map_err(text)?.get_async_connection().await;
-        connection.map(Server::Cluster).map_err(text)
+        let connection = client.map_err(error_text)?.get_async_connection().await;
+        connection.map(RedisConnection::Cluster).map_err(error_text)
     }
 
-    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, String> {
+    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, String> {
         match self.clone() {
-            Server::One(mut one) => command.query_async(&mut one).await,
-            Server::Cluster(mut cluster) => command.query_async(&mut cluster).await,
+            RedisConnection::Single(mut one) => command.query_async(&mut one).await,
+            RedisConnection::Cluster(mut cluster) => command.query_async(&mut cluster).await,
         }
-        .map_err(text)
+        .map_err(error_text)
     }
 
-    /// Sends commands for one key, in order.
-    async fn in_order(&self, commands: &Pipeline) -> Result<(), String> {
+    /// Runs a pipeline of commands for one key, in order.
+    async fn run_pipeline(&self, commands: &Pipeline) -> Result<(), String> {
         match self.clone() {
-            Server::One(mut one) => commands.query_async(&mut one).await,
-            Server::Cluster(mut cluster) => commands.query_async(&mut cluster).await,
+            RedisConnection::Single(mut one) => commands.query_async(&mut one).await,
+            RedisConnection::Cluster(mut cluster) => commands.query_async(&mut cluster).await,
         }
-        .map_err(text)
+        .map_err(error_text)
     }
 
-    /// Sends commands at once, wherever in a cluster they go, and waits for all of them.
-    async fn do_all(&self, commands: &[Cmd]) -> Result<(), String> {
+    /// Runs commands concurrently, on any cluster nodes, and waits for all of them.
+    async fn run_concurrently(&self, commands: &[Cmd]) -> Result<(), String> {
         let all = commands
             .iter()
-            .map(|command| self.ask::<redis::Value>(command));
+            .map(|command| self.query::<redis::Value>(command));
         let done = futures::future::try_join_all(all).await;
         done.map(drop)
     }

@@ -1,35 +1,36 @@
-//! What Redis is told: the old stage of each task, for readers that look there, or all that happens.
+//! Redis sinks: a mirror of each task's legacy stage number, and a stream of change-feed events.
 
 use redis::{Cmd, cmd};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Server;
+use super::RedisConnection;
 use crate::api::Compat;
+use crate::bridge::claim::BridgeClaim;
 use crate::bridge::settings::{RedisEvents, RedisStages};
-use crate::bridge::sink::{self, Event};
-use crate::bridge::standing::Hold;
+use crate::bridge::sink::{self, SinkEvent};
 use crate::model::{Clock, News, Span, Stage, Task};
 
-/// A key for each task. It goes some time after its task has ended, or at once when the task is deleted.
-pub struct Stages {
-    server: Server,
+/// A sink that keeps one key per task. The key expires after its TTL, or is deleted when the task
+/// is purged.
+pub struct StageMirror {
+    connection: RedisConnection,
     prefix: String,
     claim: bool,
     ttl: Span,
-    old: Compat,
+    compat: Compat,
     clock: Arc<dyn Clock>,
 }
 
-impl Stages {
-    pub async fn open(settings: &RedisStages, hold: &Hold) -> Result<Stages, String> {
-        Ok(Stages {
-            server: Server::connect(&settings.redis).await?,
+impl StageMirror {
+    pub async fn open(settings: &RedisStages, bridge: &BridgeClaim) -> Result<StageMirror, String> {
+        Ok(StageMirror {
+            connection: RedisConnection::connect(&settings.redis).await?,
             prefix: settings.prefix.clone(),
             claim: settings.claim,
             ttl: settings.ttl,
-            old: hold.context.old.clone(),
-            clock: hold.context.clock.clone(),
+            compat: bridge.context.compat.clone(),
+            clock: bridge.context.clock.clone(),
         })
     }
 
@@ -38,68 +39,68 @@ impl Stages {
     }
 
     fn set(&self, task: &Task) -> Cmd {
-        // Counted from when it is due, or from now if that has passed.
-        let stays = task.due.since(self.clock.wall()).0 + self.ttl.0;
-        let shown = match task.stage {
+        // The TTL counts from the due time, or from now if that has passed.
+        let ttl_ms = task.due.since(self.clock.wall()).0 + self.ttl.0;
+        let reported = match task.stage {
             Stage::Scheduled if self.claim => Stage::Triggered,
             stage => stage,
         };
-        let (stage, _) = self.old.stage(shown);
+        let (stage, _) = self.compat.stage(reported);
         let mut set = cmd("SET");
         set.arg(self.key(task))
             .arg(stage)
             .arg("PX")
-            .arg(stays.max(1));
+            .arg(ttl_ms.max(1));
         set
     }
 }
 
-impl sink::Sink for Stages {
-    const COPIES: bool = true;
+impl sink::Sink for StageMirror {
+    const MIRRORS_TASKS: bool = true;
 
-    async fn send(&mut self, events: &[Event]) -> Result<(), String> {
-        // Only the last of each task counts.
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
+        // Only each task's last event matters.
         let mut last = BTreeMap::new();
         for event in events {
             match &event.news {
-                News::Task(told) => drop(last.insert(&told.0.key, self.set(&told.0))),
-                News::Retired(told) => {
-                    let gone = cmd("DEL").arg(self.key(&told.0)).clone();
-                    last.insert(&told.0.key, gone);
+                News::Task(change) => drop(last.insert(&change.0.key, self.set(&change.0))),
+                News::Retired(change) => {
+                    let delete = cmd("DEL").arg(self.key(&change.0)).clone();
+                    last.insert(&change.0.key, delete);
                 }
                 News::Notice(_) => {}
             }
         }
         let last: Vec<Cmd> = last.into_values().collect();
-        self.server.do_all(&last).await
+        self.connection.run_concurrently(&last).await
     }
 
-    async fn copy(&mut self, tasks: &[Task], _: u64) -> Result<(), String> {
+    async fn copy_page(&mut self, tasks: &[Task], _: u64) -> Result<(), String> {
         let all: Vec<Cmd> = tasks.iter().map(|task| self.set(task)).collect();
-        self.server.do_all(&all).await
+        self.connection.run_concurrently(&all).await
     }
 }
 
-/// A stream with an entry for each event.
-pub struct Events {
-    server: Server,
+/// A sink that appends each event to a Redis stream.
+pub struct StreamSink {
+    connection: RedisConnection,
     stream: String,
     max_entries: u64,
 }
 
-impl Events {
-    pub async fn open(settings: &RedisEvents) -> Result<Events, String> {
-        Ok(Events {
-            server: Server::connect(&settings.redis).await?,
+impl StreamSink {
+    pub async fn open(settings: &RedisEvents) -> Result<StreamSink, String> {
+        Ok(StreamSink {
+            connection: RedisConnection::connect(&settings.redis).await?,
             stream: settings.stream.clone(),
             max_entries: settings.max_entries,
         })
     }
 }
 
-impl sink::Sink for Events {
-    async fn send(&mut self, events: &[Event]) -> Result<(), String> {
-        let add = |event: &Event| {
+impl sink::Sink for StreamSink {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
+        let add = |event: &SinkEvent| {
             let mut add = cmd("XADD");
             add.arg(&self.stream)
                 .arg("MAXLEN")
@@ -113,6 +114,6 @@ impl sink::Sink for Events {
         for event in events {
             all.add_command(add(event)).ignore();
         }
-        self.server.in_order(&all).await
+        self.connection.run_pipeline(&all).await
     }
 }

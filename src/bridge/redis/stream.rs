@@ -1,35 +1,36 @@
-//! A stream whose entries become tasks, by a consumer group of which this cluster is one consumer.
+//! Consumes a Redis stream and turns its entries into tasks. The whole cluster acts as one member
+//! of a consumer group.
 
 use redis::cmd;
 use redis::streams::{StreamId, StreamInfoGroupsReply, StreamRangeReply, StreamReadReply};
 
-use super::{Server, WAIT};
+use super::{BLOCK_TIMEOUT, RedisConnection};
+use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::settings::{Begin, RedisStream};
 use crate::bridge::source;
-use crate::bridge::standing::{End, Hold};
-use crate::bridge::template::Record;
+use crate::bridge::template::SourceRecord;
 use crate::model::Time;
 
-/// Entries that become one batch, at most.
+/// Maximum number of entries per batch.
 const BATCH_MAX: usize = 1_000;
-/// The one consumer, on whichever node: what another node has left is its own.
+/// The consumer name that every node uses, so that a new owner inherits the pending entries.
 const CONSUMER: &str = "horolog";
-/// The member of an entry that is read as the record, if there is one.
-const VALUE: &str = "value";
+/// The field that holds the record. Without it, all of the entry's fields form the record.
+const VALUE_FIELD: &str = "value";
 
-/// See the module.
-pub struct Stream {
-    server: Server,
+/// A source that consumes a Redis stream.
+pub struct StreamSource {
+    connection: RedisConnection,
     stream: String,
     group: String,
     dead_letters: String,
-    /// What was handed out and never acknowledged was looked at.
-    is_clean: bool,
-    /// How many entries wait, if the server is new enough to know.
+    /// Whether the entries left unacknowledged by a previous owner have been handled.
+    recovered: bool,
+    /// Number of unread entries, if the server is new enough to report it.
     lag: Option<u64>,
 }
 
-/// The id behind which entries lie that are not older than what somebody has said.
+/// Converts a requested position (`oldest`, `newest` or a time) into the stream id to read after.
 fn id_before(from: &str) -> String {
     match (from, Time::parse(from)) {
         ("oldest", _) => "0".to_owned(),
@@ -38,118 +39,123 @@ fn id_before(from: &str) -> String {
     }
 }
 
-impl Stream {
-    /// Goes on where the group has come to, or where somebody has said.
-    pub async fn open(settings: &RedisStream, hold: &mut Hold) -> Result<Stream, End> {
+impl StreamSource {
+    /// Connects and resumes from the group's position, or from the position that an operator
+    /// requested.
+    pub async fn open(
+        settings: &RedisStream,
+        claim: &mut BridgeClaim,
+    ) -> Result<StreamSource, StopReason> {
         let (stream, group) = (settings.stream.clone(), settings.group.clone());
-        let server = Server::connect(&settings.redis).await?;
+        let connection = RedisConnection::connect(&settings.redis).await?;
         let begin = match settings.begin {
             Begin::Oldest => "0",
             Begin::Newest => "$",
         };
-        let mut make = cmd("XGROUP");
-        make.arg("CREATE")
+        let mut create_group = cmd("XGROUP");
+        create_group
+            .arg("CREATE")
             .arg(&stream)
             .arg(&group)
             .arg(begin)
             .arg("MKSTREAM");
-        match server.ask::<()>(&make).await {
-            // It is there already.
-            Err(why) if !why.contains("BUSYGROUP") => return Err(End::Failed(why)),
+        match connection.query::<()>(&create_group).await {
+            // BUSYGROUP means that the group already exists.
+            Err(error) if !error.contains("BUSYGROUP") => return Err(StopReason::Failed(error)),
             _ => {}
         }
-        if let Some(from) = hold.standing.from.take() {
-            let mut go_on = cmd("XGROUP");
-            go_on.arg("SETID").arg(&stream).arg(&group);
-            server.ask::<()>(go_on.arg(id_before(&from))).await?;
-            hold.write().await?;
+        if let Some(from) = claim.status.from.take() {
+            let mut set_id = cmd("XGROUP");
+            set_id.arg("SETID").arg(&stream).arg(&group);
+            connection.query::<()>(set_id.arg(id_before(&from))).await?;
+            claim.save_status().await?;
         }
         let dead_letters = settings.dead_letters.clone();
-        Ok(Stream {
-            server,
+        Ok(StreamSource {
+            connection,
             dead_letters: dead_letters.unwrap_or_else(|| format!("{stream}:rejected")),
             stream,
             group,
-            is_clean: false,
+            recovered: false,
             lag: None,
         })
     }
 
-    async fn count(&self) -> Option<u64> {
+    async fn fetch_lag(&self) -> Option<u64> {
         let groups = cmd("XINFO").arg("GROUPS").arg(&self.stream).clone();
-        let groups: StreamInfoGroupsReply = self.server.ask(&groups).await.ok()?;
+        let groups: StreamInfoGroupsReply = self.connection.query(&groups).await.ok()?;
         let mut groups = groups.groups.into_iter();
         let lag = groups.find(|group| group.name == self.group)?.lag?;
         u64::try_from(lag).ok()
     }
 
-    /// The last entry, which stays as it is.
-    pub async fn peek(settings: &RedisStream) -> Result<Option<Record>, String> {
-        let server = Server::connect(&settings.redis).await?;
+    /// Returns the last entry without consuming it.
+    pub async fn peek(settings: &RedisStream) -> Result<Option<SourceRecord>, String> {
+        let connection = RedisConnection::connect(&settings.redis).await?;
         let mut last = cmd("XREVRANGE");
         last.arg(&settings.stream)
             .arg("+")
             .arg("-")
             .arg("COUNT")
             .arg(1);
-        let last: StreamRangeReply = server.ask(&last).await?;
+        let last: StreamRangeReply = connection.query(&last).await?;
         let entry = last.ids.into_iter().next();
         Ok(entry.map(|entry| record(&settings.stream, entry)))
     }
 
-    /// What was handed out before, or what comes next.
+    /// Reads pending entries (`after` is `0`) or new ones (`after` is `>`).
     async fn read(&self, after: &str) -> Result<Vec<StreamId>, String> {
         let mut read = cmd("XREADGROUP");
         read.arg("GROUP").arg(&self.group).arg(CONSUMER);
         read.arg("COUNT")
             .arg(BATCH_MAX)
             .arg("BLOCK")
-            .arg(WAIT.as_millis() as u64);
+            .arg(BLOCK_TIMEOUT.as_millis() as u64);
         read.arg("STREAMS").arg(&self.stream).arg(after);
-        let read: Option<StreamReadReply> = self.server.ask(&read).await?;
+        let read: Option<StreamReadReply> = self.connection.query(&read).await?;
         let streams = read.into_iter().flat_map(|read| read.keys);
         Ok(streams.flat_map(|stream| stream.ids).collect())
     }
 }
 
-fn record(stream: &str, entry: StreamId) -> Record {
+fn record(stream: &str, entry: StreamId) -> SourceRecord {
     let text = |value: &redis::Value| match value {
         redis::Value::BulkString(bytes) => bytes.clone(),
         other => format!("{other:?}").into_bytes(),
     };
-    let mut members: Vec<(String, Vec<u8>)> = entry
+    let mut fields: Vec<(String, Vec<u8>)> = entry
         .map
         .iter()
         .map(|(name, value)| (name.clone(), text(value)))
         .collect();
-    members.sort();
-    let value = members.iter().find(|(name, _)| name == VALUE);
+    fields.sort();
+    let value = fields.iter().find(|(name, _)| name == VALUE_FIELD);
     let value = value.map(|(_, value)| value.clone()).unwrap_or_else(|| {
-        let members = members.iter().map(|(name, value)| {
+        let fields = fields.iter().map(|(name, value)| {
             let value = String::from_utf8_lossy(value).into_owned();
             (name.clone(), serde_json::Value::from(value))
         });
-        let members: serde_json::Map<_, _> = members.collect();
-        serde_json::Value::from(members).to_string().into_bytes()
+        let fields: serde_json::Map<_, _> = fields.collect();
+        serde_json::Value::from(fields).to_string().into_bytes()
     });
     let ms = entry.id.split('-').next().and_then(|ms| ms.parse().ok());
-    Record {
-        place: (stream.to_owned(), entry.id.clone()),
+    SourceRecord {
+        offset: (stream.to_owned(), entry.id.clone()),
         name: format!("{}-{}", stream, entry.id),
         value: Some(value),
-        headers: members,
+        headers: fields,
         at: ms.map(Time),
-        ..Record::default()
+        ..SourceRecord::default()
     }
 }
 
-impl source::Source for Stream {
-    async fn next(&mut self) -> Result<Vec<Record>, String> {
+impl source::Source for StreamSource {
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
         loop {
-            let entries = self.read(if self.is_clean { ">" } else { "0" }).await?;
-            self.is_clean |= entries.is_empty();
+            let entries = self.read(if self.recovered { ">" } else { "0" }).await?;
+            self.recovered |= entries.is_empty();
             if !entries.is_empty() {
-                self.lag = self.count().await;
+                self.lag = self.fetch_lag().await;
                 return Ok(entries
                     .into_iter()
                     .map(|entry| record(&self.stream, entry))
@@ -158,26 +164,26 @@ impl source::Source for Stream {
         }
     }
 
-    async fn reject(&mut self, record: &Record, why: &str) -> Result<(), String> {
+    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), String> {
         let mut add = cmd("XADD");
         add.arg(&self.dead_letters).arg("*");
         for (name, value) in &record.headers {
             add.arg(name).arg(value);
         }
         add.arg("horolog-reason")
-            .arg(why)
+            .arg(reason)
             .arg("horolog-record")
             .arg(&record.name);
-        self.server.ask(&add).await
+        self.connection.query(&add).await
     }
 
-    async fn commit(&mut self, records: &[Record]) -> Result<(), String> {
-        let mut done = cmd("XACK");
-        done.arg(&self.stream).arg(&self.group);
+    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), String> {
+        let mut ack = cmd("XACK");
+        ack.arg(&self.stream).arg(&self.group);
         for record in records {
-            done.arg(&record.place.1);
+            ack.arg(&record.offset.1);
         }
-        self.server.ask(&done).await
+        self.connection.query(&ack).await
     }
 
     fn lag(&self) -> Option<u64> {

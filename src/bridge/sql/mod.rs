@@ -1,11 +1,11 @@
-//! SQL databases: an outbox whose rows become tasks, and a table with a row for each task.
+//! SQL bridges: an outbox source, and a sink that mirrors tasks to a table.
 //!
-//! PostgreSQL, MySQL (MariaDB as well) and SQLite get the same statements, but for what `Dialect` tells
-//! apart. All values are bound as text or whole numbers; the statement says what they are.
+//! PostgreSQL, MySQL (or MariaDB) and SQLite use the same statements, except where `Dialect`
+//! differs. All values are bound as text or integers and cast in the statement.
 
 mod outbox;
-mod rows;
-mod table;
+mod query;
+mod table_mirror;
 
 use sqlx::any::{AnyArguments, install_default_drivers};
 use sqlx::query::Query;
@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use super::settings::Database;
 
-pub use outbox::Outbox;
-pub use rows::{Row, all_rows, each_row};
-pub use table::Table;
+pub use outbox::OutboxSource;
+pub use query::{SqlRow, all_rows, each_row};
+pub use table_mirror::TableMirror;
 
-/// A statement must be over by then.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+/// Timeout for connecting and for each statement.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the databases do not agree on.
+/// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     Postgres,
@@ -35,54 +35,56 @@ impl Dialect {
             "postgres" | "postgresql" => Ok(Dialect::Postgres),
             "mysql" | "mariadb" => Ok(Dialect::Mysql),
             "sqlite" => Ok(Dialect::Sqlite),
-            _ => Err("the URL begins with none of postgres://, mysql:// and sqlite:".to_owned()),
+            _ => Err("the URL must start with postgres://, mysql:// or sqlite:".to_owned()),
         }
     }
 
-    /// The name of a table or column, whatever it is.
-    fn name(self, name: &str) -> String {
-        let mark = if self == Dialect::Mysql { '`' } else { '"' };
+    /// Quotes a table or column name, which may be qualified with dots.
+    fn quote_name(self, name: &str) -> String {
+        let quote = if self == Dialect::Mysql { '`' } else { '"' };
         let parts = name.split('.').map(|part| {
-            let part = part.replace(mark, &format!("{mark}{mark}"));
-            format!("{mark}{part}{mark}")
+            let part = part.replace(quote, &format!("{quote}{quote}"));
+            format!("{quote}{part}{quote}")
         });
         parts.collect::<Vec<_>>().join(".")
     }
 
-    /// What stands for the value with a number, from 1 on.
-    fn value(self, number: usize) -> String {
+    /// Returns the placeholder for a bind parameter, numbered from 1.
+    fn placeholder(self, number: usize) -> String {
         match self {
             Dialect::Postgres => format!("${number}"),
             _ => "?".to_owned(),
         }
     }
 
-    /// Behind the columns of a new table: ids differ when only their case does, and names and labels may
-    /// have any characters, whatever the server was set to long ago.
-    fn of_text(self) -> &'static str {
+    /// Returns the table options that make ids case-sensitive and allow any character, whatever the
+    /// server's defaults are.
+    fn charset_clause(self) -> &'static str {
         match self {
             Dialect::Mysql => " CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
             _ => "",
         }
     }
 
-    fn text(self, what: &str) -> String {
+    fn cast_to_text(self, expression: &str) -> String {
         match self {
-            Dialect::Mysql => format!("CAST({what} AS CHAR)"),
-            _ => format!("CAST({what} AS TEXT)"),
+            Dialect::Mysql => format!("CAST({expression} AS CHAR)"),
+            _ => format!("CAST({expression} AS TEXT)"),
         }
     }
 }
 
-/// A connection, and what it speaks.
-struct Link {
+/// A database connection and its dialect.
+struct SqlConnection {
     connection: AnyConnection,
     dialect: Dialect,
 }
 
 impl Database {
+    /// Returns the database URL, reading it from `url_file` if necessary.
+    ///
     /// # Errors
-    /// It cannot be found, or the file with it not be read.
+    /// Neither or both of `url` and `url_file` are set, or the file cannot be read.
     pub fn url(&self) -> Result<String, String> {
         match (&self.url, &self.url_file) {
             (Some(url), None) => Ok(url.to_string()),
@@ -97,46 +99,46 @@ impl Database {
 
 type Statement<'a> = Query<'a, Any, AnyArguments>;
 
-/// A statement that was put together here, and holds no value that somebody else has given.
+/// Wraps generated SQL. The text must not contain untrusted values.
 fn statement(text: String) -> Statement<'static> {
     sqlx::query(AssertSqlSafe(text))
 }
 
-async fn in_time<T>(work: impl Future<Output = sqlx::Result<T>>) -> Result<T, String> {
-    match tokio::time::timeout(ANSWER_WITHIN, work).await {
-        Ok(done) => done.map_err(|error| error.to_string()),
+async fn with_timeout<T>(operation: impl Future<Output = sqlx::Result<T>>) -> Result<T, String> {
+    match tokio::time::timeout(STATEMENT_TIMEOUT, operation).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
         Err(_) => Err(format!(
-            "the database did not answer within {ANSWER_WITHIN:?}"
+            "the database did not answer within {STATEMENT_TIMEOUT:?}"
         )),
     }
 }
 
-/// Runs statements that were put together here.
+/// Executes generated statements in order.
 ///
 /// # Errors
-/// The database refuses one.
+/// The database rejects a statement.
 pub async fn run_all(settings: &Database, statements: &[String]) -> Result<(), String> {
-    let mut database = Link::connect(settings).await?;
+    let mut database = SqlConnection::connect(settings).await?;
     for text in statements {
-        database.run(statement(text.clone())).await?;
+        database.execute(statement(text.clone())).await?;
     }
     Ok(())
 }
 
-impl Link {
-    async fn connect(settings: &Database) -> Result<Link, String> {
+impl SqlConnection {
+    async fn connect(settings: &Database) -> Result<SqlConnection, String> {
         install_default_drivers();
         let url = settings.url()?;
-        let connection = in_time(AnyConnection::connect(&url)).await?;
-        Ok(Link {
+        let connection = with_timeout(AnyConnection::connect(&url)).await?;
+        Ok(SqlConnection {
             connection,
             dialect: Dialect::of(&url)?,
         })
     }
 
-    /// Returns how many rows it has changed.
-    async fn run(&mut self, statement: Statement<'_>) -> Result<u64, String> {
-        let done = in_time(statement.execute(&mut self.connection)).await?;
-        Ok(done.rows_affected())
+    /// Executes a statement and returns the number of affected rows.
+    async fn execute(&mut self, statement: Statement<'_>) -> Result<u64, String> {
+        let result = with_timeout(statement.execute(&mut self.connection)).await?;
+        Ok(result.rows_affected())
     }
 }

@@ -1,51 +1,52 @@
-//! A table into which applications write tasks in the transaction of their own data.
+//! The transactional outbox source: applications insert tasks in the same transaction as their own
+//! data.
 //!
-//! Rows are deleted once their tasks are in the log. No highest number is remembered: numbers are given
-//! before rows are committed, and a lower one may appear later.
+//! A row is deleted once its task is in the log. No high-water mark is kept, because ids are
+//! assigned before commit and a lower id may appear later.
 
 use sqlx::Row as _;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{Dialect, Link, in_time, statement};
+use super::{Dialect, SqlConnection, statement, with_timeout};
+use crate::bridge::claim::poll_delay;
 use crate::bridge::settings::SqlOutbox;
 use crate::bridge::source;
-use crate::bridge::standing::pause;
-use crate::bridge::template::Record;
+use crate::bridge::template::SourceRecord;
 
-/// Rows that become one batch, at most.
+/// Maximum number of rows per batch.
 const BATCH_MAX: usize = 500;
-/// How often the rows are counted that wait behind a full batch.
-const COUNT_EVERY: Duration = Duration::from_secs(5);
+/// Minimum interval between counts of the backlog.
+const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// See the module.
-pub struct Outbox {
-    database: Link,
+/// A source that polls an outbox table.
+pub struct OutboxSource {
+    database: SqlConnection,
     settings: SqlOutbox,
     dead_letters: String,
-    /// The type of the column by which rows are told apart, where the database wants to know.
+    /// The SQL type of the id column, which PostgreSQL needs for casts.
     id_type: Option<String>,
-    /// How many rows wait, when they were counted.
+    /// The backlog at the last count.
     lag: u64,
-    counted: Option<Instant>,
+    counted_at: Option<Instant>,
 }
 
-impl Outbox {
-    pub async fn open(settings: &SqlOutbox) -> Result<Outbox, String> {
+impl OutboxSource {
+    pub async fn open(settings: &SqlOutbox) -> Result<OutboxSource, String> {
         let dead_letters = settings.dead_letters.clone();
-        Ok(Outbox {
-            database: Link::connect(&settings.database).await?,
+        Ok(OutboxSource {
+            database: SqlConnection::connect(&settings.database).await?,
             dead_letters: dead_letters.unwrap_or_else(|| format!("{}_rejected", settings.table)),
             settings: settings.clone(),
             id_type: None,
             lag: 0,
-            counted: None,
+            counted_at: None,
         })
     }
 
-    /// The statements that make its tables.
+    /// Returns the statements that create the outbox and its dead-letter table.
     pub fn schema(settings: &SqlOutbox, dialect: Dialect) -> Vec<String> {
-        let name = |name: &str| dialect.name(name);
+        let name = |name: &str| dialect.quote_name(name);
         let (number, text) = match dialect {
             Dialect::Postgres => ("BIGSERIAL PRIMARY KEY", "JSONB"),
             Dialect::Mysql => ("BIGINT AUTO_INCREMENT PRIMARY KEY", "JSON"),
@@ -60,40 +61,43 @@ impl Outbox {
                 name(table),
                 name(&settings.id),
                 name(&settings.payload),
-                dialect.of_text()
+                dialect.charset_clause()
             ),
             format!(
                 "CREATE TABLE IF NOT EXISTS {} (record TEXT NOT NULL, payload TEXT, reason TEXT NOT NULL){}",
                 name(&rejected),
-                dialect.of_text()
+                dialect.charset_clause()
             ),
         ]
     }
 
-    /// The next row, which stays there.
-    pub async fn peek(&mut self) -> Result<Option<Record>, String> {
+    /// Returns the next row without deleting it.
+    pub async fn peek(&mut self) -> Result<Option<SourceRecord>, String> {
         Ok(self.read().await?.into_iter().next())
     }
 
-    /// Counts what waits behind a batch of so many.
-    async fn count(&mut self, batch: usize) -> Result<(), String> {
+    /// Updates the backlog after reading `batch` rows.
+    async fn update_lag(&mut self, batch: usize) -> Result<(), String> {
         if batch < BATCH_MAX {
             self.lag = 0;
-        } else if self.counted.is_none_or(|at| at.elapsed() >= COUNT_EVERY) {
-            let table = self.database.dialect.name(&self.settings.table);
+        } else if self
+            .counted_at
+            .is_none_or(|at| at.elapsed() >= COUNT_INTERVAL)
+        {
+            let table = self.database.dialect.quote_name(&self.settings.table);
             let count = statement(format!("SELECT COUNT(*) FROM {table}"));
-            let count = in_time(count.fetch_one(&mut self.database.connection)).await?;
+            let count = with_timeout(count.fetch_one(&mut self.database.connection)).await?;
             let all: i64 = count.try_get(0).map_err(|error| error.to_string())?;
             self.lag = u64::try_from(all).unwrap_or(0).saturating_sub(batch as u64);
-            self.counted = Some(Instant::now());
+            self.counted_at = Some(Instant::now());
         }
         Ok(())
     }
 
-    async fn read(&mut self) -> Result<Vec<Record>, String> {
+    async fn read(&mut self) -> Result<Vec<SourceRecord>, String> {
         let (settings, dialect) = (&self.settings, self.database.dialect);
-        let id = dialect.name(&settings.id);
-        let text = |column: &str| dialect.text(&dialect.name(column));
+        let id = dialect.quote_name(&settings.id);
+        let text = |column: &str| dialect.cast_to_text(&dialect.quote_name(column));
         let id_type = match dialect {
             Dialect::Postgres => format!("CAST(pg_typeof({id}) AS TEXT)"),
             _ => "NULL".to_owned(),
@@ -103,10 +107,10 @@ impl Outbox {
             "SELECT {}, {}, {key}, {id_type} FROM {} ORDER BY {id} LIMIT {BATCH_MAX}",
             text(&settings.id),
             text(&settings.payload),
-            dialect.name(&settings.table)
+            dialect.quote_name(&settings.table)
         );
         let select = statement(select).fetch_all(&mut self.database.connection);
-        let rows = in_time(select).await?;
+        let rows = with_timeout(select).await?;
         let mut records = Vec::with_capacity(rows.len());
         for row in rows {
             let text = |column: usize| row.try_get::<Option<String>, _>(column);
@@ -114,63 +118,65 @@ impl Outbox {
             let (id, payload, key, id_type) = read().map_err(|error| error.to_string())?;
             let id = id.ok_or_else(|| format!("`{}` is null", settings.id))?;
             self.id_type = id_type;
-            records.push(Record {
-                place: (settings.table.clone(), id.clone()),
+            records.push(SourceRecord {
+                offset: (settings.table.clone(), id.clone()),
                 name: format!("{}-{id}", settings.table),
                 key: key.map(String::into_bytes),
                 value: payload.map(String::into_bytes),
-                ..Record::default()
+                ..SourceRecord::default()
             });
         }
         Ok(records)
     }
 }
 
-impl source::Source for Outbox {
-    async fn next(&mut self) -> Result<Vec<Record>, String> {
+impl source::Source for OutboxSource {
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
         loop {
             let records = self.read().await?;
             if !records.is_empty() {
-                self.count(records.len()).await?;
+                self.update_lag(records.len()).await?;
                 return Ok(records);
             }
-            pause(self.settings.every.std()).await;
+            poll_delay(self.settings.every.std()).await;
         }
     }
 
-    async fn reject(&mut self, record: &Record, why: &str) -> Result<(), String> {
+    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), String> {
         let dialect = self.database.dialect;
-        let values = [1, 2, 3].map(|number| dialect.value(number)).join(", ");
-        let table = dialect.name(&self.dead_letters);
+        let values = [1, 2, 3]
+            .map(|number| dialect.placeholder(number))
+            .join(", ");
+        let table = dialect.quote_name(&self.dead_letters);
         let payload = record.value.as_deref().map(String::from_utf8_lossy);
         let insert = format!("INSERT INTO {table} (record, payload, reason) VALUES ({values})");
         let insert = statement(insert)
             .bind(record.name.clone())
             .bind(payload.map(|payload| payload.into_owned()))
-            .bind(why.to_owned());
-        let done = self.database.run(insert).await;
-        done.map(drop).map_err(|error| {
-            format!("dead_letters: {error}; horolog bridge create makes the table")
+            .bind(reason.to_owned());
+        let result = self.database.execute(insert).await;
+        result.map(drop).map_err(|error| {
+            format!("dead_letters: {error}; create the table with `horolog bridge create`")
         })
     }
 
-    async fn commit(&mut self, records: &[Record]) -> Result<(), String> {
+    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), String> {
         let dialect = self.database.dialect;
         let value = |number: usize| match &self.id_type {
-            Some(id_type) => format!("CAST({} AS {id_type})", dialect.value(number)),
-            None => dialect.value(number),
+            Some(id_type) => format!("CAST({} AS {id_type})", dialect.placeholder(number)),
+            None => dialect.placeholder(number),
         };
         let values: Vec<String> = (1..=records.len()).map(value).collect();
         let delete = format!(
             "DELETE FROM {} WHERE {} IN ({})",
-            dialect.name(&self.settings.table),
-            dialect.name(&self.settings.id),
+            dialect.quote_name(&self.settings.table),
+            dialect.quote_name(&self.settings.id),
             values.join(", ")
         );
         let delete = records.iter().fold(statement(delete), |delete, record| {
-            delete.bind(record.place.1.clone())
+            delete.bind(record.offset.1.clone())
         });
-        self.database.run(delete).await.map(drop)
+        self.database.execute(delete).await.map(drop)
     }
 
     fn lag(&self) -> Option<u64> {

@@ -1,12 +1,12 @@
-//! What happens on the days on which wall clocks jump. The tables of docs/schedules.md are the
-//! fixture: what they say is computed and compared.
+//! Tests of daylight saving time transitions. The DST tables in fixtures/dst.md are generated and
+//! checked here.
 
 use super::*;
 
-/// Zone, an instant shortly before the jump, another one behind it.
-type Night = (&'static str, &'static str, &'static str);
+/// A zone, and a time shortly before and shortly after one of its DST transitions.
+type Transition = (&'static str, &'static str, &'static str);
 
-const NIGHTS: [Night; 8] = [
+const TRANSITIONS: [Transition; 8] = [
     (
         "Europe/Berlin",
         "2027-03-27T23:30:00Z",
@@ -37,7 +37,7 @@ const NIGHTS: [Night; 8] = [
         "2027-04-03T13:30:00Z",
         "2027-04-03T17:15:00Z",
     ),
-    // Until 2026 the clocks went back for Ramadan, and forward after it.
+    // Until 2026, Morocco's clocks went back for Ramadan and forward after it.
     (
         "Africa/Casablanca",
         "2026-03-22T00:30:00Z",
@@ -60,8 +60,12 @@ const EXPRESSIONS: [(&str, &str); 5] = [
 
 const POLICIES: [(Gap, Overlap); 2] = [(Gap::Skip, Overlap::Once), (Gap::After, Overlap::Twice)];
 
-/// One row: what the wall clock shows when an expression fires in a night.
-fn fires((zone, from, to): Night, expression: &str, (gap, overlap): (Gap, Overlap)) -> String {
+/// Returns one table cell: the local times at which an expression fires around a transition.
+fn fire_times(
+    (zone, from, to): Transition,
+    expression: &str,
+    (gap, overlap): (Gap, Overlap),
+) -> String {
     let spec = PlanSpec {
         dst: Dst { gap, overlap },
         ..PlanSpec::cron(expression).in_zone(zone)
@@ -69,7 +73,7 @@ fn fires((zone, from, to): Night, expression: &str, (gap, overlap): (Gap, Overla
     let plan = plan(&spec);
     let within = plan.since(time(from)).take_while(|at| *at < time(to));
     let short = |at| {
-        let text = shown(&plan, at);
+        let text = local_time(&plan, at);
         let offset = &text[19..];
         format!("{}{}", &text[11..16], offset.trim_end_matches(":00"))
     };
@@ -83,44 +87,59 @@ fn fires((zone, from, to): Night, expression: &str, (gap, overlap): (Gap, Overla
 
 fn tables() -> String {
     let mut page = String::new();
-    for night in NIGHTS {
-        let plan = cron("* * * * *", night.0);
-        let jump = plan.zone.stretch((time(night.1).0 / 1_000) as i64).end;
-        let jump = plan.zone.stretch(jump);
-        let (word, (from, to)) = match (jump.gap(), jump.overlap()) {
-            (Some(gap), _) => ("does not show", gap),
-            (_, Some(overlap)) => ("shows twice", overlap),
-            (None, None) => panic!("{night:?}: no jump"),
+    for transition in TRANSITIONS {
+        let plan = cron("* * * * *", transition.0);
+        let period = plan
+            .zone
+            .period_at((time(transition.1).0 / 1_000) as i64)
+            .end;
+        let period = plan.zone.period_at(period);
+        let (verb, (from, to)) = match (period.gap(), period.overlap()) {
+            (Some(gap), _) => ("skips", gap),
+            (_, Some(overlap)) => ("repeats", overlap),
+            (None, None) => panic!("{transition:?}: no transition"),
         };
-        let clock = |wall| cron::civil(wall).unwrap().strftime("%H:%M").to_string();
-        let date = cron::civil(from).unwrap().strftime("%-d %B %Y").to_string();
+        let clock = |wall| {
+            cron::to_datetime(wall)
+                .unwrap()
+                .strftime("%H:%M")
+                .to_string()
+        };
+        let date = cron::to_datetime(from)
+            .unwrap()
+            .strftime("%-d %B %Y")
+            .to_string();
         page += &format!(
-            "\n{}, {date}: the clock {word} {}–{}.\n\n| | `skip`, `once` | `after`, `twice` |\n|---|---|---|\n",
-            night.0,
+            "\n{}, {date}: the clock {verb} {}–{}.\n\n| | `skip`, `once` | `after`, `twice` |\n|---|---|---|\n",
+            transition.0,
             clock(from),
             clock(to)
         );
         for (name, expression) in EXPRESSIONS {
-            let [strict, lenient] = POLICIES.map(|policy| fires(night, expression, policy));
+            let [strict, lenient] =
+                POLICIES.map(|policy| fire_times(transition, expression, policy));
             page += &format!("| {name} | {strict} | {lenient} |\n");
         }
     }
     page
 }
 
-/// `UPDATE_DOCS=1 cargo test --lib dst_tables` writes them.
+/// Run `UPDATE_DOCS=1 cargo test --lib dst_tables` to regenerate the tables.
 #[test]
-fn the_dst_tables_are_what_is_computed() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/schedules.md");
+fn dst_tables_are_up_to_date() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/src/calendar/tests/fixtures/dst.md"
+    );
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page
         .split_once("<!-- dst tables -->\n")
-        .expect("the mark before");
-    let (written, after) = rest
+        .expect("the start marker exists");
+    let (on_disk, after) = rest
         .split_once("\n<!-- end of dst tables -->")
-        .expect("the mark after");
+        .expect("the end marker exists");
     let tables = tables();
-    #[allow(clippy::disallowed_methods)] // a test asks its caller
+    #[allow(clippy::disallowed_methods)] // Tests may read the environment.
     if std::env::var("UPDATE_DOCS").is_ok() {
         let page =
             format!("{before}<!-- dst tables -->\n{tables}\n<!-- end of dst tables -->{after}");
@@ -128,17 +147,18 @@ fn the_dst_tables_are_what_is_computed() {
         return;
     }
     assert_eq!(
-        written, tables,
-        "UPDATE_DOCS=1 cargo test --lib dst_tables writes them anew"
+        on_disk, tables,
+        "the DST tables are out of date; run: UPDATE_DOCS=1 cargo test --lib dst_tables"
     );
 }
 
-/// The tables, once more, by hand, for the night that everybody knows.
+/// Checks Berlin's transitions against explicit expectations, independently of the generated
+/// tables.
 #[test]
-fn berlin_by_hand() {
-    let (spring, autumn) = (NIGHTS[0], NIGHTS[1]);
+fn berlin_transitions_fire_as_expected() {
+    let (spring, autumn) = (TRANSITIONS[0], TRANSITIONS[1]);
     let [strict, lenient] = POLICIES;
-    for (night, expression, policy, expected) in [
+    for (transition, expression, policy, expected) in [
         (spring, "30 2 * * *", strict, "–"),
         (spring, "30 2 * * *", lenient, "03:00+02"),
         (spring, "0,30 2 * * *", lenient, "03:00+02"),
@@ -175,17 +195,17 @@ fn berlin_by_hand() {
         (autumn, "0 3 * * *", strict, "03:00+01"),
     ] {
         assert_eq!(
-            fires(night, expression, policy),
+            fire_times(transition, expression, policy),
             expected,
             "{expression} {policy:?}"
         );
     }
 }
 
-/// Asked from within a repeated hour, the second showing is still found; and a zone may leave out
-/// a whole day.
+/// Covers a search that starts inside a repeated hour, a zone that skips a whole day, and an offset
+/// with seconds.
 #[test]
-fn odd_places() {
+fn handles_unusual_transitions() {
     let weekly = PlanSpec {
         dst: Dst {
             gap: Gap::Skip,
@@ -194,7 +214,7 @@ fn odd_places() {
         ..PlanSpec::cron("30 2 * * SUN").in_zone("Europe/Berlin")
     };
     assert_eq!(
-        next(&plan(&weekly), "2027-10-31T00:40:00Z", 2),
+        next_local_times(&plan(&weekly), "2027-10-31T00:40:00Z", 2),
         ["2027-10-31T02:30:00+01:00", "2027-11-07T02:30:00+01:00"]
     );
     let samoa = |gap| {
@@ -205,7 +225,7 @@ fn odd_places() {
             },
             ..PlanSpec::cron("0 10 * * *").in_zone("Pacific/Apia")
         };
-        next(&plan(&spec), "2011-12-29T12:00:00Z", 3)
+        next_local_times(&plan(&spec), "2011-12-29T12:00:00Z", 3)
     };
     assert_eq!(
         samoa(Gap::Skip),
@@ -223,7 +243,7 @@ fn odd_places() {
             "2011-12-31T10:00:00+14:00"
         ]
     );
-    // 44 minutes and 30 seconds, until 1972.
+    // Until 1972, Liberia's offset was 44 minutes and 30 seconds.
     let monrovia = cron("0 0 * * *", "Africa/Monrovia");
     assert_eq!(
         monrovia.next_after(time("1971-06-01T12:00:00Z")),

@@ -1,10 +1,10 @@
-//! What expressions mean, and how they are refused.
+//! Tests of cron expression semantics and validation errors.
 
 use super::*;
 
-/// The next times in UTC, without the seconds if they are 0.
+/// Returns the next `n` occurrences in UTC, omitting seconds that are 0.
 fn utc(expression: &str, after: &str, n: usize) -> Vec<String> {
-    let times = next(&cron(expression, "UTC"), after, n);
+    let times = next_local_times(&cron(expression, "UTC"), after, n);
     let short = times.iter().map(|time| {
         let time = time.trim_end_matches("+00:00");
         time.strip_suffix(":00").unwrap_or(time).to_owned()
@@ -12,10 +12,10 @@ fn utc(expression: &str, after: &str, n: usize) -> Vec<String> {
     short.collect()
 }
 
-/// Every example of Quartz's page on CronTrigger, of its lesson on the same, and of the notes on
-/// CronExpression; with what they say in words, as times.
+/// Checks every example from Quartz's CronTrigger tutorial and lesson and from its CronExpression
+/// notes. The fixture has their descriptions as expected times.
 #[test]
-fn every_example_of_quartz() {
+fn matches_quartz_documentation_examples() {
     let fixture = include_str!("fixtures/quartz.txt");
     let mut count = 0;
     for line in fixture.lines().filter(|line| !line.starts_with('#')) {
@@ -32,27 +32,27 @@ fn every_example_of_quartz() {
 }
 
 #[test]
-fn days_of_the_month() {
-    let of = |days: &str, expected: [&str; 4]| {
+fn evaluates_day_of_month_syntax() {
+    let assert_dates = |days: &str, expected: [&str; 4]| {
         let times = utc(&format!("0 0 0 {days} * ?"), "2026-12-31T12:00:00Z", 4);
         let dates = times.iter().map(|time| &time[5..10]);
         assert_eq!(dates.collect::<Vec<_>>(), expected, "{days}");
     };
-    of("L", ["01-31", "02-28", "03-31", "04-30"]);
-    of("L-3", ["01-28", "02-25", "03-28", "04-27"]);
-    of("L-29", ["01-02", "03-02", "04-01", "05-02"]);
-    of("L-30", ["01-01", "03-01", "05-01", "07-01"]);
+    assert_dates("L", ["01-31", "02-28", "03-31", "04-30"]);
+    assert_dates("L-3", ["01-28", "02-25", "03-28", "04-27"]);
+    assert_dates("L-29", ["01-02", "03-02", "04-01", "05-02"]);
+    assert_dates("L-30", ["01-01", "03-01", "05-01", "07-01"]);
     // 31 January and 28 February 2027 are Sundays.
-    of("LW", ["01-29", "02-26", "03-31", "04-30"]);
-    of("L-2W", ["01-29", "02-26", "03-29", "04-28"]);
-    of("1W", ["01-01", "02-01", "03-01", "04-01"]);
-    of("2W", ["01-01", "02-02", "03-02", "04-02"]);
-    of("31W", ["01-29", "03-31", "05-31", "07-30"]);
-    of("15W", ["01-15", "02-15", "03-15", "04-15"]);
-    of("15W,L,3", ["01-03", "01-15", "01-31", "02-03"]);
-    of("30-2", ["01-01", "01-02", "01-30", "01-31"]);
-    of("28/2", ["01-28", "01-30", "02-28", "03-28"]);
-    // A first that is a Saturday moves to Monday the third, and not into the month before.
+    assert_dates("LW", ["01-29", "02-26", "03-31", "04-30"]);
+    assert_dates("L-2W", ["01-29", "02-26", "03-29", "04-28"]);
+    assert_dates("1W", ["01-01", "02-01", "03-01", "04-01"]);
+    assert_dates("2W", ["01-01", "02-02", "03-02", "04-02"]);
+    assert_dates("31W", ["01-29", "03-31", "05-31", "07-30"]);
+    assert_dates("15W", ["01-15", "02-15", "03-15", "04-15"]);
+    assert_dates("15W,L,3", ["01-03", "01-15", "01-31", "02-03"]);
+    assert_dates("30-2", ["01-01", "01-02", "01-30", "01-31"]);
+    assert_dates("28/2", ["01-28", "01-30", "02-28", "03-28"]);
+    // If the 1st is a Saturday, `1W` moves to Monday the 3rd, not into the previous month.
     assert_eq!(
         utc("0 0 0 1W 5 ?", "2027-01-01T00:00:00Z", 1),
         ["2027-05-03T00:00"]
@@ -60,77 +60,81 @@ fn days_of_the_month() {
 }
 
 #[test]
-fn days_of_the_week() {
+fn evaluates_day_of_week_syntax() {
     // 2027-01-01 is a Friday.
-    let of = |expression: &str, expected: [&str; 4]| {
+    let assert_dates = |expression: &str, expected: [&str; 4]| {
         let times = utc(expression, "2026-12-31T12:00:00Z", 4);
         let dates = times.iter().map(|time| &time[5..10]);
         assert_eq!(dates.collect::<Vec<_>>(), expected, "{expression}");
     };
-    for same in [
+    for equivalent in [
         "0 0 * * 5",
         "0 0 * * FRI",
         "0 0 0 ? * 6",
         "0 0 0 * * fri",
         "0 0 0 ? * FRI *",
     ] {
-        of(same, ["01-01", "01-08", "01-15", "01-22"]);
+        assert_dates(equivalent, ["01-01", "01-08", "01-15", "01-22"]);
     }
-    for same in [
+    for equivalent in [
         "0 0 * * 0",
         "0 0 * * 7",
         "0 0 0 ? * 1",
         "@weekly",
         "0 0 ? * SUN",
     ] {
-        of(same, ["01-03", "01-10", "01-17", "01-24"]);
+        assert_dates(equivalent, ["01-03", "01-10", "01-17", "01-24"]);
     }
-    for same in [
+    for equivalent in [
         "0 0 * * FRI-MON",
         "0 0 * * 5-1",
         "0 0 0 ? * 6-2",
         "0 0 * * 5-7,1",
         "0 0 * * 5-8/1",
     ] {
-        if same.contains('8') {
-            assert!(refusal(same).contains("day-of-week"));
+        if equivalent.contains('8') {
+            assert!(parse_error(equivalent).contains("day-of-week"));
         } else {
-            of(same, ["01-01", "01-02", "01-03", "01-04"]);
+            assert_dates(equivalent, ["01-01", "01-02", "01-03", "01-04"]);
         }
     }
-    of("0 0 * * FRI-MON/2", ["01-01", "01-03", "01-08", "01-10"]);
-    of("0 0 0 ? * FRI#2", ["01-08", "02-12", "03-12", "04-09"]);
-    of("0 0 * * 5#5", ["01-29", "04-30", "07-30", "10-29"]);
-    of("0 0 0 ? * 6L", ["01-29", "02-26", "03-26", "04-30"]);
-    of("0 0 * * 5L", ["01-29", "02-26", "03-26", "04-30"]);
-    of("0 0 0 ? * L", ["01-02", "01-09", "01-16", "01-23"]);
+    assert_dates("0 0 * * FRI-MON/2", ["01-01", "01-03", "01-08", "01-10"]);
+    assert_dates("0 0 0 ? * FRI#2", ["01-08", "02-12", "03-12", "04-09"]);
+    assert_dates("0 0 * * 5#5", ["01-29", "04-30", "07-30", "10-29"]);
+    assert_dates("0 0 0 ? * 6L", ["01-29", "02-26", "03-26", "04-30"]);
+    assert_dates("0 0 * * 5L", ["01-29", "02-26", "03-26", "04-30"]);
+    assert_dates("0 0 0 ? * L", ["01-02", "01-09", "01-16", "01-23"]);
 }
 
 #[test]
-fn unix_takes_either_day_and_quartz_refuses_both() {
-    // The 13th, or a Friday.
+fn unix_matches_either_day_field_and_quartz_rejects_both() {
+    // Matches the 13th or any Friday.
     assert_eq!(
         utc("0 0 13 * FRI", "2027-01-05T00:00:00Z", 3),
         ["2027-01-08T00:00", "2027-01-13T00:00", "2027-01-15T00:00"]
     );
-    for same in ["0 0 13 * *", "0 0 13 * ?", "0 0 13 * */1"] {
-        let times = utc(same, "2027-01-05T00:00:00Z", 2);
-        assert_eq!(times, ["2027-01-13T00:00", "2027-02-13T00:00"], "{same}");
+    for equivalent in ["0 0 13 * *", "0 0 13 * ?", "0 0 13 * */1"] {
+        let times = utc(equivalent, "2027-01-05T00:00:00Z", 2);
+        assert_eq!(
+            times,
+            ["2027-01-13T00:00", "2027-02-13T00:00"],
+            "{equivalent}"
+        );
     }
-    // What is written as a restriction counts as one.
+    // `0-6` counts as restricted although it matches every day.
     let times = utc("0 0 13 * 0-6", "2027-01-05T00:00:00Z", 2);
     assert_eq!(times, ["2027-01-06T00:00", "2027-01-07T00:00"]);
-    assert!(refusal("0 0 0 1-31 * FRI").contains("or ? there"));
+    assert!(parse_error("0 0 0 1-31 * FRI").contains("only one day field can be restricted"));
     assert_eq!(
-        refusal("0 0 0 13 * FRI"),
-        "crons[0], day-of-week field, column 12: found \"FRI\"; \
-         allowed is ? when day-of-month is restricted, or ? there"
+        parse_error("0 0 0 13 * FRI"),
+        "crons[0], day-of-week field, column 12: found \"FRI\"; expected ? when day-of-month is \
+         restricted; only one day field can be restricted"
     );
-    assert!(refusal("0 0 0 ? * ?").contains("day-of-month is ? already"));
+    assert!(parse_error("0 0 0 ? * ?").contains("day-of-month is already ?"));
 }
 
 #[test]
-fn steps_ranges_and_years() {
+fn evaluates_steps_ranges_and_years() {
     let at = "2026-12-31T23:00:00Z";
     assert_eq!(
         utc("0 0 22-2/2 * * ?", at, 4),
@@ -141,16 +145,16 @@ fn steps_ranges_and_years() {
             "2027-01-02T00:00"
         ]
     );
-    for same in [
+    for equivalent in [
         "0 50/5 * * * ?",
         "0 50-59/5 * * * ?",
         "50,55 * * * *",
         "0 50,55/50 * * * *",
     ] {
         assert_eq!(
-            utc(same, at, 3),
+            utc(equivalent, at, 3),
             ["2026-12-31T23:50", "2026-12-31T23:55", "2027-01-01T00:50"],
-            "{same}"
+            "{equivalent}"
         );
     }
     assert_eq!(utc("0 0 0 ? NOV-FEB 1 2030", at, 1), ["2030-01-06T00:00"]);
@@ -171,56 +175,56 @@ fn steps_ranges_and_years() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_told() {
-    for (bad, told) in [
+fn invalid_expressions_report_field_and_column() {
+    for (bad, expected) in [
         ("", "'', 0 fields"),
         ("* * * *", "'* * * *', 4 fields"),
         ("* * * * * * * *", "8 fields"),
         (
             "60 * * * *",
-            "minute field, column 1: found \"60\"; allowed is 0-59",
+            "minute field, column 1: found \"60\"; expected 0-59",
         ),
         (
             "* 24 * * *",
-            "hour field, column 3: found \"24\"; allowed is 0-23",
+            "hour field, column 3: found \"24\"; expected 0-23",
         ),
         (
             "* *  1,32 * *",
-            "day-of-month field, column 8: found \"32\"; allowed is 1-31",
+            "day-of-month field, column 8: found \"32\"; expected 1-31",
         ),
         (
             "* * 0 * *",
-            "day-of-month field, column 5: found \"0\"; allowed is 1-31",
+            "day-of-month field, column 5: found \"0\"; expected 1-31",
         ),
         (
             "* * * 13 *",
-            "month field, column 7: found \"13\"; allowed is 1-12 or JAN-DEC",
+            "month field, column 7: found \"13\"; expected 1-12 or JAN-DEC",
         ),
-        ("* * * FOO *", "found \"FOO\"; allowed is 1-12 or JAN-DEC"),
+        ("* * * FOO *", "found \"FOO\"; expected 1-12 or JAN-DEC"),
         (
             "* * * * 8",
-            "day-of-week field, column 9: found \"8\"; allowed is 0-7 or SUN-SAT",
+            "day-of-week field, column 9: found \"8\"; expected 0-7 or SUN-SAT",
         ),
         (
             "* * * ? * 0",
-            "day-of-week field, column 11: found \"0\"; allowed is 1-7 or SUN-SAT",
+            "day-of-week field, column 11: found \"0\"; expected 1-7 or SUN-SAT",
         ),
         (
             "* * * * ? *",
-            "month field, column 9: found \"?\"; allowed is 1-12 or JAN-DEC",
+            "month field, column 9: found \"?\"; expected 1-12 or JAN-DEC",
         ),
         (
             "*/0 * * * *",
-            "minute field, column 3: found \"0\"; allowed is a number from 1 to 59",
+            "minute field, column 3: found \"0\"; expected a number from 1 to 59",
         ),
         (
             "*/60 * * * *",
-            "found \"60\"; allowed is a number from 1 to 59",
+            "found \"60\"; expected a number from 1 to 59",
         ),
-        ("1-2-3 * * * *", "found \"2-3\"; allowed is 0-59"),
+        ("1-2-3 * * * *", "found \"2-3\"; expected 0-59"),
         (
             "1,,2 * * * *",
-            "minute field, column 3: found \"\"; allowed is 0-59",
+            "minute field, column 3: found \"\"; expected 0-59",
         ),
         ("*-5 * * * *", "found \"*\""),
         ("+5 * * * *", "found \"+5\""),
@@ -228,27 +232,27 @@ fn what_cannot_be_is_refused_and_told() {
         ("é * * 40 *", "found \"é\""),
         (
             "* * W * *",
-            "day-of-month field, column 5: found \"W\"; allowed is a day before the W",
+            "day-of-month field, column 5: found \"W\"; expected a day before the W",
         ),
         ("* * 32W * *", "a day before the W"),
         (
             "* * L-31 * *",
-            "column 7: found \"31\"; allowed is a number from 0 to 30",
+            "column 7: found \"31\"; expected a number from 0 to 30",
         ),
         ("* * L3 * *", "L, L-3, LW or L-3W"),
         (
             "* * * * MON#6",
-            "column 13: found \"6\"; allowed is a number from 1 to 5",
+            "column 13: found \"6\"; expected a number from 1 to 5",
         ),
         ("* * * * L", "a day before the L"),
         ("* * * * MON-FRI#2", "day-of-week field"),
         ("* * * * 1,*#2", "found \"*\""),
         (
             "0 0 0 1 1 ? 1969",
-            "year field, column 13: found \"1969\"; allowed is 1970-2099",
+            "year field, column 13: found \"1969\"; expected 1970-2099",
         ),
         ("0 0 0 1 1 ? 2030-2020", "years do not wrap"),
-        ("0 0 30 2 *", "\"0 0 30 2 *\"; allowed is a day that exists"),
+        ("0 0 30 2 *", "\"0 0 30 2 *\"; expected a day that exists"),
         ("0 0 0 L-30 2 ?", "a day that exists"),
         ("0 0 0 29 2 ? 2027", "a day that exists"),
         ("0 0 31W 4,6,9,11 *", "a day that exists"),
@@ -256,37 +260,37 @@ fn what_cannot_be_is_refused_and_told() {
         ("@every", "@every 90s, or 5 to 7 fields"),
         (
             "@every 10",
-            "crons[0]: found \"10ms\"; allowed is a period of at least 1s",
+            "crons[0]: found \"10ms\"; expected a period of at least 1s",
         ),
         (
             "@every 1h phase 1h",
-            "found \"1h\"; allowed is a phase shorter than the period of 1h",
+            "found \"1h\"; expected a phase shorter than the period of 1h",
         ),
         ("@every 1h at 3", "a period such as 90s"),
         ("@every soon", "found \"soon\""),
-        ("H(5-1) * * * *", "a not above b"),
+        ("H(5-1) * * * *", "with a <= b"),
         ("H(5) * * * *", "minute field"),
         ("HH * * * *", "H, H/step, H(a-b) or H(a-b)/step"),
-        ("0 0 0 1 1 ? H", "allowed is 1970-2099"),
+        ("0 0 0 1 1 ? H", "expected 1970-2099"),
     ] {
-        let refusal = refusal(bad);
-        assert!(refusal.contains(told), "{bad}: {refusal}");
+        let error = parse_error(bad);
+        assert!(error.contains(expected), "{bad}: {error}");
     }
     let long = vec!["1"; 300].join(",") + " * * * *";
-    assert!(refusal(&long).contains("at most 512 bytes"));
+    assert!(parse_error(&long).contains("at most 512 bytes"));
 }
 
 #[test]
-fn every_member_is_checked() {
-    let refused = |json: &str| {
+fn validates_every_plan_field() {
+    let error_for = |json: &str| {
         let spec = serde_json::from_str::<PlanSpec>(json).map_err(|e| e.to_string());
         spec.and_then(|spec| Plan::parse("", &spec).map_err(|e| e.to_string()))
             .expect_err(json)
     };
-    for (json, told) in [
+    for (json, expected) in [
         (
             "{}",
-            "plan: found \"none of them\"; allowed is at least one of crons, every and at",
+            "plan: found \"none of them\"; expected at least one of crons, every and at",
         ),
         (r#"{"cron":"* * * * *"}"#, "unknown field `cron`"),
         (
@@ -312,11 +316,11 @@ fn every_member_is_checked() {
         ),
         (
             r#"{"crons":["0 0 * * MON"],"exclude":{"weekdays":["MON"]}}"#,
-            "crons[0]: found \"what never fires\"",
+            "crons[0]: found \"a rule that never fires\"",
         ),
         (
             r#"{"every":"7d phase 4d","exclude":{"weekdays":["MON"]}}"#,
-            "every: found \"what never fires\"",
+            "every: found \"a rule that never fires\"",
         ),
         (
             r#"{"at":"2027-01-01T00:00:00Z","exclude":{"dates":["01-01"]}}"#,
@@ -333,24 +337,24 @@ fn every_member_is_checked() {
         (r#"{"every":"1h","max_runs":0}"#, "max_runs"),
         (
             r#"{"every":"1h","jitter":"25h"}"#,
-            "jitter: found \"1d1h\"; allowed is at most 1d",
+            "jitter: found \"1d1h\"; expected at most 1d",
         ),
         (
             r#"{"crons":["H * * * *"]}"#,
-            "no H: it is drawn from the schedule's name",
+            "H is derived from the schedule name",
         ),
         (
             r#"{"every":"1h phase H"}"#,
-            "no H: it is drawn from the schedule's name",
+            "H is derived from the schedule name",
         ),
-        // Only a gap would show this time.
+        // This time only falls in a DST gap.
         (
             r#"{"crons":["0 30 2 28 3 ? 2027"],"zone":"Europe/Berlin"}"#,
             "never fires",
         ),
     ] {
-        let refused = refused(json);
-        assert!(refused.contains(told), "{json}: {refused}");
+        let error = error_for(json);
+        assert!(error.contains(expected), "{json}: {error}");
     }
     let spec: PlanSpec = serde_json::from_str(r#"{"crons":["0 0 * * *"]}"#).unwrap();
     assert_eq!(
@@ -359,24 +363,24 @@ fn every_member_is_checked() {
     );
 }
 
-/// What is refused is refused at once, and nothing searches for long.
+/// Impossible expressions must be rejected quickly, and rare ones must be found quickly.
 #[test]
-fn rare_and_impossible_expressions_cost_little() {
-    let steps = |expression: &str, zone: &str| {
+fn rare_and_impossible_expressions_are_fast() {
+    let has_occurrence = |expression: &str, zone: &str| {
         let spec = PlanSpec::cron(expression).in_zone(zone);
         Plan::parse("", &spec)
             .is_ok_and(|plan| plan.next_after(time("2000-01-01T00:00:00Z")).is_some())
     };
-    // A thousand of each would take minutes if they searched second by second.
+    // A second-by-second search would make this loop take minutes.
     for _ in 0..100 {
-        assert!(!steps("0 0 30 2 *", "Europe/Berlin"));
-        assert!(!steps("0 0 0 31 2,4,6,9,11 ? *", "Europe/Berlin"));
-        assert!(steps("0 0 0 29 2 ? 2096", "Europe/Berlin"));
+        assert!(!has_occurrence("0 0 30 2 *", "Europe/Berlin"));
+        assert!(!has_occurrence("0 0 0 31 2,4,6,9,11 ? *", "Europe/Berlin"));
+        assert!(has_occurrence("0 0 0 29 2 ? 2096", "Europe/Berlin"));
     }
 }
 
 #[test]
-fn unions_fire_once_an_instant_and_keep_their_bounds() {
+fn combined_rules_are_deduplicated_and_bounded() {
     let spec: PlanSpec = serde_json::from_str(
         r#"{"crons":["0 0 * * *","0 */12 * * *","@every 6h"],"at":"2027-01-01T05:00:00Z",
             "start":"2027-01-01T00:00:00Z","end":"2027-01-02T00:00:00Z","max_runs":3}"#,
@@ -400,11 +404,11 @@ fn unions_fire_once_an_instant_and_keep_their_bounds() {
 }
 
 #[test]
-fn periods_count_from_their_anchor_and_never_drift() {
-    let of = |json: &str| plan(&serde_json::from_str::<PlanSpec>(json).unwrap());
-    let plain = of(r#"{"every":"90s"}"#);
-    let phased = of(r#"{"crons":["@every 90s phase 10s"]}"#);
-    let started = of(r#"{"every":"90s phase 10s","start":"2027-01-01T00:00:07.5Z"}"#);
+fn intervals_count_from_anchor_without_drift() {
+    let plan_from_json = |json: &str| plan(&serde_json::from_str::<PlanSpec>(json).unwrap());
+    let plain = plan_from_json(r#"{"every":"90s"}"#);
+    let phased = plan_from_json(r#"{"crons":["@every 90s phase 10s"]}"#);
+    let started = plan_from_json(r#"{"every":"90s phase 10s","start":"2027-01-01T00:00:07.5Z"}"#);
     let after = time("2027-01-01T00:00:00Z");
     let seconds = |plan: &Plan| -> Vec<String> {
         let next = plan.after(after).take(3);
@@ -420,24 +424,30 @@ fn periods_count_from_their_anchor_and_never_drift() {
     assert_eq!(
         plain.next_after(time("2099-12-31T23:59:59Z")),
         None,
-        "the calendar's end"
+        "the supported range ends with 2099"
     );
 }
 
 #[test]
-fn spreading_is_stable_and_stays_within() {
-    let of = |name: &str, expression: &str| {
+fn hashed_fields_and_jitter_are_stable_and_bounded() {
+    let occurrences = |name: &str, expression: &str| {
         let plan = Plan::parse(name, &PlanSpec::cron(expression)).unwrap();
         plan.after(time("2027-01-01T00:00:00Z"))
             .take(500)
             .collect::<Vec<_>>()
     };
-    assert_eq!(of("a.b", "H H * * *"), of("a.b", "H H * * *"));
-    assert_ne!(of("a.b", "H H * * *"), of("a.c", "H H * * *"));
+    assert_eq!(
+        occurrences("a.b", "H H * * *"),
+        occurrences("a.b", "H H * * *")
+    );
+    assert_ne!(
+        occurrences("a.b", "H H * * *"),
+        occurrences("a.c", "H H * * *")
+    );
     let minute = |at: &Time| at.0 / 60_000 % 60;
     for n in 0..50 {
         let name = format!("group.{n}");
-        let all = of(&name, "H(10-29)/10 * * * *");
+        let all = occurrences(&name, "H(10-29)/10 * * * *");
         assert!(
             all.iter().all(|at| (10..30).contains(&minute(at))),
             "{name}"
@@ -447,12 +457,12 @@ fn spreading_is_stable_and_stays_within() {
             10,
             "twice an hour"
         );
-        let quarter = of(&name, "H/15 * * * *");
+        let quarter = occurrences(&name, "H/15 * * * *");
         assert_eq!(quarter[1].0 - quarter[0].0, 15 * 60_000);
-        // Every month has the day that was drawn.
+        // The day that `H` selects exists in every month.
         assert_eq!(
-            of(&name, "0 0 0 H * ?")[12].0,
-            of(&name, "0 0 0 H * ?")[0].0 + 31_536_000_000
+            occurrences(&name, "0 0 0 H * ?")[12].0,
+            occurrences(&name, "0 0 0 H * ?")[0].0 + 31_536_000_000
         );
     }
     let jittered = plan(&serde_json::from_str(r#"{"every":"1h","jitter":"10m"}"#).unwrap());
@@ -468,15 +478,16 @@ fn spreading_is_stable_and_stays_within() {
 }
 
 #[test]
-fn excluded_days_are_days_of_the_zone() {
+fn excluded_days_use_plan_time_zone() {
     let spec: PlanSpec = serde_json::from_str(
         r#"{"crons":["0 30 * * * ?"],"every":"12h","zone":"Asia/Tokyo",
             "exclude":{"dates":["2027-01-02","01-04"],"weekdays":["SUN"]}}"#,
     )
     .unwrap();
     let plan = plan(&spec);
-    // Friday is free, Saturday a date, Sunday a weekday, Monday a date of every year.
-    let all: Vec<String> = next(&plan, "2027-01-01T13:00:00Z", 5);
+    // Friday is allowed. Saturday is excluded by date, Sunday by weekday and Monday by a yearly
+    // date.
+    let all: Vec<String> = next_local_times(&plan, "2027-01-01T13:00:00Z", 5);
     assert_eq!(
         all,
         [
@@ -492,7 +503,7 @@ fn excluded_days_are_days_of_the_zone() {
     )
     .unwrap();
     assert_eq!(
-        next(&super::plan(&every), "2027-01-01T11:00:00Z", 3),
+        next_local_times(&super::plan(&every), "2027-01-01T11:00:00Z", 3),
         [
             "2027-01-01T21:00:00+09:00",
             "2027-01-03T09:00:00+09:00",

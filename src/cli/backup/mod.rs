@@ -1,4 +1,4 @@
-//! `backup`: saves what a running cluster has, checks that, and begins a new cluster with it.
+//! `horolog backup`: saves and verifies backups, and restores them as a new cluster.
 
 mod offline;
 mod restore;
@@ -14,23 +14,23 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
-use super::client::{Asked, Server};
-use super::dev::Folder;
-use super::output::{data, line, say};
+use super::client::{ApiClient, RemoteCommand};
+use super::dev::WorkDir;
+use super::output::{print_data, print_line, print_note};
 use crate::node::backups::Place;
-use crate::state::{Contents, RedbStore, State, Unpacked};
+use crate::state::{BackupHeader, BackupReader, RedbStore, State};
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Saves everything that was acknowledged by now, from a running node or a stopped one.
+pub enum BackupCommand {
+    /// Backs up everything acknowledged so far, from a running or a stopped node.
     ///
-    /// The file has the credentials that stand in tasks; only its owner may read it. A file of that name
-    /// is replaced, once the new one is whole.
+    /// The backup contains any credentials stored in tasks, so the file is readable only by its
+    /// owner. An existing file is replaced once the new backup is complete.
     Save {
-        /// Where to: a file, s3://BUCKET/NAME, or - for standard output.
+        /// Destination: a file, s3://BUCKET/NAME, or - for standard output.
         file: Place,
-        /// Read this data directory of a stopped node instead of asking a server. Works without a
-        /// majority, leaves the directory unchanged, and needs space for a copy of it in TMPDIR.
+        /// Read this data directory of a stopped node instead of contacting a server. Works without
+        /// a quorum, leaves the directory unchanged, and needs space for a copy of it in TMPDIR.
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
         /// Accept a missing, stale or corrupt log, and back up everything before the first
@@ -38,7 +38,7 @@ pub enum Verb {
         #[arg(long, requires = "dir")]
         salvage: bool,
     },
-    /// Checks that a backup is whole, and shows what it has.
+    /// Checks that a backup is intact and summarises its contents.
     Check {
         /// A file, s3://BUCKET/NAME, or - for standard input.
         file: Place,
@@ -46,16 +46,16 @@ pub enum Verb {
         #[arg(long)]
         deep: bool,
     },
-    /// Makes the data directory of the first node of a new cluster.
+    /// Restores a backup into the data directory of the first node of a new cluster.
     ///
-    /// Nothing of it runs before `horolog backup resume`: all its applications and schedules are paused.
+    /// All applications and schedules stay paused until you run `horolog backup resume`.
     Restore(restore::RestoreArgs),
-    /// Lets the tasks and schedules of a restored cluster run.
+    /// Resumes the tasks and schedules of a restored cluster.
     Resume(resume::ResumeArgs),
 }
 
-/// Does what a `backup` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
+/// Runs a `backup` subcommand, removing its temporary files on SIGINT or SIGTERM.
+pub async fn run(args: RemoteCommand<BackupCommand>) -> Result<()> {
     crate::log::fail_when_disk_is_full();
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -69,36 +69,36 @@ pub async fn run(args: Asked<Verb>) -> Result<()> {
     std::process::exit(128 + received.as_raw_value())
 }
 
-async fn execute(Asked { verb, remote }: Asked<Verb>) -> Result<()> {
+async fn execute(RemoteCommand { verb, remote }: RemoteCommand<BackupCommand>) -> Result<()> {
     let json = remote.json;
     match verb {
-        Verb::Save {
+        BackupCommand::Save {
             file, dir: None, ..
-        } => save::from_server(&Server::new(&remote)?, &file).await,
-        Verb::Save {
+        } => save::from_server(&ApiClient::new(&remote)?, &file).await,
+        BackupCommand::Save {
             file,
             dir: Some(dir),
             salvage,
         } => save::from_directory(&dir, &file, salvage, json).await,
-        Verb::Check { file, deep: false } => {
-            tell(&spawn_blocking(move || check(open(&file)?)).await??, json)
+        BackupCommand::Check { file, deep: false } => {
+            print_contents(&spawn_blocking(move || check(open(&file)?)).await??, json)
         }
-        Verb::Check { file, deep: true } => {
-            let scratch = scratch("check")?;
+        BackupCommand::Check { file, deep: true } => {
+            let scratch = scratch_dir("check")?;
             let store = scratch.path().join("state");
-            tell(
+            print_contents(
                 &spawn_blocking(move || check_deep(&file, &store)).await??,
                 json,
             )
         }
-        Verb::Restore(args) => restore::run(&args, json).await,
-        Verb::Resume(args) => resume::run(&Server::new(&remote)?, &args).await,
+        BackupCommand::Restore(args) => restore::run(&args, json).await,
+        BackupCommand::Resume(args) => resume::run(&ApiClient::new(&remote)?, &args).await,
     }
 }
 
-/// A directory for a copy of the state, which contains credentials.
-fn scratch(verb: &str) -> Result<Folder> {
-    Folder::private(&temp_dir(), verb)
+/// Creates a private directory for a copy of the state, which contains credentials.
+fn scratch_dir(command: &str) -> Result<WorkDir> {
+    WorkDir::private(&temp_dir(), command)
         .with_context(|| format!("cannot create a directory ({})", scratch_hint()))
 }
 
@@ -106,49 +106,49 @@ fn scratch_hint() -> String {
     format!("working in TMPDIR, {}", temp_dir().display())
 }
 
-/// Standard input or output.
-fn is_standard(file: &Place) -> bool {
+/// Returns true for `-`, which means standard input or output.
+fn is_stdio(file: &Place) -> bool {
     *file == Place::File("-".into())
 }
 
-type Packed = Unpacked<Box<dyn Read + Send>>;
+type BoxedBackupReader = BackupReader<Box<dyn Read + Send>>;
 
-/// For a thread that may wait.
-fn open(file: &Place) -> Result<Packed> {
-    let open = || match is_standard(file) {
+/// Opens a backup for reading. Blocks, so it must run on a blocking thread.
+fn open(file: &Place) -> Result<BoxedBackupReader> {
+    let open = || match is_stdio(file) {
         true => Ok(Box::new(io::stdin()) as _),
         false => Handle::current().block_on(file.read()),
     };
     open()
-        .and_then(Unpacked::open)
+        .and_then(BackupReader::open)
         .with_context(|| file.to_string())
 }
 
-/// Reads all of it.
-fn check(mut backup: Packed) -> Result<Contents> {
+/// Reads a backup to the end, which verifies its integrity.
+fn check(mut backup: BoxedBackupReader) -> Result<BackupHeader> {
     io::copy(&mut backup, &mut io::sink())?;
     Ok(backup.contents)
 }
 
 /// Rebuilds the state in a new store file and verifies its hash.
-fn check_deep(file: &Place, store: &Path) -> Result<Contents> {
+fn check_deep(file: &Place, store: &Path) -> Result<BackupHeader> {
     let mut backup = open(file)?;
     let context = || format!("cannot rebuild the state ({})", scratch_hint());
     let store = RedbStore::open(store).with_context(context)?;
     let (state, _) = State::restore(&mut backup, Box::new(store)).with_context(context)?;
-    let (found, said) = (state.hash().to_string(), &backup.contents.state_hash);
-    if found != *said {
-        bail!("its state has the hash {found}, and should have {said}");
+    let (found, expected) = (state.hash().to_string(), &backup.contents.state_hash);
+    if found != *expected {
+        bail!("state hash mismatch: computed {found}, but the backup records {expected}");
     }
     Ok(backup.contents)
 }
 
-fn tell(contents: &Contents, json: bool) -> Result<()> {
+fn print_contents(contents: &BackupHeader, json: bool) -> Result<()> {
     if json {
-        data(&serde_json::to_string(contents)?);
+        print_data(&serde_json::to_string(contents)?);
         return Ok(());
     }
-    let Contents {
+    let BackupHeader {
         version,
         cluster,
         index,
@@ -157,9 +157,10 @@ fn tell(contents: &Contents, json: bool) -> Result<()> {
         state_hash,
         ..
     } = contents;
-    line(&format!("{tasks} tasks, as of {at}; it is whole"));
-    line(&format!(
-        "cluster {cluster}, log index {index}, state hash {state_hash}, made by horolog {version}"
+    print_line(&format!("{tasks} tasks, as of {at}; the backup is intact"));
+    print_line(&format!(
+        "cluster {cluster}, log index {index}, state hash {state_hash}, created by horolog \
+         {version}"
     ));
     Ok(())
 }

@@ -7,19 +7,20 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::cli::output::say;
+use crate::cli::output::print_note;
 use crate::log::{Identity, check_directory};
-use crate::raft::{self, Coverage};
-use crate::state::Backup;
+use crate::raft::{self, BackupCoverage};
+use crate::state::BackupEncoder;
 
 const STORE: &str = "state/state.redb";
 
-/// Blocks. The backup reads from `scratch`, which must outlive it.
-pub fn open(dir: &Path, scratch: &Path, salvage: bool) -> Result<(Backup, Coverage)> {
+/// Builds a backup from a copy of `dir`. Blocks. The backup reads from `scratch`, which must
+/// outlive it.
+pub fn open(dir: &Path, scratch: &Path, salvage: bool) -> Result<(BackupEncoder, BackupCoverage)> {
     let lock = lock(dir)?;
     let identity = match salvage {
         true => Identity::load(dir).ok().flatten(),
-        false => Some(check_directory(dir)?.context("it is not a node's data directory")?),
+        false => Some(check_directory(dir)?.context("not a node's data directory")?),
     };
     copy_data(dir, scratch)?;
     drop(lock);
@@ -54,8 +55,10 @@ fn lock(dir: &Path) -> Result<Option<File>> {
     };
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => bail!("it is in use; stop the node first, or omit --dir"),
-        Err(TryLockError::Error(error)) => Err(error).context("cannot lock it"),
+        Err(TryLockError::WouldBlock) => {
+            bail!("the directory is in use; stop the node first, or omit --dir")
+        }
+        Err(TryLockError::Error(error)) => Err(error).context("cannot lock the directory"),
     }
 }
 
@@ -71,9 +74,9 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     })
 }
 
-/// Prints to standard error what the backup covers.
-pub fn describe(coverage: &Coverage, salvage: bool) {
-    let Coverage {
+/// Prints the log range that the backup covers to standard error.
+pub fn print_coverage(coverage: &BackupCoverage, salvage: bool) {
+    let BackupCoverage {
         node,
         term,
         index,
@@ -82,27 +85,27 @@ pub fn describe(coverage: &Coverage, salvage: bool) {
         last_found,
     } = coverage;
     let node = node.map_or("an unknown node".to_owned(), |id| format!("node {id}"));
-    say(&format!(
+    print_note(&format!(
         "This backup covers the log of {node} up to term {term}, index {index}: its checkpoint \
          and {replayed} later entries."
     ));
     if !salvage {
-        say(&format!(
+        print_note(&format!(
             "Of those, {unconfirmed} may never have been acknowledged."
         ));
     } else if let Some(last) = last_found.filter(|last| last > index) {
-        say(&format!(
+        print_note(&format!(
             "warning: entry {} cannot be read, so the writes from there to at least entry {last} \
              are lost",
             index + 1
         ));
     } else {
-        say(
+        print_note(
             "warning: a salvage cannot tell where the log ended; assume that writes are missing \
              from the time of this backup on",
         );
     }
-    say(
+    print_note(
         "Writes that reached only other nodes are missing. If other nodes survived, back them up \
          too,\nand restore the one with the highest term, then the highest index.",
     );

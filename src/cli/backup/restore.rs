@@ -1,4 +1,4 @@
-//! `backup restore`: a new cluster, in which nothing runs yet.
+//! `horolog backup restore`: restores a backup as a new cluster in which everything is paused.
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
@@ -6,52 +6,59 @@ use serde_json::json;
 use std::path::PathBuf;
 use tokio::task::spawn_blocking;
 
-use super::{data, line, open, say};
+use super::{open, print_data, print_line, print_note};
 use crate::api::TOKEN_MEMO_PREFIX;
-use crate::cli::output::table;
-use crate::executor::signing::{self, Seal};
+use crate::cli::output::print_table;
+use crate::executor::signing::{self, MasterKeys};
 use crate::model::{Clock as _, NodeId, Time};
-use crate::node::backups::{Place, Staging};
+use crate::node::backups::{Place, RestoreStaging};
 use crate::node::{self, SystemClock};
-use crate::raft::{self, Restored};
+use crate::raft::{self, RestoreSummary};
 use crate::state::State;
 
-/// Who pauses what a restored cluster has.
-pub const BY: &str = State::RESTORE_ACTOR;
+/// The actor recorded for the pauses that a restore applies.
+pub const RESTORE_ACTOR: &str = State::RESTORE_ACTOR;
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// A file, s3://BUCKET/NAME, or - for standard input.
     file: Place,
-    /// Data directory to make: one that is not there yet, or is empty.
+    /// Data directory to create. It must be empty or not exist.
     #[arg(long, value_name = "DIR", env = "HOROLOG_DIR")]
     dir: PathBuf,
-    /// Id of the node that will start there.
+    /// Id of the node that will use the directory.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     id: NodeId,
 }
 
 pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
     let context = || format!("cannot restore into {}", args.dir.display());
-    let staging = Staging::begin(&args.dir)?;
+    let staging = RestoreStaging::begin(&args.dir)?;
     let (file, id, staged) = (args.file.clone(), args.id, staging.path());
     let now = SystemClock::default().wall();
     let random = [node::random()?, node::random()?];
     let restore = move || {
-        raft::restore(&staged, id, open(&file)?, (&BY.into(), now), random)
-            .map_err(|error| anyhow!(error))
+        raft::restore(
+            &staged,
+            id,
+            open(&file)?,
+            (&RESTORE_ACTOR.into(), now),
+            random,
+        )
+        .map_err(|error| anyhow!(error))
     };
     let restored = spawn_blocking(restore).await?.with_context(context)?;
     staging.commit().with_context(context)?;
     let encrypted = apps_with_encrypted_keys(&restored, now);
     match json {
-        true => data(&report(&restored, &encrypted).to_string()),
-        false => tell(args, &restored),
+        true => print_data(&json_report(&restored, &encrypted).to_string()),
+        false => print_summary(args, &restored),
     }
     if !encrypted.is_empty() {
-        say(&format!(
-            "warning: the signing keys of {} are encrypted. Start the nodes with the old cluster's \
-             master key\n(callbacks.master_key), which is not in the backup. Their calls wait without it.",
+        print_note(&format!(
+            "warning: the signing keys of {} are encrypted. Start the nodes with the old \
+             cluster's master key\n(callbacks.master_key), which is not in the backup. Without \
+             it, their deliveries are blocked.",
             encrypted.join(", ")
         ));
     }
@@ -60,27 +67,28 @@ pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
         .keys()
         .any(|name| name.starts_with(TOKEN_MEMO_PREFIX))
     {
-        say(
-            "warning: tokens that were removed after the backup are valid again; review `horolog token list`",
+        print_note(
+            "warning: tokens that were revoked after the backup are valid again; review `horolog \
+             token list`",
         );
     }
     Ok(())
 }
 
-/// The applications with an active signing key that cannot be read without a master key.
-fn apps_with_encrypted_keys(restored: &Restored, now: Time) -> Vec<&str> {
-    let (prefix, no_master_key) = (signing::memo_of(""), Seal::default());
+/// Returns the applications with an active signing key that cannot be read without a master key.
+fn apps_with_encrypted_keys(restored: &RestoreSummary, now: Time) -> Vec<&str> {
+    let (prefix, no_master_key) = (signing::memo_of(""), MasterKeys::default());
     let apps = restored.memos.iter().filter_map(|(name, text)| {
         let app = name.strip_prefix(&prefix)?;
-        let keys = signing::read(text).ok()?;
+        let keys = signing::parse_keys(text).ok()?;
         keys.iter()
-            .any(|key| key.signs(now) && key.secret(app, &no_master_key).is_none())
+            .any(|key| key.is_active(now) && key.secret(app, &no_master_key).is_none())
             .then_some(app)
     });
     apps.collect()
 }
 
-fn report(restored: &Restored, encrypted: &[&str]) -> serde_json::Value {
+fn json_report(restored: &RestoreSummary, encrypted: &[&str]) -> serde_json::Value {
     let overdue = restored.overdue.iter().map(
         |(app, overdue)| json!({ "app": app, "tasks": overdue.tasks, "oldest": overdue.oldest }),
     );
@@ -97,14 +105,14 @@ fn report(restored: &Restored, encrypted: &[&str]) -> serde_json::Value {
     })
 }
 
-fn tell(args: &RestoreArgs, restored: &Restored) {
+fn print_summary(args: &RestoreArgs, restored: &RestoreSummary) {
     let (dir, id, contents) = (args.dir.display(), args.id, &restored.contents);
-    line(&format!(
-        "{dir} has the {} tasks of {}, for node {id} of a new cluster",
+    print_line(&format!(
+        "restored {} tasks as of {} into {dir}, for node {id} of a new cluster",
         contents.tasks, contents.at
     ));
     if !restored.overdue.is_empty() {
-        line("\ndue since then; the old cluster may have called some of them:");
+        print_line("\ndue since the backup; the old cluster may have delivered some of them:");
         let rows = restored.overdue.iter().map(|(app, overdue)| {
             vec![
                 app.to_string(),
@@ -112,22 +120,23 @@ fn tell(args: &RestoreArgs, restored: &Restored) {
                 overdue.oldest.to_string(),
             ]
         });
-        table(&["app", "tasks", "oldest"], rows);
+        print_table(&["app", "tasks", "oldest"], rows);
     }
     if !restored.in_flight.is_empty() {
-        line("\naccepted or leased; unless completed, these time out after the resume:");
+        print_line("\naccepted or leased; unless completed, these time out after the resume:");
         let in_flight = restored.in_flight.iter();
         let rows = in_flight.map(|(app, tasks)| vec![app.to_string(), tasks.to_string()]);
-        table(&["app", "tasks"], rows);
+        print_table(&["app", "tasks"], rows);
     }
     if !restored.missed.is_empty() {
-        line("\nschedules that would have fired since then:");
+        print_line("\nschedules that would have fired since the backup:");
         let missed = restored.missed.iter();
         let rows = missed.map(|(schedule, times)| vec![schedule.to_string(), times.to_string()]);
-        table(&["id", "times"], rows);
+        print_table(&["id", "times"], rows);
     }
-    say(&format!(
-        "\nEvery application and schedule is paused. Start the node (horolog serve --id {id} --dir {dir} …), \
-         let others\njoin it, and say what may run: horolog backup resume"
+    print_note(&format!(
+        "\nEvery application and schedule is paused. Start the node (horolog serve --id {id} \
+         --dir {dir} …), let other\nnodes join it, then choose what to resume: horolog backup \
+         resume"
     ));
 }

@@ -1,13 +1,14 @@
-//! `backup resume`: an application of a restored cluster runs again, with what was overdue or without.
+//! `horolog backup resume`: resumes a restored cluster's applications, and runs or cancels their
+//! overdue tasks.
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::restore::BY;
-use crate::cli::client::{Server, path};
-use crate::cli::output::{line, say, text};
+use super::restore::RESTORE_ACTOR;
+use crate::cli::client::{ApiClient, api_path};
+use crate::cli::output::{field_text, print_line, print_note};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Clock as _, Span, Time, split_schedule_id};
 use crate::node::SystemClock;
@@ -15,42 +16,43 @@ use crate::queue::Rate;
 
 #[derive(Debug, Args)]
 pub struct ResumeArgs {
-    /// Applications; by default all that `backup restore` has paused.
+    /// Applications to resume. Default: all that `backup restore` paused.
     apps: Vec<String>,
-    /// What becomes of tasks whose next attempt is overdue.
+    /// What to do with tasks whose next attempt is overdue.
     #[arg(long, value_enum, default_value = "run")]
-    overdue: Fate,
+    overdue: OverduePolicy,
     /// Maximum rate of overdue tasks for each application, such as 100/s or 30/m.
     #[arg(long, value_name = "RATE", value_parser = str::parse::<Rate>)]
     pace: Option<Rate>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Fate {
-    /// They are called.
+enum OverduePolicy {
+    /// Deliver them.
     Run,
-    /// They are cancelled.
+    /// Cancel them.
     Skip,
 }
 
-/// To give a task another instant takes less.
-const CHANGE: Span = Span::millis(2);
-/// To resume a schedule, each by a request of its own, takes less.
-const RESUME: Span = Span::millis(10);
-/// The same for all else that happens before an application runs, …
-const BEGIN: Span = Span::seconds(2);
-/// …and so many times as long as it takes to look at what is overdue: a cluster may be slow, or far.
-const LOOKS: u64 = 4;
+/// Time budget for rescheduling one task.
+const TASK_BUDGET: Span = Span::millis(2);
+/// Time budget for resuming one schedule, which takes one request.
+const SCHEDULE_BUDGET: Span = Span::millis(10);
+/// Fixed time budget for the remaining steps before an application runs.
+const BASE_BUDGET: Span = Span::seconds(2);
+/// Extra budget as a multiple of the time taken to count overdue tasks, to allow for a slow or
+/// distant cluster.
+const COUNT_TIME_FACTOR: u64 = 4;
 
-pub async fn run(server: &Server, args: &ResumeArgs) -> Result<()> {
-    if args.overdue == Fate::Skip && args.pace.is_some() {
-        say("warning: --pace has no effect with --overdue skip");
+pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
+    if args.overdue == OverduePolicy::Skip && args.pace.is_some() {
+        print_note("warning: --pace has no effect with --overdue skip");
     }
     let paused_by = paused_apps(server).await?;
     let schedules = restored_schedules(server).await?;
     let restored = paused_by
         .iter()
-        .filter(|(_, by)| *by == BY)
+        .filter(|(_, by)| *by == RESTORE_ACTOR)
         .map(|(app, _)| app);
     let pending: BTreeSet<&str> = restored
         .chain(schedules.keys())
@@ -61,7 +63,7 @@ pub async fn run(server: &Server, args: &ResumeArgs) -> Result<()> {
             bail!("{app} was paused by {by}, not by a restore: use `horolog app resume {app}`");
         }
         bail!(
-            "{app} is not one of those that `backup restore` has paused: {}",
+            "{app} was not paused by `backup restore`; still paused by the restore: {}",
             Vec::from_iter(pending).join(", ")
         );
     }
@@ -73,14 +75,14 @@ pub async fn run(server: &Server, args: &ResumeArgs) -> Result<()> {
     let mut seen = BTreeSet::new();
     chosen.retain(|app| seen.insert(*app));
     if chosen.is_empty() {
-        line("nothing is paused since a restore");
+        print_line("nothing is paused by a restore");
     }
     // One cutoff for all: a task that a resumed application starts in another is not overdue.
     let cutoff = SystemClock::default().wall();
     for app in chosen {
         let schedules = schedules.get(app).map_or(&[][..], Vec::as_slice);
         let count = schedules.len() as u64;
-        let overdue = OverdueTasks {
+        let overdue = OverdueBacklog {
             server,
             app,
             cutoff,
@@ -88,42 +90,42 @@ pub async fn run(server: &Server, args: &ResumeArgs) -> Result<()> {
         let by = paused_by.get(app).map(String::as_str);
         // Other applications are live already, or paused on purpose: their tasks stay as they are,
         // unless the operator names a paused one to cancel them.
-        let cancels = named && by.is_some() && args.overdue == Fate::Skip;
-        let outcome = match by == Some(BY) || cancels {
+        let cancels = named && by.is_some() && args.overdue == OverduePolicy::Skip;
+        let outcome = match by == Some(RESTORE_ACTOR) || cancels {
             true => overdue.handle(args, count).await?,
             false => "left unchanged".to_owned(),
         };
-        // Not before: while the application is paused, their runs would gather.
+        // Resume schedules last: their runs would pile up while the application is paused.
         for id in schedules {
-            server.post(path(["schedules", id, "resume"])).await?;
+            server.post(api_path(["schedules", id, "resume"])).await?;
         }
         let status = match by {
-            Some(BY) => {
-                server.post(path(["apps", app, "resume"])).await?;
-                format!("runs again, with {count} schedules")
+            Some(RESTORE_ACTOR) => {
+                server.post(api_path(["apps", app, "resume"])).await?;
+                format!("resumed, with {count} schedules")
             }
             Some(by) => format!(
                 "stays paused by {by} until `horolog app resume {app}`; {count} schedules resumed"
             ),
-            None => format!("was running already; {count} schedules resumed"),
+            None => format!("was already running; {count} schedules resumed"),
         };
-        line(&format!("{app} {status}; overdue tasks {outcome}"));
+        print_line(&format!("{app} {status}; overdue tasks {outcome}"));
     }
     Ok(())
 }
 
 /// The tasks of a paused application whose next attempt was due before `cutoff`.
-struct OverdueTasks<'a> {
-    server: &'a Server,
+struct OverdueBacklog<'a> {
+    server: &'a ApiClient,
     app: &'a str,
     cutoff: Time,
 }
 
-impl OverdueTasks<'_> {
+impl OverdueBacklog<'_> {
     /// Applies `--overdue` and `--pace`, and describes the result. The pace allows time to resume
     /// `schedules` schedules before the application runs.
     async fn handle(&self, args: &ResumeArgs, schedules: u64) -> Result<String> {
-        if args.overdue == Fate::Skip {
+        if args.overdue == OverduePolicy::Skip {
             let (cancelled, skipped) = self.bulk(|_| json!({ "action": "cancel" })).await?;
             if skipped > 0 {
                 bail!(
@@ -139,7 +141,7 @@ impl OverdueTasks<'_> {
             .bulk(|_| json!({ "action": "run", "dry_run": true }))
             .await?;
         let Some(pace) = args.pace else {
-            return Ok(format!("called now: {count}"));
+            return Ok(format!("delivered now: {count}"));
         };
         // The first task is due after all are rescheduled; otherwise some would start in a burst.
         let counted = clock.wall();
@@ -178,27 +180,32 @@ impl OverdueTasks<'_> {
 /// `counting` to count the tasks in `tasks / PAGE_MAX + 1` requests.
 fn lead_time(tasks: u64, schedules: u64, counting: Span) -> Span {
     let request = counting.0 / (tasks / PAGE_MAX as u64 + 1);
-    Span(BEGIN.0 + tasks * CHANGE.0 + schedules * RESUME.0.max(request) + counting.0 * LOOKS)
+    Span(
+        BASE_BUDGET.0
+            + tasks * TASK_BUDGET.0
+            + schedules * SCHEDULE_BUDGET.0.max(request)
+            + counting.0 * COUNT_TIME_FACTOR,
+    )
 }
 
-/// The paused applications, and who paused each.
-async fn paused_apps(server: &Server) -> Result<BTreeMap<String, String>> {
+/// Returns the paused applications, each with the actor that paused it.
+async fn paused_apps(server: &ApiClient) -> Result<BTreeMap<String, String>> {
     let response = server.get("/v1/apps").await?;
     let apps = response.json["apps"].as_array().into_iter().flatten();
     Ok(apps
-        .map(|app| (text(app, "app"), text(app, "by")))
+        .map(|app| (field_text(app, "app"), field_text(app, "by")))
         .collect())
 }
 
 /// The ids of the schedules that a restore has paused, by application.
-async fn restored_schedules(server: &Server) -> Result<BTreeMap<String, Vec<String>>> {
+async fn restored_schedules(server: &ApiClient) -> Result<BTreeMap<String, Vec<String>>> {
     let (mut found, mut cursor) = (BTreeMap::<_, Vec<_>>::new(), None);
     loop {
-        let list = server.get("/v1/schedules").with("state", Some("paused"));
-        let page = list.with("cursor", cursor).await?.json;
+        let list = server.get("/v1/schedules").query("state", Some("paused"));
+        let page = list.query("cursor", cursor).await?.json;
         let listed = page["schedules"].as_array().into_iter().flatten();
-        for schedule in listed.filter(|schedule| schedule["paused"]["by"] == BY) {
-            let id = text(schedule, "id");
+        for schedule in listed.filter(|schedule| schedule["paused"]["by"] == RESTORE_ACTOR) {
+            let id = field_text(schedule, "id");
             let app = split_schedule_id(&id).0.to_owned();
             found.entry(app).or_default().push(id);
         }

@@ -1,4 +1,4 @@
-//! `backup save`: from a running node, or from a stopped node's data directory.
+//! `horolog backup save`: backs up a running node, or a stopped node's data directory.
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
@@ -10,46 +10,50 @@ use std::path::Path;
 use std::pin::pin;
 use tokio::task::spawn_blocking;
 
-use super::{check, is_standard, offline, scratch, scratch_hint, tell};
-use crate::cli::client::{Pieces, Server};
-use crate::cli::cluster::RUN;
-use crate::cli::output::data;
-use crate::node::backups::{Place, pieces, reader};
-use crate::state::{Contents, Unpacked};
+use super::{check, is_stdio, offline, print_contents, scratch_dir, scratch_hint};
+use crate::cli::client::{ApiClient, BodyStream};
+use crate::cli::cluster::JOB_TIMEOUT;
+use crate::cli::output::print_data;
+use crate::node::backups::{Place, backup_chunks, reader};
+use crate::state::{BackupHeader, BackupReader};
 
-pub async fn from_server(server: &Server, file: &Place) -> Result<()> {
-    let body = server.get("/v1/backup").wait(RUN).pieces().await?;
-    let chunks = stream::try_unfold(body, |mut body: Pieces| async move {
+pub async fn from_server(server: &ApiClient, file: &Place) -> Result<()> {
+    let body = server
+        .get("/v1/backup")
+        .extend_timeout(JOB_TIMEOUT)
+        .stream()
+        .await?;
+    let chunks = stream::try_unfold(body, |mut body: BodyStream| async move {
         anyhow::Ok(body.next().await?.map(|chunk| (chunk, body)))
     });
     let contents = write(chunks, file).await?;
-    match is_standard(file) {
+    match is_stdio(file) {
         true => Ok(()),
-        false => tell(&contents, server.as_json),
+        false => print_contents(&contents, server.as_json),
     }
 }
 
 pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool) -> Result<()> {
-    if !is_standard(file) && file.path().is_some_and(|path| is_inside(path, dir)) {
+    if !is_stdio(file) && file.path().is_some_and(|path| is_inside(path, dir)) {
         bail!("{file} is inside the data directory; save the backup elsewhere");
     }
-    let scratch = scratch("save")?;
+    let scratch = scratch_dir("save")?;
     let (source, copy) = (dir.to_owned(), scratch.path().to_owned());
     let (backup, coverage) = spawn_blocking(move || offline::open(&source, &copy, salvage))
         .await?
         .with_context(|| format!("cannot back up {} ({})", dir.display(), scratch_hint()))?;
-    let chunks = pieces(backup).map(|chunk| chunk.map_err(anyhow::Error::from));
+    let chunks = backup_chunks(backup).map(|chunk| chunk.map_err(anyhow::Error::from));
     let contents = write(stream::iter(chunks), file).await?;
-    match (is_standard(file), json) {
+    match (is_stdio(file), json) {
         (true, _) => {}
         (false, true) => {
             let mut report = json!(contents);
             report["source"] = json!(coverage);
-            data(&report.to_string());
+            print_data(&report.to_string());
         }
-        (false, false) => tell(&contents, false)?,
+        (false, false) => print_contents(&contents, false)?,
     }
-    offline::describe(&coverage, salvage);
+    offline::print_coverage(&coverage, salvage);
     Ok(())
 }
 
@@ -66,10 +70,10 @@ fn is_inside(file: &Path, dir: &Path) -> bool {
 }
 
 /// Writes a backup and verifies it on the way. `file` is replaced only if the backup is intact.
-async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Result<Contents> {
+async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Result<BackupHeader> {
     let (sender, mut received) = mpsc::channel::<io::Result<Bytes>>(1);
     let written = async move {
-        if !is_standard(file) {
+        if !is_stdio(file) {
             return file.write(received).await.with_context(|| file.to_string());
         }
         while let Some(chunk) = received.next().await {
@@ -86,17 +90,17 @@ async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Resul
     let (contents, written) = join!(forward_verified(chunks, sender), written);
     let contents = contents?;
     written?;
-    contents.context("the backup was not read to its end")
+    contents.context("the backup was not read completely")
 }
 
 /// Forwards a backup, followed by an error unless it is intact. `None`: the writer has failed.
 async fn forward_verified(
     chunks: impl Stream<Item = Result<Bytes>>,
     mut writer: Sender<io::Result<Bytes>>,
-) -> Result<Option<Contents>> {
+) -> Result<Option<BackupHeader>> {
     let mut chunks = pin!(chunks);
     let (mut verifier, received) = mpsc::channel(1);
-    let verified = spawn_blocking(|| check(Unpacked::open(Box::new(reader(received)) as _)?));
+    let verified = spawn_blocking(|| check(BackupReader::open(Box::new(reader(received)) as _)?));
     let forward = async {
         while let Some(chunk) = chunks.next().await.transpose()? {
             // The verifier stops reading at the first error.

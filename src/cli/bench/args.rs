@@ -1,29 +1,29 @@
-//! What `bench` measures, and how.
+//! Command-line arguments of `horolog bench`.
 
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
-use super::scenarios::failover::Fault;
-use super::scenarios::plateau;
+use super::scenarios::failover::LeaderFault;
+use super::scenarios::steady_state;
 use crate::model::Span;
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
-    /// What to measure; several one after the other.
-    #[arg(default_value = "floors", value_enum)]
-    pub what: Vec<What>,
-    /// Folder on the disk to measure; by default the one for temporary files.
+    /// Benchmarks to run, in order. Default: baselines.
+    #[arg(default_value = "floors", hide_default_value = true, value_enum)]
+    pub what: Vec<Scenario>,
+    /// Directory on the disk to measure. Default: the temporary directory.
     ///
-    /// The bench deletes its files at the end.
+    /// The benchmark deletes its files when it finishes.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Measure nodes of this build instead of this one.
+    /// Run the nodes from this binary instead of the current one.
     #[arg(long, value_name = "PROGRAM", conflicts_with = "server")]
     pub binary: Option<PathBuf>,
-    /// Measure this running server instead of starting a cluster; several nodes with commas.
+    /// Measure a running cluster instead of starting one. Separate node URLs with commas.
     #[arg(long, value_name = "URL")]
     pub server: Option<String>,
-    /// Client token of that server.
+    /// API token for --server.
     #[arg(
         long,
         value_name = "TOKEN",
@@ -31,43 +31,43 @@ pub struct BenchArgs {
         hide_env_values = true
     )]
     pub token: Option<String>,
-    /// Number of nodes in the cluster; several sizes with commas.
+    /// Cluster sizes to measure, comma-separated.
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=9))]
     pub nodes: Vec<u16>,
-    /// Send all requests to the leader, not to each node in turn.
+    /// Send all requests to the leader instead of round-robin to all nodes.
     #[arg(long)]
     pub leader_only: bool,
-    /// Number of connections; several with commas. The default depends on what is measured.
+    /// Connection counts to measure, comma-separated. The default depends on the benchmark.
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub connections: Vec<u16>,
     /// Duration of each measurement, in seconds.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub seconds: u64,
-    /// Tasks a second; several rates with commas. The default depends on what is measured.
+    /// Rates to measure in tasks per second, comma-separated. The default depends on the benchmark.
     ///
     /// `submit`: half of the measured throughput. `lateness`, `plateau`: 2000. `failover`: 1000.
-    /// `growth`: 500. `cost`: 100, 500, 1000 and 2000. `spread`: 3000. `far`: 100. `herd`: 50, and as many reads. `fair`: 500, the
-    /// limit of each application.
-    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = rate)]
+    /// `growth`: 500. `cost`: 100, 500, 1000 and 2000. `spread`: 3000. `far`: 100. `herd`: 50, and
+    /// as many reads. `fair`: 500, the limit of each application.
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate)]
     pub rate: Vec<f64>,
-    /// Tasks in a batch, for `batch`.
+    /// Batch sizes for `batch`, comma-separated.
     #[arg(long, value_name = "N", value_delimiter = ',', default_values_t = [10usize, 100, 1_000, 10_000])]
     pub lines: Vec<usize>,
-    /// Number of waiting tasks.
+    /// Number of pending tasks.
     ///
-    /// `lateness`: by default 100,000. `far`, `herd`: 1,000,000. `growth`, `memory` and `recover`
-    /// measure at each power of ten from 100,000 up to this number; by default 1,000,000.
+    /// Default: 100,000 for `lateness`, 1,000,000 otherwise. `growth`, `memory` and `recover`
+    /// measure at each power of ten from 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
-    /// At the end of `far`, kill one of the three nodes and replace it by a new one.
+    /// At the end of `far`, kill one of the three nodes and replace it with a new one.
     #[arg(long)]
     pub replace: bool,
-    /// How often `failover` repeats each fault.
+    /// How many times `failover` repeats each fault.
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rounds: u32,
-    /// What happens to the leader in `failover`; by default each fault in turn.
+    /// Faults that `failover` injects into the leader. Default: all.
     #[arg(long, value_enum, value_delimiter = ',')]
-    pub fault: Vec<Fault>,
+    pub fault: Vec<LeaderFault>,
     /// Values of the setting `raft.timing` to measure in `failover`.
     #[arg(long, value_delimiter = ',', default_values = ["steady", "fast"])]
     pub timing: Vec<String>,
@@ -75,63 +75,63 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub minutes: u32,
     /// How long nodes keep finished tasks in `plateau`.
-    #[arg(long, value_name = "DURATION", default_value = plateau::RETENTION, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = steady_state::RETENTION, value_parser = Span::parse)]
     pub retention: Span,
     /// How long nodes keep the histories of finished tasks in `plateau`.
-    #[arg(long, value_name = "DURATION", default_value = plateau::HISTORY, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = steady_state::HISTORY, value_parser = Span::parse)]
     pub history: Span,
-    /// Also write the figures to this file, as JSON.
+    /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Print the figures as JSON.
+    /// Print the results as JSON.
     #[arg(long)]
     pub json: bool,
 }
 
-/// What can be measured.
+/// A benchmark scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum What {
-    /// The best that disk, HTTP, timers and memory of this machine can do.
+pub enum Scenario {
+    /// The best results that this machine's disk, HTTP stack, timers and memory allow.
+    #[value(name = "baselines", alias = "floors")]
     Floors,
-    /// S1: throughput and latency of submits, one task in each request.
+    /// Throughput and latency of submits, with one task per request.
     Submit,
-    /// S2: throughput of submits in batches.
+    /// Throughput of batch submits.
     Batch,
-    /// S4: how late tasks are called.
+    /// Scheduling delay: how late tasks are delivered.
     Lateness,
-    /// S12: processor time, bytes written and context switches for each task.
+    /// CPU time, bytes written and context switches per task.
     Cost,
-    /// S6: cost of a submit while more and more tasks wait.
+    /// Cost of a submit as the backlog of pending tasks grows.
     Growth,
-    /// S7: memory and disk space of a node while more and more tasks wait.
+    /// Memory and disk usage of a node as the backlog of pending tasks grows.
     Memory,
-    /// S8: how long a killed node takes to be ready again.
+    /// Time for a killed node to become ready again.
     Recover,
-    /// S9: how long calls pause when the leader is killed or paused, or another node becomes the
-    /// leader.
+    /// How long deliveries pause when the leader is killed or paused, or transfers leadership.
     Failover,
-    /// S11: whether log, store, histories and memory stop growing under steady load.
+    /// Whether log, store, history and memory stop growing under steady load.
     Plateau,
-    /// Shares of the work that three nodes do, also while one is killed.
+    /// How evenly three nodes share the work, including while one is killed.
     Spread,
-    /// Lateness of one application while another one submits ten times its limit.
+    /// Lateness of one application while another submits at ten times its rate limit.
     Fair,
-    /// Effects on users when one node with many waiting tasks becomes three.
+    /// Impact on clients when one node with a large backlog is scaled out to three.
     Far,
-    /// Effects on users when very many tasks are due at the same time.
+    /// Impact on clients when very many tasks are due at the same time.
     Herd,
-    /// Tasks that workers fetch from a queue, beside submits alone.
+    /// End-to-end throughput of a worker queue, compared with submits alone.
     Queue,
-    /// Serves the floor H; the bench starts it.
+    /// Internal: runs the bare HTTP server for baseline H.
     #[value(hide = true)]
     Answer,
 }
 
-impl What {
-    /// Whether it kills nodes, reads their files or changes their settings: the bench must have
-    /// started them.
+impl Scenario {
+    /// Returns true if the scenario kills nodes, reads their files or changes their settings, and
+    /// so must start them itself.
     pub fn needs_own_nodes(self) -> bool {
-        use What::{Cost, Failover, Fair, Far, Memory, Plateau, Recover, Spread};
+        use Scenario::{Cost, Failover, Fair, Far, Memory, Plateau, Recover, Spread};
         matches!(
             self,
             Cost | Failover | Fair | Far | Memory | Plateau | Recover | Spread
@@ -139,9 +139,9 @@ impl What {
     }
 }
 
-fn rate(text: &str) -> Result<f64, String> {
+fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(rate) if rate > 0.0 && rate < 1e9 => Ok(rate),
-        _ => Err("write a number above 0".into()),
+        _ => Err("expected a number greater than 0 and less than 1e9".into()),
     }
 }

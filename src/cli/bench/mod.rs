@@ -1,165 +1,161 @@
-//! `bench`: measures a cluster, and beside it the floors: the best that this machine can do.
+//! `horolog bench`: benchmarks a cluster against baselines, the best results possible on this
+//! machine.
 //!
-//! Absolute figures differ from run to run on a shared machine. So each figure is compared with a
-//! floor from the same run. A run counts only if its books balance.
+//! Absolute results vary between runs on a shared machine, so each is compared with a baseline from
+//! the same run. A run is valid only if every submitted task is accounted for.
 //!
 //! ```text
-//! load (request, pace) ─► cluster to be measured (target) ─► sink     books: submitted = found
-//!     wire reads answers      or the floor H (answer)                 report: table, JSON, verdict
+//! load ─► cluster under test ─► sink      accounting: submitted = found
+//!         or bare server (H)              report: table, JSON, validity
 //! ```
 //!
-//! The floors are `disk` (f), `answer` (H, Hb), `calls` (X), `jitter` (j) and `fold` (A, W).
+//! Reports identify the baselines by letter: fsync (f), bare HTTP server (H, and Hb for batches),
+//! bare HTTP client (X), timer jitter (j), state machine (A) and log (W).
 
 mod args;
-mod floors;
+mod baselines;
+mod cluster_under_test;
 mod latency;
 mod load;
-mod page;
+mod metrics_parser;
+mod poll;
 mod report;
 mod scenarios;
 mod sink;
-mod target;
-mod wait;
 
 use anyhow::{Context as _, Result, bail};
 use clap::ValueEnum as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::dev::Folder;
-use super::output::{data, say};
-use super::table::show_all;
-use args::What;
-use floors::answer;
-use load::{Load, Tally};
-use report::Report;
-use report::books::Books;
-use report::progress::Progress;
+use super::dev::WorkDir;
+use super::output::{print_data, print_note};
+use super::table::enable_wide;
+use args::Scenario;
+use baselines::bare_server;
+use cluster_under_test::BenchCluster;
+use load::{Load, LoadStats};
+use report::BenchReport;
+use report::accounting::TaskAccounting;
+use report::progress::BenchProgress;
 use scenarios::{
-    batch, cost, failover, fair, far, herd, lateness, pending, plateau, queue, recover, spread,
-    submit,
+    backlog, batch, crash_recovery, failover, fairness, lateness, load_distribution, queue,
+    resource_cost, scale_out, steady_state, submit, thundering_herd,
 };
-use target::Target;
 
 pub use args::BenchArgs;
 
-/// An hour, in milliseconds.
 const HOUR_MS: u64 = 3_600_000;
-/// Bytes.
 const MIB: f64 = 1_048_576.0;
-/// The warm-up takes this part of the time of its measurement.
-const WARM_UP_PART: u32 = 10;
+/// The warm-up lasts the measurement time divided by this value.
+const WARM_UP_DIVISOR: u32 = 10;
 
-/// A run of `bench`.
-struct Bench {
+struct BenchRun {
     args: BenchArgs,
     dir: PathBuf,
-    /// Clusters started so far.
+    /// Number of clusters started so far.
     clusters: u32,
-    report: Report,
-    progress: Progress,
+    report: BenchReport,
+    progress: BenchProgress,
 }
 
-/// Measures.
+/// Runs the selected benchmarks and prints the report.
 ///
 /// # Errors
-/// Something could not be measured, or the run does not count.
+/// Fails if a measurement fails or the run is invalid.
 pub fn run(args: &BenchArgs) -> Result<()> {
-    if args.what.contains(&What::Answer) {
-        return answer::serve();
+    if args.what.contains(&Scenario::Answer) {
+        return bare_server::serve();
     }
-    let own = args.what.iter().find(|what| what.needs_own_nodes());
-    if let (Some(what), Some(_)) = (own, &args.server) {
+    let needs_own_nodes = args.what.iter().find(|what| what.needs_own_nodes());
+    if let (Some(what), Some(_)) = (needs_own_nodes, &args.server) {
         let what = what.to_possible_value();
         let name = what.as_ref().map_or("this", |what| what.get_name());
-        bail!("{name} measures only nodes that the bench has started: leave out --server");
+        bail!("{name} needs nodes started by the benchmark: leave out --server");
     }
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let folder = Folder::temporary(&parent, "bench")?;
-    let mut bench = Bench {
+    let work_dir = WorkDir::temporary(&parent, "bench")?;
+    let mut bench = BenchRun {
         args: args.clone(),
-        dir: folder.path().to_owned(),
+        dir: work_dir.path().to_owned(),
         clusters: 0,
-        report: Report::new(folder.path(), args.seconds),
-        progress: Progress::new(),
+        report: BenchReport::new(work_dir.path(), args.seconds),
+        progress: BenchProgress::new(),
     };
     for what in &args.what {
         match what {
-            What::Floors => floors::run(&mut bench)?,
-            What::Submit => submit::run(&mut bench)?,
-            What::Batch => batch::run(&mut bench)?,
-            What::Lateness => lateness::run(&mut bench)?,
-            What::Cost => cost::run(&mut bench)?,
-            What::Growth => pending::run(&mut bench, pending::What::Growth)?,
-            What::Memory => pending::run(&mut bench, pending::What::Memory)?,
-            What::Recover => recover::run(&mut bench)?,
-            What::Failover => failover::run(&mut bench)?,
-            What::Plateau => plateau::run(&mut bench)?,
-            What::Spread => spread::run(&mut bench)?,
-            What::Fair => fair::run(&mut bench)?,
-            What::Far => far::run(&mut bench)?,
-            What::Herd => herd::run(&mut bench)?,
-            What::Queue => queue::run(&mut bench)?,
-            What::Answer => {}
+            Scenario::Floors => baselines::run(&mut bench)?,
+            Scenario::Submit => submit::run(&mut bench)?,
+            Scenario::Batch => batch::run(&mut bench)?,
+            Scenario::Lateness => lateness::run(&mut bench)?,
+            Scenario::Cost => resource_cost::run(&mut bench)?,
+            Scenario::Growth => backlog::run(&mut bench, backlog::BacklogMetric::Growth)?,
+            Scenario::Memory => backlog::run(&mut bench, backlog::BacklogMetric::Memory)?,
+            Scenario::Recover => crash_recovery::run(&mut bench)?,
+            Scenario::Failover => failover::run(&mut bench)?,
+            Scenario::Plateau => steady_state::run(&mut bench)?,
+            Scenario::Spread => load_distribution::run(&mut bench)?,
+            Scenario::Fair => fairness::run(&mut bench)?,
+            Scenario::Far => scale_out::run(&mut bench)?,
+            Scenario::Herd => thundering_herd::run(&mut bench)?,
+            Scenario::Queue => queue::run(&mut bench)?,
+            Scenario::Answer => {}
         }
     }
-    let Bench { report, .. } = bench;
+    let BenchRun { report, .. } = bench;
     finish(args, &report)
 }
 
-/// Prints the figures, and fails if they do not count.
-fn finish(args: &BenchArgs, report: &Report) -> Result<()> {
-    let json = report.json()?;
+/// Prints the report, and fails if the run is invalid.
+fn finish(args: &BenchArgs, report: &BenchReport) -> Result<()> {
+    let json = report.to_json()?;
     if let Some(file) = &args.out {
         std::fs::write(file, &json).with_context(|| format!("cannot write {}", file.display()))?;
     }
     if args.json {
-        data(&json);
+        print_data(&json);
     } else {
-        show_all();
-        report.show();
+        enable_wide();
+        report.print();
     }
     if cfg!(debug_assertions) {
-        say("this is a debug build: its figures mean nothing");
+        print_note("this is a debug build, so the results are not meaningful");
     }
     if !report.problems.is_empty() {
-        bail!(
-            "this run does not count:\n  {}",
-            report.problems.join("\n  ")
-        );
+        bail!("this run is invalid:\n  {}", report.problems.join("\n  "));
     }
     Ok(())
 }
 
-impl Bench {
-    fn span(&self) -> Duration {
+impl BenchRun {
+    fn duration(&self) -> Duration {
         Duration::from_secs(self.args.seconds)
     }
 
     fn warm_up(&self) -> Duration {
-        self.span() / WARM_UP_PART
+        self.duration() / WARM_UP_DIVISOR
     }
 
     fn connections(&self, default: &[usize]) -> Vec<usize> {
         match &self.args.connections[..] {
             [] => default.to_vec(),
-            given => given.iter().map(|c| usize::from(*c)).collect(),
+            values => values.iter().map(|c| usize::from(*c)).collect(),
         }
     }
 
-    /// The sizes of the clusters to measure; a running one stays as it is.
+    /// Returns the cluster sizes to measure. With `--server`, returns one placeholder size.
     fn nodes(&self, default: &[u16]) -> Vec<u16> {
         match (&self.args.server, &self.args.nodes[..]) {
             (Some(_), _) => vec![1],
             (None, []) => default.to_vec(),
-            (None, given) => given.to_vec(),
+            (None, values) => values.to_vec(),
         }
     }
 
     fn rates(&self, default: f64) -> Vec<f64> {
         match &self.args.rate[..] {
             [] => vec![default],
-            given => given.to_vec(),
+            values => values.to_vec(),
         }
     }
 
@@ -167,62 +163,70 @@ impl Bench {
         self.rates(default)[0]
     }
 
-    /// A name for tasks that no other run has.
-    fn app(&self, what: &str) -> String {
-        format!("bench-{:x}-{what}", self.report.facts.at.0)
+    /// Returns an application name that is unique to this run.
+    fn unique_app(&self, suffix: &str) -> String {
+        format!("bench-{:x}-{suffix}", self.report.facts.at.0)
     }
 
-    /// A cluster to measure, with these settings if the bench starts it.
-    async fn target(
+    /// Returns a cluster to measure. `settings` apply only if the benchmark starts the cluster.
+    async fn cluster(
         &mut self,
         nodes: u16,
         settings: Vec<(&'static str, String)>,
-    ) -> Result<Target> {
+    ) -> Result<BenchCluster> {
         self.clusters += 1;
         let dir = self.dir.join(format!("cluster-{}", self.clusters));
-        Target::new(&self.args, &dir, nodes, settings).await
+        BenchCluster::new(&self.args, &dir, nodes, settings).await
     }
 
-    /// The load for the usual time, after a warm-up.
+    /// Configures `load` to run for the standard measurement time, after a warm-up.
     fn timed(&self, connections: usize, load: Load) -> Load {
         Load {
             connections,
-            span: self.span(),
+            duration: self.duration(),
             warm_up: self.warm_up(),
             ..load
         }
     }
 
-    /// Runs a load. The bench does not count if it could not send in time.
-    async fn send(&mut self, what: &str, load: Load) -> Result<Tally> {
-        let tally = load.run().await?;
-        self.report.kept_up(what, &tally);
-        Ok(tally)
+    /// Runs a load, and invalidates the run if the generator could not keep up.
+    async fn run_load(&mut self, label: &str, load: Load) -> Result<LoadStats> {
+        let stats = load.run().await?;
+        self.report.check_kept_up(label, &stats);
+        Ok(stats)
     }
 
-    /// Closes the books with what the server knows; returns how many tasks have not ended.
-    async fn close(&mut self, target: &Target, books: Books) -> Result<u64> {
-        let stats = target.stats(&books.app).await?;
-        let books = books.close(&stats);
-        let pending = books.pending;
-        self.report.books(books);
+    /// Reconciles the task counts with the server's, and returns the number of unfinished tasks.
+    async fn reconcile(
+        &mut self,
+        target: &BenchCluster,
+        accounting: TaskAccounting,
+    ) -> Result<u64> {
+        let stats = target.stats(&accounting.app).await?;
+        let accounting = accounting.reconcile(&stats);
+        let pending = accounting.pending;
+        self.report.add_accounting(accounting);
         Ok(pending)
     }
 
-    /// The same for tasks that must all have ended.
-    async fn close_ended(&mut self, target: &Target, books: Books) -> Result<()> {
-        let app = books.app.clone();
-        let pending = self.close(target, books).await?;
+    /// Like `reconcile`, but also invalidates the run if any task is unfinished.
+    async fn reconcile_finished(
+        &mut self,
+        target: &BenchCluster,
+        accounting: TaskAccounting,
+    ) -> Result<()> {
+        let app = accounting.app.clone();
+        let pending = self.reconcile(target, accounting).await?;
         if pending > 0 {
-            let text = format!("{app}: {pending} tasks have not ended");
+            let text = format!("{app}: {pending} tasks have not finished");
             self.report.problems.push(text);
         }
         Ok(())
     }
 }
 
-/// The CPU time for each of so many tasks, in microseconds.
-fn cpu_each(before: Option<Duration>, after: Option<Duration>, tasks: u64) -> Option<f64> {
+/// Returns the CPU time per task, in microseconds.
+fn cpu_per_task(before: Option<Duration>, after: Option<Duration>, tasks: u64) -> Option<f64> {
     let spent = after?.checked_sub(before?)?;
     (tasks > 0).then(|| spent.as_secs_f64() * 1e6 / tasks as f64)
 }

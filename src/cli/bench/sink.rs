@@ -1,8 +1,9 @@
-//! The receiver of the calls: answers 200, at once or after a delay, and notes when each task came.
+//! The benchmark's webhook receiver: responds with 200, optionally after a delay, and records when
+//! each task arrives.
 //!
-//! It has a thread of its own, so that the load generator does not delay it. It reads the due time
-//! from the id of the task, which the bench has chosen: so lateness does not depend on what the
-//! server says.
+//! The receiver runs on its own thread, so that the load generator does not delay it. It reads the
+//! due time from the task id, which the benchmark chose, so measured lateness does not depend on
+//! what the server reports.
 
 use anyhow::{Context as _, Result};
 use std::collections::BTreeMap;
@@ -13,73 +14,72 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use super::latency::{Micros, micros, note};
-use super::load::request::read_id;
-use super::load::wire::{decimal, head_end, header};
-use super::wait::seen_every;
+use super::latency::{LatencyHistogram, new_histogram, record_duration};
+use super::load::http_parser::{head_end, header, parse_decimal};
+use super::load::request::parse_task_id;
+use super::poll::poll_every;
 use crate::model::Clock;
 use crate::node::SystemClock;
 
-/// How often the count of arrivals is read: this is cheap, and some waits are measured.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+/// How often the arrival count is polled. Polling is cheap, and some of the waits are measured.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
-/// A running receiver; dropping it stops it.
-pub struct Sink {
+/// A running receiver. Stops when dropped.
+pub struct BenchReceiver {
     pub address: SocketAddr,
     arrivals: Arc<Mutex<Arrivals>>,
     stop: CancellationToken,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-/// The calls so far.
+/// Statistics of the deliveries received so far.
 #[derive(Clone)]
 pub struct Arrivals {
-    /// Of all tasks that did not come early.
-    pub lateness: Micros,
+    /// Lateness of all tasks that did not arrive early.
+    pub lateness: LatencyHistogram,
     pub early: u64,
-    /// Different tasks.
+    /// Number of distinct tasks.
     pub tasks: u64,
     pub duplicates: u64,
-    /// Requests that are not calls of a task of the bench.
-    pub strange: u64,
-    /// Different tasks by the node that called.
+    /// Number of requests that were not for a benchmark task.
+    pub unrecognised: u64,
+    /// Number of distinct tasks by delivering node.
     pub by_node: BTreeMap<usize, u64>,
     seen: Vec<bool>,
-    pub watched: Watched,
-    /// When the latest new task came, or the watch began.
+    pub window: WindowStats,
+    /// When the latest new task arrived or the observation window started.
     last_us: u64,
 }
 
-/// What was seen since a watch began.
+/// Worst values in the current observation window.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Watched {
-    /// The longest time without a new task.
-    pub gap: Duration,
-    /// The greatest lateness.
-    pub latest: Duration,
+pub struct WindowStats {
+    /// Longest interval without a new task.
+    pub max_gap: Duration,
+    pub max_lateness: Duration,
 }
 
 impl Default for Arrivals {
     fn default() -> Arrivals {
         Arrivals {
-            lateness: micros(),
+            lateness: new_histogram(),
             early: 0,
             tasks: 0,
             duplicates: 0,
-            strange: 0,
+            unrecognised: 0,
             by_node: BTreeMap::new(),
             seen: Vec::new(),
-            watched: Watched::default(),
+            window: WindowStats::default(),
             last_us: 0,
         }
     }
 }
 
 impl Arrivals {
-    fn note(&mut self, request: &Request, now_us: u64) {
+    fn record(&mut self, request: &ParsedRequest, now_us: u64) {
         let Some((number, due_ms)) = request.id else {
-            self.strange += 1;
+            self.unrecognised += 1;
             return;
         };
         let number = number as usize;
@@ -95,39 +95,39 @@ impl Arrivals {
         let late = now_us.checked_sub(due_ms * 1_000);
         match late.map(Duration::from_micros) {
             Some(late) => {
-                note(&mut self.lateness, late);
-                self.watched.latest = self.watched.latest.max(late);
+                record_duration(&mut self.lateness, late);
+                self.window.max_lateness = self.window.max_lateness.max(late);
             }
             None => self.early += 1,
         }
-        // Connections read the clock by themselves, so an arrival may be noted after a later one.
+        // Each connection reads the clock separately, so arrivals may be recorded out of order.
         let gap = Duration::from_micros(now_us.saturating_sub(self.last_us));
-        self.watched.gap = self.watched.gap.max(gap);
+        self.window.max_gap = self.window.max_gap.max(gap);
         self.last_us = self.last_us.max(now_us);
     }
 }
 
-impl Sink {
-    /// Starts a receiver on a free port of loopback.
-    pub fn start() -> Result<Sink> {
-        Sink::slow(Duration::ZERO)
+impl BenchReceiver {
+    /// Starts a receiver on a free loopback port.
+    pub fn start() -> Result<BenchReceiver> {
+        BenchReceiver::with_delay(Duration::ZERO)
     }
 
-    /// The same, with delayed answers.
-    pub fn slow(answers_after: Duration) -> Result<Sink> {
+    /// Starts a receiver that delays each response.
+    pub fn with_delay(response_delay: Duration) -> Result<BenchReceiver> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").context("cannot listen")?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let arrivals = Arc::<Mutex<Arrivals>>::default();
         let stop = CancellationToken::new();
-        let (noted, stopped) = (arrivals.clone(), stop.clone());
+        let (shared, stopped) = (arrivals.clone(), stop.clone());
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         let thread = std::thread::Builder::new()
             .name("bench-sink".into())
-            .spawn(move || runtime.block_on(accept(listener, answers_after, noted, stopped)))?;
-        Ok(Sink {
+            .spawn(move || runtime.block_on(accept(listener, response_delay, shared, stopped)))?;
+        Ok(BenchReceiver {
             address,
             arrivals,
             stop,
@@ -135,7 +135,7 @@ impl Sink {
         })
     }
 
-    /// The URL for the tasks.
+    /// Returns the URL to use as the tasks' target.
     pub fn url(&self) -> String {
         format!("http://{}/", self.address)
     }
@@ -144,40 +144,43 @@ impl Sink {
         self.arrivals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A copy of the arrivals so far.
+    /// Returns a snapshot of the statistics.
     pub fn arrivals(&self) -> Arrivals {
         self.lock().clone()
     }
 
-    /// Begins to watch for gaps.
-    pub fn watch(&self) {
+    /// Starts a new observation window.
+    pub fn start_window(&self) {
         let mut arrivals = self.lock();
-        arrivals.watched = Watched::default();
+        arrivals.window = WindowStats::default();
         arrivals.last_us = SystemClock::default().raw_us();
     }
 
-    /// What was seen since then.
-    pub fn watched(&self) -> Watched {
-        self.lock().watched
+    /// Returns the worst values since `start_window`.
+    pub fn window(&self) -> WindowStats {
+        self.lock().window
     }
 
-    /// How many different tasks have arrived.
+    /// Returns the number of distinct tasks received.
     pub fn tasks(&self) -> u64 {
         self.lock().tasks
     }
 
-    /// Waits until so many tasks have arrived; tells whether they have.
-    pub async fn reach(&self, tasks: u64, within: Duration) -> bool {
-        let there = async || Ok((self.tasks() >= tasks).then_some(()));
-        matches!(seen_every(LOOK_EVERY, within, there).await, Ok(Some(())))
+    /// Waits until `tasks` distinct tasks have arrived. Returns false on timeout.
+    pub async fn wait_for_tasks(&self, tasks: u64, timeout: Duration) -> bool {
+        let arrived = async || Ok((self.tasks() >= tasks).then_some(()));
+        matches!(
+            poll_every(POLL_INTERVAL, timeout, arrived).await,
+            Ok(Some(()))
+        )
     }
 }
 
-impl Drop for Sink {
+impl Drop for BenchReceiver {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            // If it has panicked, tasks are missing, and the books show that.
+            // A panic in the thread shows up as missing tasks in the accounting.
             let _ = thread.join();
         }
     }
@@ -185,7 +188,7 @@ impl Drop for Sink {
 
 async fn accept(
     listener: std::net::TcpListener,
-    answers_after: Duration,
+    response_delay: Duration,
     arrivals: Arc<Mutex<Arrivals>>,
     stop: CancellationToken,
 ) {
@@ -202,15 +205,15 @@ async fn accept(
         let Ok((stream, _)) = accepted else { continue };
         let arrivals = arrivals.clone();
         connections.spawn(async move {
-            // If a connection breaks, the books show what was lost.
-            let _ = receive(stream, answers_after, arrivals).await;
+            // A broken connection shows up as missing tasks in the accounting.
+            let _ = receive(stream, response_delay, arrivals).await;
         });
     }
 }
 
 async fn receive(
     mut stream: TcpStream,
-    answers_after: Duration,
+    response_delay: Duration,
     arrivals: Arc<Mutex<Arrivals>>,
 ) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
@@ -218,40 +221,40 @@ async fn receive(
     let mut buffer = bytes::BytesMut::with_capacity(4 << 10);
     while stream.read_buf(&mut buffer).await? > 0 {
         let now_us = clock.raw_us();
-        while let Some(request) = request(&buffer) {
+        while let Some(request) = parse_request(&buffer) {
             let _ = buffer.split_to(request.length);
             arrivals
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .note(&request, now_us);
-            if !answers_after.is_zero() {
-                #[allow(clippy::disallowed_methods)] // The delay is what is asked for.
-                tokio::time::sleep(answers_after).await;
+                .record(&request, now_us);
+            if !response_delay.is_zero() {
+                #[allow(clippy::disallowed_methods)] // The configured response delay.
+                tokio::time::sleep(response_delay).await;
             }
-            stream.write_all(ANSWER).await?;
+            stream.write_all(OK_RESPONSE).await?;
         }
     }
     Ok(())
 }
 
-/// A complete request.
+/// A fully received HTTP request.
 #[derive(Debug, PartialEq)]
-struct Request {
+struct ParsedRequest {
     /// Number and due time of the task.
     id: Option<(u64, u64)>,
-    /// The node that calls; zero if unknown.
+    /// Id of the delivering node, or zero if unknown.
     node: usize,
     length: usize,
 }
 
-/// The first request in `bytes`, if it is complete.
-fn request(bytes: &[u8]) -> Option<Request> {
+/// Parses the first request in `bytes`. Returns `None` if it is incomplete.
+fn parse_request(bytes: &[u8]) -> Option<ParsedRequest> {
     let end = head_end(bytes)?;
     let head = &bytes[..end];
-    let number = |name| header(head, name).and_then(decimal);
+    let number = |name| header(head, name).and_then(parse_decimal);
     let length = end + number(b"content-length").unwrap_or(0);
-    let request = Request {
-        id: header(head, b"horolog-task").and_then(read_id),
+    let request = ParsedRequest {
+        id: header(head, b"horolog-task").and_then(parse_task_id),
         node: number(b"horolog-node").unwrap_or(0),
         length,
     };
@@ -262,51 +265,54 @@ fn request(bytes: &[u8]) -> Option<Request> {
 mod tests {
     use super::*;
 
-    fn of(id: Option<(u64, u64)>, node: usize) -> Request {
+    fn request_for(id: Option<(u64, u64)>, node: usize) -> ParsedRequest {
         let length = 0;
-        Request { id, node, length }
+        ParsedRequest { id, node, length }
     }
 
     #[test]
-    fn a_request_is_taken_when_it_is_whole() {
+    fn parses_only_complete_requests() {
         let text = b"POST / HTTP/1.1\r\nhorolog-task: t-7-9\r\nhorolog-node: 2\r\n\
                      content-length: 3\r\n\r\nabcPOST";
         for end in 0..text.len() {
-            let whole = end >= text.len() - 4;
-            assert_eq!(request(&text[..end]).is_some(), whole, "{end}");
+            let complete = end >= text.len() - 4;
+            assert_eq!(parse_request(&text[..end]).is_some(), complete, "{end}");
         }
-        let whole = Request {
+        let complete = ParsedRequest {
             length: text.len() - 4,
-            ..of(Some((7, 9)), 2)
+            ..request_for(Some((7, 9)), 2)
         };
-        assert_eq!(request(text), Some(whole));
+        assert_eq!(parse_request(text), Some(complete));
     }
 
     #[test]
-    fn early_late_and_twice_are_told_apart() {
+    fn classifies_early_late_and_duplicate_arrivals() {
         let mut arrivals = Arrivals::default();
-        arrivals.note(&of(Some((3, 10)), 1), 10_400);
-        arrivals.note(&of(Some((3, 10)), 2), 10_500);
-        arrivals.note(&of(Some((1, 10)), 1), 9_999);
-        arrivals.note(&of(Some((2, 10)), 3), 10_000);
-        arrivals.note(&of(None, 1), 0);
+        arrivals.record(&request_for(Some((3, 10)), 1), 10_400);
+        arrivals.record(&request_for(Some((3, 10)), 2), 10_500);
+        arrivals.record(&request_for(Some((1, 10)), 1), 9_999);
+        arrivals.record(&request_for(Some((2, 10)), 3), 10_000);
+        arrivals.record(&request_for(None, 1), 0);
         let counts = (arrivals.tasks, arrivals.duplicates, arrivals.early);
         assert_eq!(counts, (3, 1, 1));
         assert_eq!(arrivals.by_node, BTreeMap::from([(1, 2), (3, 1)]));
-        assert_eq!((arrivals.lateness.len(), arrivals.strange), (2, 1));
+        assert_eq!((arrivals.lateness.len(), arrivals.unrecognised), (2, 1));
         assert_eq!(arrivals.lateness.max(), 400);
     }
 
     #[test]
-    fn the_longest_gap_is_between_two_that_are_new() {
+    fn max_gap_ignores_duplicates() {
         let mut arrivals = Arrivals {
             last_us: 900,
             ..Arrivals::default()
         };
         for (number, now_us) in [(1, 1_000), (2, 1_100), (1, 1_500), (4, 1_050), (3, 1_800)] {
-            arrivals.note(&of(Some((number, 1)), 1), now_us);
+            arrivals.record(&request_for(Some((number, 1)), 1), now_us);
         }
-        let Watched { gap, latest } = arrivals.watched;
-        assert_eq!((gap.as_micros(), latest.as_micros()), (700, 800));
+        let WindowStats {
+            max_gap: gap,
+            max_lateness,
+        } = arrivals.window;
+        assert_eq!((gap.as_micros(), max_lateness.as_micros()), (700, 800));
     }
 }

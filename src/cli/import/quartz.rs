@@ -1,37 +1,38 @@
-//! The triggers of Quartz, as schedules.
+//! Converts Quartz triggers to schedules.
 //!
-//! Its tables say when jobs run; what they call is a serialised Java map there. Many applications keep that
-//! as text in a table beside them (`--jobs sys_job`), with the expression as well: then that table counts,
-//! and Quartz only knows the zone. Other jobs are called by the name of their class.
+//! Quartz's tables say when jobs run, but store what they invoke as a serialised Java map. Many
+//! applications also keep the invocation and the cron expression as text in their own table
+//! (`--jobs sys_job`). That table then takes precedence, and Quartz supplies only the time zone.
+//! Other jobs are invoked by class name.
 
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::jobs::invoke;
-use super::schedules::{Found, id, label};
-use super::tables::{Converted, Old};
-use super::xxl_job::zone;
-use crate::bridge::sql::Row;
+use super::database::{ConversionResults, ConvertOptions};
+use super::legacy_invoke::convert_invoke;
+use super::schedules::{ImportedSchedule, label_value, schedule_id};
+use super::xxl_job::default_zone;
+use crate::bridge::sql::SqlRow;
 
-/// What such applications call the triggers of the jobs in their own table.
-const OF_JOBS: &str = "TASK_CLASS_NAME";
-/// How far back runs are caught up with that a trigger would have repeated all of.
-const ALL_MISSED: &str = "7d";
+/// Prefix of the trigger names that such applications create for the jobs in their own table.
+const JOB_TRIGGER_PREFIX: &str = "TASK_CLASS_NAME";
+/// Catch-up window for triggers whose misfire policy repeats all missed runs.
+const CATCH_UP_WINDOW: &str = "7d";
 
-/// What is read from the tables.
-pub struct Queries {
+/// SQL queries for the Quartz tables.
+pub struct QuartzQueries {
     pub triggers: String,
 }
 
-/// `prefix`: of the tables' names.
-pub fn queries(prefix: &str) -> Queries {
-    let beside = |table: &str, name: &str| {
+/// Builds the queries for tables whose names start with `prefix`.
+pub fn queries(prefix: &str) -> QuartzQueries {
+    let left_join = |table: &str, name: &str| {
         format!(
             "LEFT JOIN {prefix}{table} {name} ON {name}.sched_name = t.sched_name \
              AND {name}.trigger_name = t.trigger_name AND {name}.trigger_group = t.trigger_group"
         )
     };
-    Queries {
+    QuartzQueries {
         triggers: format!(
             "SELECT t.sched_name, t.trigger_name, t.trigger_group, t.trigger_state, t.trigger_type, \
              t.start_time, t.end_time, t.next_fire_time, t.misfire_instr, t.calendar_name, \
@@ -42,25 +43,32 @@ pub fn queries(prefix: &str) -> Queries {
              FROM {prefix}TRIGGERS t \
              JOIN {prefix}JOB_DETAILS j ON j.sched_name = t.sched_name AND j.job_name = t.job_name \
              AND j.job_group = t.job_group {} {} {} ORDER BY 1, 3, 2",
-            beside("CRON_TRIGGERS", "c"),
-            beside("SIMPLE_TRIGGERS", "s"),
-            beside("SIMPROP_TRIGGERS", "p"),
+            left_join("CRON_TRIGGERS", "c"),
+            left_join("SIMPLE_TRIGGERS", "s"),
+            left_join("SIMPROP_TRIGGERS", "p"),
         ),
     }
 }
 
-/// Converts every trigger, or every row of the table beside them.
-pub fn convert(triggers: &[Row], jobs: &[Row], old: &Old) -> Converted {
+/// Converts every row of the job table, and every trigger that was not created from such a row.
+pub fn convert(
+    triggers: &[SqlRow],
+    jobs: &[SqlRow],
+    options: &ConvertOptions,
+) -> ConversionResults {
     let schedulers: BTreeSet<_> = triggers.iter().map(|t| t.get("sched_name")).collect();
-    let of_jobs = |trigger: &&Row| text(trigger, "trigger_name").starts_with(OF_JOBS);
-    let own = triggers.iter().filter(|t| jobs.is_empty() || !of_jobs(t));
-    let own = own.map(|trigger| {
+    let is_job_trigger =
+        |trigger: &&SqlRow| text(trigger, "trigger_name").starts_with(JOB_TRIGGER_PREFIX);
+    let standalone = triggers
+        .iter()
+        .filter(|t| jobs.is_empty() || !is_job_trigger(t));
+    let standalone = standalone.map(|trigger| {
         let name = format!(
             "{}.{}",
             text(trigger, "trigger_group"),
             text(trigger, "trigger_name")
         );
-        of_trigger(trigger, schedulers.len() > 1, old).map_err(|why| (name, why))
+        convert_trigger(trigger, schedulers.len() > 1, options).map_err(|reason| (name, reason))
     });
     let zones: BTreeMap<&str, &String> = triggers
         .iter()
@@ -68,140 +76,148 @@ pub fn convert(triggers: &[Row], jobs: &[Row], old: &Old) -> Converted {
         .collect();
     let jobs = jobs.iter().map(|job| {
         let name = format!("job {} ({})", text(job, "job_id"), text(job, "job_name"));
-        let known = zones.get(&*format!("{OF_JOBS}{}", text(job, "job_id")));
-        of_job(job, known.copied(), old).map_err(|why| (name, why))
+        let trigger_zone = zones.get(&*format!("{JOB_TRIGGER_PREFIX}{}", text(job, "job_id")));
+        convert_job(job, trigger_zone.copied(), options).map_err(|reason| (name, reason))
     });
-    own.chain(jobs).collect()
+    standalone.chain(jobs).collect()
 }
 
-fn text<'a>(row: &'a Row, name: &str) -> &'a str {
+fn text<'a>(row: &'a SqlRow, name: &str) -> &'a str {
     row.get(name).map_or("", String::as_str)
 }
 
-fn number(row: &Row, name: &str) -> Option<i64> {
+fn number(row: &SqlRow, name: &str) -> Option<i64> {
     row.get(name)?.parse().ok()
 }
 
-/// Databases write it in their own ways.
-fn is_true(row: &Row, name: &str) -> bool {
+/// Parses a boolean column, whose representation differs between databases.
+fn is_true(row: &SqlRow, name: &str) -> bool {
     matches!(text(row, name), "t" | "true" | "1" | "Y" | "y")
 }
 
-/// A row of the table in which jobs stand as text.
-fn of_job(job: &Row, known: Option<&String>, old: &Old) -> Result<Found, String> {
-    let zone = match known {
-        Some(known) => known.clone().into(),
-        None => zone(old)?,
+/// Converts a row of the application's job table.
+fn convert_job(
+    job: &SqlRow,
+    trigger_zone: Option<&String>,
+    options: &ConvertOptions,
+) -> Result<ImportedSchedule, String> {
+    let zone = match trigger_zone {
+        Some(trigger_zone) => trigger_zone.clone().into(),
+        None => default_zone(options)?,
     };
-    let invoke = invoke(text(job, "invoke_target"))?;
+    let invoke = convert_invoke(text(job, "invoke_target"))?;
     let name = format!("job-{}", text(job, "job_id"));
     let definition = json!({
-        "id": id(text(job, "job_group"), &name),
-        "labels": { "name": label(text(job, "job_name")) },
+        "id": schedule_id(text(job, "job_group"), &name),
+        "labels": { "name": label_value(text(job, "job_name")) },
         "crons": [text(job, "cron_expression")],
         "zone": zone,
         "overlap": if text(job, "concurrent") == "1" { "queue_one" } else { "allow" },
         "catch_up": match text(job, "misfire_policy") {
-            "1" => json!({ "all": { "window": ALL_MISSED } }),
+            "1" => json!({ "all": { "window": CATCH_UP_WINDOW } }),
             "3" => json!("skip"),
             _ => json!("once"),
         },
-        "target": old.runner.target(&invoke),
+        "target": options.runner.target(&invoke),
     });
-    Ok(Found {
+    Ok(ImportedSchedule {
         definition,
         paused: text(job, "status") == "1",
     })
 }
 
-fn of_trigger(trigger: &Row, several: bool, old: &Old) -> Result<Found, String> {
+fn convert_trigger(
+    trigger: &SqlRow,
+    multiple_schedulers: bool,
+    options: &ConvertOptions,
+) -> Result<ImportedSchedule, String> {
     let state = text(trigger, "trigger_state");
     if state == "COMPLETE"
         || trigger
             .get("next_fire_time")
             .is_none_or(|at| at == "-1" || at == "0")
     {
-        return Err("it has run out: it will not fire again".to_owned());
+        return Err("the trigger is exhausted and will not fire again".to_owned());
     }
     if let Some(calendar) = trigger.get("calendar_name") {
-        let why = "is a serialised Java object: write its days as `exclude` of a schedule";
-        return Err(format!("its calendar {calendar:?} {why}"));
+        let reason = "is a serialised Java object: list its days in the schedule's `exclude`";
+        return Err(format!("its calendar {calendar:?} {reason}"));
     }
     let name = text(trigger, "trigger_name");
-    let name = match several {
-        // Two schedulers may have triggers of one name in the same tables.
+    let name = match multiple_schedulers {
+        // Schedulers that share tables may have triggers with the same name.
         true => format!("{}:{name}", text(trigger, "sched_name")),
         false => name.to_owned(),
     };
     let call = format!("{}.execute", text(trigger, "job_class_name"));
     let mut definition = json!({
-        "id": id(text(trigger, "trigger_group"), &name),
-        "labels": { "name": label(text(trigger, "trigger_name")) },
+        "id": schedule_id(text(trigger, "trigger_group"), &name),
+        "labels": { "name": label_value(text(trigger, "trigger_name")) },
         "overlap": if is_true(trigger, "is_nonconcurrent") { "queue_one" } else { "allow" },
         "catch_up": match number(trigger, "misfire_instr") {
-            Some(-1) => json!({ "all": { "window": ALL_MISSED } }),
+            Some(-1) => json!({ "all": { "window": CATCH_UP_WINDOW } }),
             Some(2) if text(trigger, "trigger_type") != "SIMPLE" => json!("skip"),
             _ => json!("once"),
         },
-        "target": old.runner.target(&invoke(&call)?),
+        "target": options.runner.target(&convert_invoke(&call)?),
     });
     if let Some(end) = number(trigger, "end_time").filter(|end| *end > 0) {
         definition["end"] = end.into();
     }
     let when = match text(trigger, "trigger_type") {
-        "CRON" => cron(trigger, old)?,
-        "SIMPLE" => simple(trigger)?,
-        "CAL_INT" => calendar(trigger)?,
-        "DAILY_I" => daily(trigger, old)?,
-        other => return Err(format!("triggers of the type {other} are not known here")),
+        "CRON" => cron_timing(trigger, options)?,
+        "SIMPLE" => simple_timing(trigger)?,
+        "CAL_INT" => calendar_interval_timing(trigger)?,
+        "DAILY_I" => daily_interval_timing(trigger, options)?,
+        other => return Err(format!("trigger type {other} is not supported")),
     };
     for (name, value) in when {
         definition[name] = value;
     }
-    Ok(Found {
+    Ok(ImportedSchedule {
         definition,
         paused: state.starts_with("PAUSED"),
     })
 }
 
-type When = Vec<(&'static str, Value)>;
+type TimingFields = Vec<(&'static str, Value)>;
 
-fn cron(trigger: &Row, old: &Old) -> Result<When, String> {
+fn cron_timing(trigger: &SqlRow, options: &ConvertOptions) -> Result<TimingFields, String> {
     let zone = match trigger.get("time_zone_id") {
         Some(zone) => zone.clone().into(),
-        None => zone(old)?,
+        None => default_zone(options)?,
     };
     let mut when = vec![
         ("crons", json!([text(trigger, "cron_expression")])),
         ("zone", zone),
     ];
-    let start = number(trigger, "start_time").filter(|start| *start > old.now.0 as i64);
+    let start = number(trigger, "start_time").filter(|start| *start > options.now.0 as i64);
     when.extend(start.map(|start| ("start", start.into())));
     Ok(when)
 }
 
-/// A period of elapsed time, counted from its next time.
-fn every(trigger: &Row, period: String) -> When {
+/// Returns a fixed interval that starts at the trigger's next fire time.
+fn interval_timing(trigger: &SqlRow, period: String) -> TimingFields {
     let next = number(trigger, "next_fire_time").unwrap_or_default();
     vec![("every", period.into()), ("start", next.into())]
 }
 
-fn simple(trigger: &Row) -> Result<When, String> {
+fn simple_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
     let value = |name| number(trigger, name).unwrap_or_default();
     let (count, interval) = (value("repeat_count"), value("repeat_interval"));
-    let left = count + 1 - value("times_triggered");
-    if count == 0 || left == 1 {
+    let remaining = count + 1 - value("times_triggered");
+    if count == 0 || remaining == 1 {
         return Ok(vec![("at", value("next_fire_time").into())]);
     }
-    let mut when = every(trigger, format!("{interval}ms"));
+    let mut when = interval_timing(trigger, format!("{interval}ms"));
     if count > 0 {
-        when.push(("max_runs", left.into()));
+        when.push(("max_runs", remaining.into()));
     }
     Ok(when)
 }
 
-/// So many days, weeks or months from one time to the next.
-fn calendar(trigger: &Row) -> Result<When, String> {
+/// Converts a calendar-interval trigger: every N days, weeks, months and so on.
+fn calendar_interval_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
     let (count, unit) = (
         number(trigger, "int_prop_1").unwrap_or(1),
         text(trigger, "str_prop_1"),
@@ -210,55 +226,61 @@ fn calendar(trigger: &Row) -> Result<When, String> {
         "SECOND" => Some(format!("{count}s")),
         "MINUTE" => Some(format!("{count}m")),
         "HOUR" => Some(format!("{count}h")),
-        // Without keeping its hour a day is 24 hours.
+        // Unless the trigger preserves the hour of day across DST, a day is 24 hours.
         "DAY" if !is_true(trigger, "bool_prop_1") => Some(format!("{count}d")),
         "WEEK" if !is_true(trigger, "bool_prop_1") => Some(format!("{}d", count * 7)),
         _ => None,
     };
     if let Some(elapsed) = elapsed {
-        return Ok(every(trigger, elapsed));
+        return Ok(interval_timing(trigger, elapsed));
     }
     let zone = text(trigger, "str_prop_2");
     let next = number(trigger, "next_fire_time").unwrap_or_default();
     let next = jiff::Timestamp::from_millisecond(next).and_then(|next| next.in_tz(zone));
-    let next = next.map_err(|error| format!("its next time in {zone:?}: {error}"))?;
+    let next = next.map_err(|error| format!("invalid next fire time in {zone:?}: {error}"))?;
     let time = format!("{} {} {}", next.second(), next.minute(), next.hour());
     let cron = match (unit, count) {
         ("DAY", 1) => format!("{time} * * ?"),
-        // To Quartz Sunday is 1.
+        // Quartz numbers Sunday as 1.
         ("WEEK", 1) => format!("{time} ? * {}", next.weekday().to_sunday_one_offset()),
         ("MONTH", 1) if next.day() <= 28 => format!("{time} {} * ?", next.day()),
         ("YEAR", 1) if next.day() <= 28 => format!("{time} {} {} ?", next.day(), next.month()),
         _ => {
             return Err(format!(
-                "every {count} {unit} at the same hour is no expression: write one that comes near"
+                "every {count} {unit} at the same hour has no cron equivalent: create a schedule \
+                 that approximates it"
             ));
         }
     };
     Ok(vec![("crons", json!([cron])), ("zone", zone.into())])
 }
 
-/// Every so many minutes or hours between two times of the day.
-fn daily(trigger: &Row, old: &Old) -> Result<When, String> {
+/// Converts a daily-interval trigger: every N minutes or hours between two times of day.
+fn daily_interval_timing(
+    trigger: &SqlRow,
+    options: &ConvertOptions,
+) -> Result<TimingFields, String> {
     let count = number(trigger, "int_prop_1").unwrap_or(1);
     let step = match text(trigger, "str_prop_1") {
         "MINUTE" => count,
         "HOUR" => count * 60,
         _ => 0,
     };
-    if step <= 0 || number(trigger, "long_prop_1").is_some_and(|most| most >= 0) {
-        return Err("it counts seconds or its runs of a day, which no expression does".to_owned());
+    if step <= 0 || number(trigger, "long_prop_1").is_some_and(|repeat_count| repeat_count >= 0) {
+        return Err(
+            "an interval in seconds or a daily repeat count has no cron equivalent".to_owned(),
+        );
     }
     let times = text(trigger, "str_prop_3").split(',');
     let times: Vec<i64> = times.filter_map(|part| part.parse().ok()).collect();
     let [from_h, from_m, second, to_h, to_m, to_s] = times[..] else {
-        return Err("its times of the day cannot be read".to_owned());
+        return Err("cannot parse the trigger's times of day".to_owned());
     };
     let (from, to) = (
         from_h * 60 + from_m,
         to_h * 60 + to_m - i64::from(to_s < second),
     );
-    // The same minutes in several hours are one expression.
+    // Hours that share the same minutes become one cron expression.
     let mut hours: BTreeMap<i64, Vec<String>> = BTreeMap::new();
     for at in (from..=to).step_by(usize::try_from(step).unwrap_or(1)) {
         hours
@@ -266,9 +288,9 @@ fn daily(trigger: &Row, old: &Old) -> Result<When, String> {
             .or_default()
             .push((at % 60).to_string());
     }
-    let mut alike: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut hours_by_minutes: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (hour, minutes) in hours {
-        alike
+        hours_by_minutes
             .entry(minutes.join(","))
             .or_default()
             .push(hour.to_string());
@@ -280,33 +302,36 @@ fn daily(trigger: &Row, old: &Old) -> Result<When, String> {
     let cron = |(minutes, hours): (String, Vec<String>)| {
         format!("{second} {minutes} {} ? * {days}", hours.join(","))
     };
-    let crons: Vec<String> = alike.into_iter().map(cron).collect();
-    Ok(vec![("crons", json!(crons)), ("zone", zone(old)?)])
+    let crons: Vec<String> = hours_by_minutes.into_iter().map(cron).collect();
+    Ok(vec![
+        ("crons", json!(crons)),
+        ("zone", default_zone(options)?),
+    ])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::calendar::{Plan, PlanSpec};
-    use crate::cli::import::schedules::Runner;
+    use crate::cli::import::schedules::JobRunner;
     use crate::model::Time;
 
-    fn row(members: &[(&str, &str)]) -> Row {
-        let member = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        members.iter().map(member).collect()
+    fn row(columns: &[(&str, &str)]) -> SqlRow {
+        let column = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        columns.iter().map(column).collect()
     }
 
     const NEXT: &str = "2027-01-04T08:30:00.000Z";
 
-    fn old(zone: Option<&str>) -> Old {
-        Old {
+    fn options(zone: Option<&str>) -> ConvertOptions {
+        ConvertOptions {
             zone: zone.map(str::to_owned),
-            runner: Runner::Handlers,
+            runner: JobRunner::Handlers,
             now: Time::parse("2027-01-01T00:00:00Z").unwrap(),
         }
     }
 
-    fn trigger(more: &[(&str, &str)]) -> Result<Found, String> {
+    fn trigger(more: &[(&str, &str)]) -> Result<ImportedSchedule, String> {
         let next = Time::parse(NEXT).unwrap().0.to_string();
         let base = [
             ("sched_name", "main"),
@@ -319,15 +344,15 @@ mod tests {
             ("job_class_name", "com.shop.Report"),
             ("is_nonconcurrent", "t"),
         ];
-        of_trigger(
+        convert_trigger(
             &row(&[&base[..], more].concat()),
             false,
-            &old(Some("Europe/Berlin")),
+            &options(Some("Europe/Berlin")),
         )
     }
 
-    /// When it fires first, by this project's own calendar.
-    fn times(found: &Found, count: usize) -> Vec<String> {
+    /// Returns the first `count` occurrences of the converted schedule.
+    fn times(found: &ImportedSchedule, count: usize) -> Vec<String> {
         let mut spec = found.definition.clone();
         let kept = ["crons", "every", "at", "zone", "start", "end", "max_runs"];
         spec.as_object_mut()
@@ -335,12 +360,12 @@ mod tests {
             .retain(|name, _| kept.contains(&name.as_str()));
         let spec: PlanSpec = serde_json::from_value(spec).unwrap();
         let plan = Plan::parse("a.b", &spec).unwrap();
-        let times = plan.after(old(None).now).take(count);
+        let times = plan.after(options(None).now).take(count);
         times.map(|at| at.to_string()).collect()
     }
 
     #[test]
-    fn every_kind_of_trigger_fires_when_it_did() {
+    fn converted_triggers_keep_their_fire_times() {
         let cron = [
             ("trigger_type", "CRON"),
             ("cron_expression", "0 30 9 ? * 2"),
@@ -403,25 +428,25 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_carried_over_is_said() {
-        for (more, why) in [
-            (("trigger_state", "COMPLETE"), "run out"),
+    fn explains_unsupported_triggers() {
+        for (more, reason) in [
+            (("trigger_state", "COMPLETE"), "exhausted"),
             (("calendar_name", "holidays"), "holidays"),
             (("trigger_type", "BLOB"), "BLOB"),
         ] {
-            let refused = trigger(&[more]).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            let error = trigger(&[more]).unwrap_err();
+            assert!(error.contains(reason), "{error}");
         }
         let cron = row(&[("cron_expression", "0 0 1 * * ?")]);
         assert!(
-            super::cron(&cron, &old(None))
+            super::cron_timing(&cron, &options(None))
                 .unwrap_err()
                 .contains("--zone")
         );
     }
 
     #[test]
-    fn jobs_as_text_count_before_the_triggers_made_of_them() {
+    fn job_table_takes_precedence_over_triggers() {
         let triggers = [row(&[
             ("trigger_name", "TASK_CLASS_NAME7"),
             ("trigger_group", "DEFAULT"),
@@ -444,8 +469,8 @@ mod tests {
             job(&[]),
             job(&[("job_id", "8"), ("invoke_target", "/notice/getMessage")]),
         ];
-        let converted = convert(&triggers, &jobs, &old(Some("UTC")));
-        let [Ok(found), Err((name, why))] = &converted[..] else {
+        let converted = convert(&triggers, &jobs, &options(Some("UTC")));
+        let [Ok(found), Err((name, reason))] = &converted[..] else {
             panic!("{converted:?}")
         };
         assert_eq!(
@@ -457,6 +482,6 @@ mod tests {
                 "target": { "invoke": "demoTask.run(\"a\", 2L)" },
             })
         );
-        assert!(found.paused && name.starts_with("job 8") && why.contains("/notice/getMessage"));
+        assert!(found.paused && name.starts_with("job 8") && reason.contains("/notice/getMessage"));
     }
 }

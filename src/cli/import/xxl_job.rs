@@ -1,28 +1,32 @@
-//! The jobs of XXL-JOB, as schedules. Its table had only `job_cron` before version 2.3.
+//! Converts XXL-JOB jobs to schedules. Before version 2.3, its table had only `job_cron`.
 
 use serde_json::{Value, json};
 
-use super::schedules::{Found, id, label};
-use super::tables::{Converted, Old};
-use crate::bridge::sql::Row;
+use super::database::{ConversionResults, ConvertOptions};
+use super::schedules::{ImportedSchedule, label_value, schedule_id};
+use crate::bridge::sql::SqlRow;
 use crate::model::Argument;
 
 /// Converts every job.
-pub fn convert(jobs: &[Row], groups: &[Row], old: &Old) -> Converted {
+pub fn convert(jobs: &[SqlRow], groups: &[SqlRow], options: &ConvertOptions) -> ConversionResults {
     let converted = jobs.iter().map(|job| {
         let text = |name: &str| job.get(name).map_or("", String::as_str);
         let name = format!("job {} ({})", text("id"), text("job_desc"));
-        schedule(job, groups, old).map_err(|why| (name, why))
+        convert_job(job, groups, options).map_err(|reason| (name, reason))
     });
     converted.collect()
 }
 
-fn schedule(job: &Row, groups: &[Row], old: &Old) -> Result<Found, String> {
+fn convert_job(
+    job: &SqlRow,
+    groups: &[SqlRow],
+    options: &ConvertOptions,
+) -> Result<ImportedSchedule, String> {
     let text = |name: &str| job.get(name).map_or("", String::as_str);
     let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
     if !matches!(text("glue_type"), "BEAN" | "") {
         return Err(format!(
-            "it is a script ({}), which nobody runs here",
+            "script jobs ({}) are not supported",
             text("glue_type")
         ));
     }
@@ -32,8 +36,8 @@ fn schedule(job: &Row, groups: &[Row], old: &Old) -> Result<Found, String> {
     let group = group.and_then(|group| group.get("app_name"));
     let group = group.map_or("xxl-job", String::as_str);
     let mut definition = json!({
-        "id": id(group, &format!("job-{}", text("id"))),
-        "labels": { "name": label(text("job_desc")) },
+        "id": schedule_id(group, &format!("job-{}", text("id"))),
+        "labels": { "name": label_value(text("job_desc")) },
         "overlap": match text("executor_block_strategy") {
             "DISCARD_LATER" => "skip",
             "COVER_EARLY" => "cancel_running",
@@ -43,49 +47,51 @@ fn schedule(job: &Row, groups: &[Row], old: &Old) -> Result<Found, String> {
             "FIRE_ONCE_NOW" => "once",
             _ => "skip",
         },
-        "target": old.runner.target(&invoke(job)?),
+        "target": options.runner.target(&invoke_target(job)?),
     });
     let cron = match text("schedule_type") {
         "" => text("job_cron"),
         "CRON" => text("schedule_conf"),
         "FIX_RATE" => {
             let seconds = text("schedule_conf");
-            // Counted from its next time, so that a daily one keeps its hour.
+            // Start at the next trigger time, so that a daily job keeps its hour.
             definition["every"] = format!("{seconds}s").into();
             if number("trigger_next_time") > 0 {
                 definition["start"] = number("trigger_next_time").into();
             }
             ""
         }
-        "NONE" => return Err("it is only ever started by hand".to_owned()),
-        other => return Err(format!("its kind of schedule, {other}, is not known here")),
+        "NONE" => return Err("the job has no schedule and is only triggered manually".to_owned()),
+        other => return Err(format!("schedule type {other} is not supported")),
     };
     if !cron.is_empty() {
         definition["crons"] = json!([cron]);
-        definition["zone"] = zone(old)?;
+        definition["zone"] = default_zone(options)?;
     }
     if number("executor_timeout") > 0 {
         definition["target"]["timeout"] = format!("{}s", number("executor_timeout")).into();
     }
     let retries = number("executor_fail_retry_count");
     definition["retry"] = json!({ "attempts": retries + 1 });
-    Ok(Found {
+    Ok(ImportedSchedule {
         definition,
         paused: text("trigger_status") == "0",
     })
 }
 
-/// The zone in which the old scheduler read its expressions.
-pub fn zone(old: &Old) -> Result<Value, String> {
-    let why = "its table names no time zone: say with --zone in which one the old servers ran";
-    old.zone
+/// Returns the time zone in which the old scheduler evaluated its cron expressions.
+pub fn default_zone(options: &ConvertOptions) -> Result<Value, String> {
+    let reason = "the table has no time zone: pass the zone of the old servers with --zone";
+    options
+        .zone
         .clone()
         .map(Value::from)
-        .ok_or_else(|| why.to_owned())
+        .ok_or_else(|| reason.to_owned())
 }
 
-/// The handler `demoJobHandler` is `xxl.demoJobHandler` here, with its parameter as text.
-fn invoke(job: &Row) -> Result<String, String> {
+/// Builds the invoke target: handler `demoJobHandler` becomes `xxl.demoJobHandler`, with its
+/// parameter as a string argument.
+fn invoke_target(job: &SqlRow) -> Result<String, String> {
     let handler = job.get("executor_handler").map_or("", String::as_str);
     let param = job.get("executor_param").filter(|param| !param.is_empty());
     let call = match param {
@@ -95,7 +101,7 @@ fn invoke(job: &Row) -> Result<String, String> {
     match call.parse::<crate::model::Invoke>() {
         Ok(_) => Ok(call),
         Err(error) => Err(format!(
-            "its handler {handler:?} cannot be called by name: {error}"
+            "handler {handler:?} is not a valid invoke target: {error}"
         )),
     }
 }
@@ -103,15 +109,15 @@ fn invoke(job: &Row) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::import::schedules::Runner;
+    use crate::cli::import::schedules::JobRunner;
     use crate::model::Time;
 
-    fn row(members: &[(&str, &str)]) -> Row {
-        let member = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        members.iter().map(member).collect()
+    fn row(columns: &[(&str, &str)]) -> SqlRow {
+        let column = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        columns.iter().map(column).collect()
     }
 
-    fn one(more: &[(&str, &str)]) -> Result<Found, String> {
+    fn convert_with(more: &[(&str, &str)]) -> Result<ImportedSchedule, String> {
         let base = [
             ("id", "7"),
             ("job_group", "2"),
@@ -123,19 +129,19 @@ mod tests {
             ("executor_fail_retry_count", "2"),
             ("trigger_status", "1"),
         ];
-        let old = Old {
+        let options = ConvertOptions {
             zone: Some("Asia/Shanghai".into()),
-            runner: Runner::Handlers,
+            runner: JobRunner::Handlers,
             now: Time(0),
         };
         let groups = [row(&[("id", "2"), ("app_name", "shop-executor")])];
-        schedule(&row(&[&base[..], more].concat()), &groups, &old)
+        convert_job(&row(&[&base[..], more].concat()), &groups, &options)
     }
 
     #[test]
-    fn a_job_is_a_schedule() {
+    fn converts_job_to_schedule() {
         let cron = [("schedule_type", "CRON"), ("schedule_conf", "0 0 2 * * ?")];
-        let found = one(&cron).unwrap();
+        let found = convert_with(&cron).unwrap();
         assert_eq!(
             found.definition,
             json!({
@@ -147,7 +153,7 @@ mod tests {
         );
         assert!(
             !found.paused
-                && one(&[("job_cron", "0 0 2 * * ?"), ("trigger_status", "0")])
+                && convert_with(&[("job_cron", "0 0 2 * * ?"), ("trigger_status", "0")])
                     .unwrap()
                     .paused
         );
@@ -156,7 +162,7 @@ mod tests {
             ("schedule_conf", "86400"),
             ("trigger_next_time", "1798772400000"),
         ];
-        let daily = one(&daily).unwrap().definition;
+        let daily = convert_with(&daily).unwrap().definition;
         assert_eq!(
             (&daily["every"], &daily["start"]),
             (&"86400s".into(), &1_798_772_400_000u64.into())
@@ -166,7 +172,7 @@ mod tests {
             ("glue_type", "GLUE_SHELL"),
             ("executor_handler", ""),
         ] {
-            assert!(one(&[bad]).is_err(), "{bad:?}");
+            assert!(convert_with(&[bad]).is_err(), "{bad:?}");
         }
     }
 }

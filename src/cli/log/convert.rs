@@ -1,72 +1,73 @@
-//! `log convert`: a log goes into the file of another engine.
+//! `horolog log convert`: converts a log to another storage engine.
 //!
-//! The new one is written whole, beside the old, before anything is renamed. Whenever that is cut off, the
-//! directory has a whole log; both, if it is cut off before the old one is removed.
+//! The new log is written completely, next to the old one, before anything is renamed. An
+//! interruption at any point leaves an intact log, or two if it happens just before the old one is
+//! removed.
 
 use anyhow::{Context, Result, anyhow, bail};
 use std::path::Path;
 use std::sync::mpsc;
 
-use super::{PIECE_BYTES, Stopped, first_index};
-use crate::cli::output::line;
-use crate::log::{Done, EngineKind, LogStore};
+use super::{READ_CHUNK_BYTES, StoppedNode, first_index};
+use crate::cli::output::print_line;
+use crate::log::{EngineKind, LogStore, WriteCallback};
 
-/// Where the new log is written.
-const FOLDER: &str = "log.converted";
+/// Staging directory for the new log.
+const STAGING_DIR: &str = "log.converted";
 
-/// Moves the log of a stopped node.
+/// Converts the log of a stopped node to the engine `to`.
 ///
 /// # Errors
-/// It cannot be read or written. The node can be started as before.
+/// Fails if a log cannot be read or written. The node can then still be started.
 pub fn convert(dir: &Path, to: EngineKind) -> Result<()> {
-    let node = Stopped::open(dir)?;
+    let node = StoppedNode::open(dir)?;
     if EngineKind::found(dir) == Some(to) {
-        bail!("{} has such a log already", dir.display());
+        bail!("{} already uses this log engine", dir.display());
     }
     node.check()?;
-    let old = node.log.context("the log cannot be opened")?;
-    let folder = dir.join(FOLDER);
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
+    let old = node.log.context("cannot open the log")?;
+    let staging = dir.join(STAGING_DIR);
+    if staging.exists() {
+        std::fs::remove_dir_all(&staging)?;
     }
-    let new = old.successor(&folder, to)?;
+    let new = old.successor(&staging, to)?;
     copy(&old, &new)?;
     let entries = new.status().entries;
     old.close();
     new.close();
-    LogStore::replace(dir, &folder)?;
-    line(&format!("{entries} entries are in their new place"));
+    LogStore::replace(dir, &staging)?;
+    print_line(&format!("converted {entries} entries"));
     Ok(())
 }
 
 fn copy(old: &LogStore, new: &LogStore) -> Result<()> {
     let bounds = old.bounds();
     if let Some(purged) = bounds.purged {
-        surely(|done| new.purge(purged, done))?;
+        write_durably(|done| new.purge(purged, done))?;
     }
     let mut next = first_index(&bounds);
     while let Some(end) = bounds.next_index().filter(|end| next < *end) {
-        let entries = old.read(next..end, PIECE_BYTES)?;
+        let entries = old.read(next..end, READ_CHUNK_BYTES)?;
         let last = entries
             .last()
             .ok_or_else(|| anyhow!("entry {next} is missing"))?;
         next = last.at.index + 1;
-        surely(|done| new.append(entries, done))?;
+        write_durably(|done| new.append(entries, done))?;
     }
     if let Some(vote) = old.vote() {
-        surely(|done| new.save_vote(vote, done))?;
+        write_durably(|done| new.save_vote(vote, done))?;
     }
-    // It is written when the log is closed.
-    new.note_committed(old.committed());
+    // The commit index is persisted when the log is closed.
+    new.set_committed(old.committed());
     match new.bounds() == bounds && new.vote() == old.vote() {
         true => Ok(()),
-        false => bail!("the new log is not as the old one"),
+        false => bail!("the converted log does not match the original"),
     }
 }
 
-/// Waits until a change is durable.
-fn surely(change: impl FnOnce(Done)) -> Result<()> {
-    let (told, hears) = mpsc::channel();
-    change(Box::new(move |result| drop(told.send(result))));
-    Ok(hears.recv()??)
+/// Starts a log write and blocks until it is durable.
+fn write_durably(write: impl FnOnce(WriteCallback)) -> Result<()> {
+    let (sender, receiver) = mpsc::channel();
+    write(Box::new(move |result| drop(sender.send(result))));
+    Ok(receiver.recv()??)
 }

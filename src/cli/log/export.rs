@@ -1,68 +1,73 @@
-//! Prints the log and the histories as lines of JSON.
+//! `horolog log export`: prints the log or the task histories as JSON lines.
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
-use super::payload::hide;
-use super::{Stopped, walk};
-use crate::api::events_told;
-use crate::cli::output::{say, try_data};
-use crate::log::{Entry, Kind, LogStore};
+use super::redact::redact_payloads;
+use super::{StoppedNode, for_each_entry};
+use crate::api::event_views;
+use crate::cli::output::{print_note, try_print_data};
+use crate::log::{Entry, LogEntryKind, LogStore};
 use crate::model::Batch;
-use crate::raft::membership;
-use crate::state::{History, RedbStore, Store, walk_histories};
+use crate::raft::decode_membership;
+use crate::state::{RedbStore, Store, TaskHistory, for_each_history};
 
 /// Prints the entries `from..end`.
-pub(super) fn log(log: &LogStore, from: u64, end: u64, with_payloads: bool) -> Result<()> {
-    walk(log, from, end, &mut |entry| {
-        for mut told in told(&entry)? {
+pub(super) fn export_log(
+    export_log: &LogStore,
+    from: u64,
+    end: u64,
+    with_payloads: bool,
+) -> Result<()> {
+    for_each_entry(export_log, from, end, &mut |entry| {
+        for mut event in entry_to_json(&entry)? {
             if !with_payloads {
-                hide(&mut told);
+                redact_payloads(&mut event);
             }
-            try_data(&told.to_string())?;
+            try_print_data(&event.to_string())?;
         }
         Ok(())
     })
 }
 
-/// An entry as lines of JSON, one for each event, with all payloads.
+/// Formats an entry as JSON lines, one per event, including all payloads.
 ///
 /// # Errors
-/// Its payload cannot be read.
+/// Fails if the entry cannot be decoded.
 pub fn lines(entry: &Entry) -> Result<Vec<String>> {
-    Ok(told(entry)?.iter().map(Value::to_string).collect())
+    Ok(entry_to_json(entry)?.iter().map(Value::to_string).collect())
 }
 
-fn told(entry: &Entry) -> Result<Vec<Value>> {
+fn entry_to_json(entry: &Entry) -> Result<Vec<Value>> {
     let at = entry.at;
-    let place = |kind: &str| -> Value {
+    let header = |kind: &str| -> Value {
         json!({ "index": at.index, "term": at.term, "leader": at.node, "kind": kind })
     };
-    let named = || format!("entry {}", at.index);
+    let context = || format!("entry {}", at.index);
     let batch = match entry.kind {
-        Kind::Blank => return Ok(vec![place("blank")]),
-        Kind::Membership => {
-            let mut shown = place("membership");
-            let members = membership(&entry.payload).with_context(named)?;
-            shown["members"] = serde_json::to_value(members)?;
-            return Ok(vec![shown]);
+        LogEntryKind::Blank => return Ok(vec![header("blank")]),
+        LogEntryKind::Membership => {
+            let mut object = header("membership");
+            let members = decode_membership(&entry.payload).with_context(context)?;
+            object["members"] = serde_json::to_value(members)?;
+            return Ok(vec![object]);
         }
-        Kind::Batch => Batch::decode(&entry.payload),
+        LogEntryKind::Batch => Batch::decode(&entry.payload),
     };
-    let batch = batch.with_context(named)?;
+    let batch = batch.with_context(context)?;
     let event = |event: &crate::model::Event| {
-        let mut shown = place(&event.name().to_ascii_lowercase());
-        shown["stamp"] = json!(batch.stamp);
-        shown["now"] = json!(batch.now);
-        shown["event"] = serde_json::to_value(event)?;
-        Ok(shown)
+        let mut object = header(&event.name().to_ascii_lowercase());
+        object["stamp"] = json!(batch.stamp);
+        object["now"] = json!(batch.now);
+        object["event"] = serde_json::to_value(event)?;
+        Ok(object)
     };
     batch.events.iter().map(event).collect()
 }
 
-/// Prints the histories in the store, one event a line, deleted tasks included.
-pub(super) fn history(node: &Stopped) -> Result<()> {
-    let path = node.store();
+/// Prints the histories in the store, one event per line, including purged tasks.
+pub(super) fn export_history(node: &StoppedNode) -> Result<()> {
+    let path = node.store_path();
     if !path.exists() {
         bail!(
             "{} has no checkpoint yet: leave out --history to print the log",
@@ -70,23 +75,23 @@ pub(super) fn history(node: &Stopped) -> Result<()> {
         );
     }
     let image = RedbStore::open(&path)?.image()?;
-    let told = walk_histories(&*image, |history: History| {
+    let last_index = for_each_history(&*image, |history: TaskHistory| {
         let task = &history.task;
-        for event in events_told(&history.rows) {
-            let mut shown = json!({
+        for event in event_views(&history.rows) {
+            let mut object = json!({
                 "app": task.key.app, "id": task.key.id, "task": task.seq.0,
-                "stage": task.stage.name(), "retired": history.retired,
+                "stage": task.stage.name(), "retired": history.purged,
             });
-            shown["event"] = serde_json::to_value(event)?;
-            try_data(&shown.to_string())?;
+            object["event"] = serde_json::to_value(event)?;
+            try_print_data(&object.to_string())?;
         }
         Ok::<(), anyhow::Error>(())
     })?;
-    match told {
-        Some(index) => say(&format!(
+    match last_index {
+        Some(index) => print_note(&format!(
             "printed up to log index {index}; later events are in the log"
         )),
-        None => say("there is no checkpoint yet: all events are in the log"),
+        None => print_note("there is no checkpoint yet: all events are in the log"),
     }
     Ok(())
 }

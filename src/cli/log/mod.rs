@@ -1,8 +1,8 @@
-//! `log`: reads and checks the data directory of a stopped node.
+//! `horolog log`: inspects and verifies the data directory of a stopped node.
 
 mod convert;
 mod export;
-mod payload;
+mod redact;
 mod verify;
 
 pub use export::lines;
@@ -12,39 +12,40 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-use super::output::{data, line};
+use super::output::{print_data, print_line};
 use crate::log::{
-    Bounds, DirLock, EngineKind, Entry, Identity, LogFault, LogStore, check_directory,
+    DirLock, EngineKind, Entry, Identity, LogBounds, LogFault, LogStore, check_directory,
     fail_when_disk_is_full,
 };
 use crate::raft::check_consistency;
 use crate::state::{RedbStore, State};
 
-/// About how many bytes of entries are read at once.
-const PIECE_BYTES: usize = 8 << 20;
+/// Approximate number of bytes of entries read at a time.
+const READ_CHUNK_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Args)]
 pub struct LogArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: LogCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
-    /// Shows which node the directory belongs to, the range of its log, and its last checkpoint.
-    Show {
+enum LogCommand {
+    /// Shows the directory's node identity, log range and last checkpoint.
+    #[command(alias = "show")]
+    Get {
         #[command(flatten)]
-        of: Directory,
+        of: DataDirArg,
     },
-    /// Prints the events in the log as lines of JSON.
+    /// Prints the events in the log as JSON lines.
     ///
-    /// Bodies, parameters and answers are replaced by their length, so that the output can go into
-    /// a report.
+    /// Bodies, parameters and responses are replaced by their length, so that the output can be
+    /// attached to a bug report.
     Export {
         #[command(flatten)]
-        of: Directory,
-        /// Print the histories in the store instead, up to its last checkpoint; they include
-        /// deleted tasks.
+        of: DataDirArg,
+        /// Print the task histories in the store instead, up to its last checkpoint. Includes
+        /// purged tasks.
         #[arg(long, conflicts_with_all = ["from", "to"])]
         history: bool,
         /// First log index to print.
@@ -53,87 +54,87 @@ enum Verb {
         /// Last log index to print.
         #[arg(long, value_name = "INDEX", default_value_t = u64::MAX)]
         to: u64,
-        /// Print bodies, headers (without credentials), parameters and answers, too.
+        /// Also print bodies, headers (without credentials), parameters and responses.
         #[arg(long)]
         with_payloads: bool,
     },
-    /// Moves the log into the file of another engine.
+    /// Converts the log to another storage engine.
     ///
-    /// Set `log.engine` to the same, or leave it out.
+    /// Afterwards, set `log.engine` to the new engine or leave it unset.
     Convert {
         #[command(flatten)]
-        of: Directory,
+        of: DataDirArg,
         #[arg(long, value_enum, default_value = "append")]
-        engine: Engine,
+        engine: EngineArg,
     },
-    /// Checks every file of the directory, and shows what is wrong.
+    /// Verifies every file in the directory and lists the problems found.
     ///
-    /// The exit status is 1 if something is wrong.
+    /// The exit status is 1 if there are any.
     Verify {
         #[command(flatten)]
-        of: Directory,
+        of: DataDirArg,
     },
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Engine {
+enum EngineArg {
     Append,
     Redb,
-    /// Only in a build with that feature.
+    /// Requires a build with the `sled` feature.
     Sled,
 }
 
-/// `DIR`, or `--data DIR`.
+/// The data directory, given as `DIR` or as `--data DIR`.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Directory {
+struct DataDirArg {
     /// Data directory of a stopped node.
     dir: Option<PathBuf>,
-    /// The same as the argument.
+    /// Alternative to the DIR argument.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
 
-impl Directory {
+impl DataDirArg {
     fn path(&self) -> &Path {
         let given = self.dir.as_deref().or(self.data.as_deref());
         given.unwrap_or(Path::new("."))
     }
 }
 
-/// Does what a `log` line says.
+/// Runs a `log` subcommand.
 ///
 /// # Errors
-/// The directory cannot be read, or something in it is wrong.
+/// Fails if the directory cannot be read or fails verification.
 pub fn run(args: &LogArgs) -> Result<()> {
     fail_when_disk_is_full();
     match &args.verb {
-        Verb::Show { of } => show(of.path()),
-        Verb::Export {
+        LogCommand::Get { of } => print_summary(of.path()),
+        LogCommand::Export {
             of, history: true, ..
-        } => export::history(&Stopped::open(of.path())?),
-        Verb::Export {
+        } => export::export_history(&StoppedNode::open(of.path())?),
+        LogCommand::Export {
             of,
             from,
             to,
             with_payloads,
             ..
         } => {
-            let node = Stopped::open(of.path())?;
-            let log = node.log.context("the log cannot be opened")?;
-            export::log(&log, *from, to.saturating_add(1), *with_payloads)
+            let node = StoppedNode::open(of.path())?;
+            let log = node.log.context("cannot open the log")?;
+            export::export_log(&log, *from, to.saturating_add(1), *with_payloads)
         }
-        Verb::Convert { of, engine } => {
+        LogCommand::Convert { of, engine } => {
             let engine = match engine {
-                Engine::Append => EngineKind::Append,
-                Engine::Redb => EngineKind::Redb,
-                Engine::Sled => EngineKind::Sled,
+                EngineArg::Append => EngineKind::Append,
+                EngineArg::Redb => EngineKind::Redb,
+                EngineArg::Sled => EngineKind::Sled,
             };
             convert::convert(of.path(), engine)
         }
-        Verb::Verify { of } => {
-            let findings = verify::verify(&Stopped::open(of.path())?);
-            findings.iter().for_each(|finding| line(finding));
+        LogCommand::Verify { of } => {
+            let findings = verify::verify(&StoppedNode::open(of.path())?);
+            findings.iter().for_each(|finding| print_line(finding));
             match findings.len() {
                 0 => Ok(()),
                 n => bail!("{}: {n} findings", of.path().display()),
@@ -142,20 +143,20 @@ pub fn run(args: &LogArgs) -> Result<()> {
     }
 }
 
-/// A directory that no node uses.
-pub(super) struct Stopped {
+/// The locked data directory of a stopped node.
+pub(super) struct StoppedNode {
     dir: PathBuf,
     pub(super) identity: Identity,
     pub(super) log: Result<LogStore, LogFault>,
     _lock: DirLock,
 }
 
-impl Stopped {
-    pub(super) fn open(dir: &Path) -> Result<Stopped> {
+impl StoppedNode {
+    pub(super) fn open(dir: &Path) -> Result<StoppedNode> {
         let Some(engine) = EngineKind::found(dir) else {
             check_directory(dir)?;
             bail!(
-                "{} is no node's data directory: it has no log",
+                "{} is not a node's data directory: it has no log",
                 dir.display()
             );
         };
@@ -167,8 +168,8 @@ impl Stopped {
             anyhow!(fault).context(advice)
         })?;
         let identity = Identity::load(dir)?;
-        let identity = identity.context("the directory does not say which node it belongs to")?;
-        Ok(Stopped {
+        let identity = identity.context("the directory has no node identity")?;
+        Ok(StoppedNode {
             dir: dir.to_owned(),
             identity,
             log: LogStore::open(dir, engine),
@@ -177,15 +178,15 @@ impl Stopped {
     }
 }
 
-impl Stopped {
-    /// Checks that identity, log and checkpoint fit together, as a starting node does.
+impl StoppedNode {
+    /// Checks that identity, log and checkpoint are consistent, as a starting node does.
     pub(super) fn check(&self) -> Result<()> {
         check_directory(&self.dir)?;
         let log = self
             .log
             .as_ref()
-            .map_err(|fault| anyhow!("the log cannot be opened: {fault}"))?;
-        let store = self.store();
+            .map_err(|fault| anyhow!("cannot open the log: {fault}"))?;
+        let store = self.store_path();
         let checkpoint = match store.exists() {
             true => State::open(Box::new(RedbStore::open(&store)?))?.1,
             false => Vec::new(),
@@ -193,22 +194,22 @@ impl Stopped {
         Ok(check_consistency(&self.identity, log, &checkpoint)?)
     }
 
-    fn store(&self) -> PathBuf {
+    fn store_path(&self) -> PathBuf {
         self.dir.join("state").join("state.redb")
     }
 }
 
-fn first_index(bounds: &Bounds) -> u64 {
+fn first_index(bounds: &LogBounds) -> u64 {
     bounds.purged.map_or(0, |purged| purged.index + 1)
 }
 
-fn show(dir: &Path) -> Result<()> {
-    let node = Stopped::open(dir)?;
-    let store = node.store();
-    let log = node.log.context("the log cannot be opened")?;
+fn print_summary(dir: &Path) -> Result<()> {
+    let node = StoppedNode::open(dir)?;
+    let store = node.store_path();
+    let log = node.log.context("cannot open the log")?;
     let (bounds, status) = (log.bounds(), log.status());
-    let index = |at: Option<crate::log::Position>| at.map(|at| at.index);
-    let shown = json!({
+    let index = |at: Option<crate::log::LogPosition>| at.map(|at| at.index);
+    let summary = json!({
         "node": node.identity.node,
         "cluster": format!("{:032x}", node.identity.cluster),
         "incarnation": format!("{:032x}", node.identity.incarnation),
@@ -220,15 +221,14 @@ fn show(dir: &Path) -> Result<()> {
         "purged": index(bounds.purged),
         "last": index(bounds.last),
         "committed": index(log.committed()),
-        "checkpoint": checkpoint(&store)?,
+        "checkpoint": checkpoint_summary(&store)?,
     });
-    data(&serde_json::to_string_pretty(&shown)?);
+    print_data(&serde_json::to_string_pretty(&summary)?);
     Ok(())
 }
 
-/// The last checkpoint of the store, and the progress of each shard at that point; null if there is
-/// none.
-fn checkpoint(store: &Path) -> Result<serde_json::Value> {
+/// Returns the store's last checkpoint with each shard's progress, or null if there is none.
+fn checkpoint_summary(store: &Path) -> Result<serde_json::Value> {
     if !store.exists() {
         return Ok(serde_json::Value::Null);
     }
@@ -243,21 +243,21 @@ fn checkpoint(store: &Path) -> Result<serde_json::Value> {
     })
 }
 
-/// Reads the entries `from..end`, a piece at a time.
-fn walk(
+/// Calls `visit` for each entry in `from..end`, reading in chunks.
+fn for_each_entry(
     log: &LogStore,
     from: u64,
     end: u64,
-    each: &mut dyn FnMut(Entry) -> Result<()>,
+    visit: &mut dyn FnMut(Entry) -> Result<()>,
 ) -> Result<()> {
     let mut next = from.max(first_index(&log.bounds()));
     while next < end {
-        let entries = log.read(next..end, PIECE_BYTES)?;
+        let entries = log.read(next..end, READ_CHUNK_BYTES)?;
         let Some(last) = entries.last() else {
             return Ok(());
         };
         next = last.at.index + 1;
-        entries.into_iter().try_for_each(&mut *each)?;
+        entries.into_iter().try_for_each(&mut *visit)?;
     }
     Ok(())
 }

@@ -1,19 +1,19 @@
-//! Checks every file of a data directory, and replays the log.
+//! `horolog log verify`: checks every file of a data directory and replays the log.
 
 use anyhow::{Result, anyhow};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Stopped, walk};
-use crate::cli::output::say;
+use super::{StoppedNode, for_each_entry};
+use crate::cli::output::print_note;
 use crate::feed;
-use crate::log::{Entry, Kind, LogStore};
+use crate::log::{Entry, LogEntryKind, LogStore};
 use crate::model::limits::HASH_EVERY;
 use crate::model::{Batch, Time};
-use crate::state::{MemoryStore, RedbStore, State, StateHash, Verified, verify_store};
+use crate::state::{MemoryStore, RedbStore, State, StateHash, VerifyReport, verify_store};
 
-/// All that is wrong in a directory.
-pub(super) fn verify(node: &Stopped) -> Vec<String> {
+/// Returns all problems found in the directory.
+pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
     let mut findings = Vec::new();
     let mut purged = None;
     match &node.log {
@@ -23,26 +23,27 @@ pub(super) fn verify(node: &Stopped) -> Vec<String> {
             if let Err(error) = check_log(log, &mut entries, &mut findings) {
                 findings.push(format!("log: {error:#}"));
             }
-            say(&format!("log: {entries} entries read"));
+            print_note(&format!("log: {entries} entries read"));
         }
         Err(fault) => findings.push(format!("log: {fault}")),
     }
-    leftovers(&node.dir.join("state"));
-    let store = node.store();
+    report_leftovers(&node.dir.join("state"));
+    let store = node.store_path();
     let mut checkpoint = 0;
     if !store.exists() {
         if purged.is_some() {
-            findings.push("store: it is missing, and the log to rebuild it is purged".into());
+            findings
+                .push("store: missing, and the log needed to rebuild it has been purged".into());
         }
     } else {
         match verify_store(&store) {
             Ok(checked) => {
                 let found = checked.findings.iter();
                 findings.extend(found.map(|finding| format!("store: {finding}")));
-                told(&checked);
+                print_store_summary(&checked);
                 checkpoint = checked.index.unwrap_or(0);
                 if checkpoint < purged.unwrap_or(0) {
-                    findings.push("store: the log after its checkpoint is purged".into());
+                    findings.push("store: the log after its checkpoint has been purged".into());
                 }
             }
             Err(fault) => findings.push(format!("store: {fault}")),
@@ -59,7 +60,7 @@ pub(super) fn verify(node: &Stopped) -> Vec<String> {
                 findings.push(format!("replay: {error:#}"));
             }
         }
-        _ => say("replay: skipped, because files are damaged"),
+        _ => print_note("replay: skipped, because files are corrupt"),
     }
     match feed::verify(&node.dir.join("feed"), checkpoint) {
         Ok(losses) => findings.extend(losses.iter().map(|loss| {
@@ -70,47 +71,49 @@ pub(super) fn verify(node: &Stopped) -> Vec<String> {
     findings
 }
 
-fn told(checked: &Verified) {
-    say(&format!(
-        "store: {} tasks, {} rows of history, {} marks, {} retired tasks at log index {}",
+fn print_store_summary(checked: &VerifyReport) {
+    print_note(&format!(
+        "store: {} tasks, {} rows of history, {} marks, {} purged tasks at log index {}",
         checked.tasks,
         checked.history,
         checked.marks,
-        checked.past,
+        checked.archived,
         checked.index.unwrap_or(0)
     ));
 }
 
-/// Mentions the files of interrupted snapshots. A node deletes them when it starts.
-fn leftovers(state: &Path) {
+/// Reports files left by interrupted snapshots. A node deletes them when it starts.
+fn report_leftovers(state: &Path) {
     for entry in std::fs::read_dir(state).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let name = name.to_string_lossy();
         if name.ends_with(".part") || name.ends_with(".installing") {
-            say(&format!(
+            print_note(&format!(
                 "state/{name}: left by an interrupted snapshot; the node deletes it when it starts"
             ));
         }
     }
 }
 
-/// Checks the order and the events of every entry; reading it checks its checksum and index.
+/// Checks the ordering and decodes the events of every entry. Reading an entry verifies its
+/// checksum and index.
 fn check_log(log: &LogStore, entries: &mut u64, findings: &mut Vec<String>) -> Result<()> {
     let (mut term, mut stamp) = (0, Time(0));
-    walk(log, 0, u64::MAX, &mut |entry| {
+    for_each_entry(log, 0, u64::MAX, &mut |entry| {
         *entries += 1;
         let index = entry.at.index;
         if entry.at.term < term {
             findings.push(format!(
-                "log: entry {index}: its term is lower than the one before"
+                "log: entry {index}: its term is lower than that of the previous entry"
             ));
         }
         term = entry.at.term;
-        if entry.kind == Kind::Batch {
+        if entry.kind == LogEntryKind::Batch {
             match Batch::decode(&entry.payload) {
                 Ok(batch) if batch.stamp < stamp => {
                     findings.push(format!(
-                        "log: entry {index}: it is older than the entry before"
+                        "log: entry {index}: its timestamp is earlier than that of the previous \
+                         entry"
                     ));
                 }
                 Ok(batch) => stamp = batch.stamp,
@@ -121,61 +124,65 @@ fn check_log(log: &LogStore, entries: &mut u64, findings: &mut Vec<String>) -> R
     })
 }
 
-/// Replays the log in memory: from the checkpoint and, if nothing is purged, from the beginning.
-/// Both must give the state hashes that the node has noted.
+/// Replays the log in memory from the checkpoint and, if nothing has been purged, also from the
+/// start. Both replays must produce the state hashes that the node recorded.
 fn replay(log: &LogStore, store: &Path, findings: &mut Vec<String>) -> Result<()> {
-    let mut kept = match store.exists() {
+    let mut from_checkpoint = match store.exists() {
         true => State::open(Box::new(RedbStore::open(store)?))?.0,
         false => State::new(Box::new(MemoryStore::default())),
     };
-    let checkpoint = kept.applied();
-    let mut noted: BTreeMap<u64, StateHash> = kept.hashes().collect();
-    noted.insert(checkpoint, kept.hash());
-    let whole = log.bounds().purged.is_none();
-    let mut zero = whole.then(|| State::new(Box::new(MemoryStore::default())));
-    // Entries that are not committed count as well: this node would propose or drop them.
+    let checkpoint = from_checkpoint.applied();
+    let mut expected: BTreeMap<u64, StateHash> = from_checkpoint.hashes().collect();
+    expected.insert(checkpoint, from_checkpoint.hash());
+    let is_unpurged = log.bounds().purged.is_none();
+    let mut from_start = is_unpurged.then(|| State::new(Box::new(MemoryStore::default())));
+    // Include uncommitted entries: the node would later commit or discard them.
     let end = log.bounds().last.map_or(0, |at| at.index).max(checkpoint);
     let (mut replayed, mut compared) = (0_u64, 0_u64);
-    walk(log, 0, end + 1, &mut |entry| {
+    for_each_entry(log, 0, end + 1, &mut |entry| {
         let index = entry.at.index;
         if index > checkpoint {
-            fold(&mut kept, &entry)?;
+            apply_entry(&mut from_checkpoint, &entry)?;
             replayed += 1;
             if index.is_multiple_of(HASH_EVERY) || index == end {
-                noted.insert(index, kept.hash());
+                expected.insert(index, from_checkpoint.hash());
             }
         }
-        let Some(zero) = &mut zero else {
+        let Some(from_start) = &mut from_start else {
             return Ok(());
         };
-        fold(zero, &entry)?;
-        if let Some(noted) = noted.get(&index) {
+        apply_entry(from_start, &entry)?;
+        if let Some(expected) = expected.get(&index) {
             compared += 1;
-            let hash = zero.hash();
-            if hash != *noted {
+            let hash = from_start.hash();
+            if hash != *expected {
                 findings.push(format!(
-                    "replay: at log index {index} the state hash is {hash} from zero, and {noted} \
-                     from the checkpoint at {checkpoint}: the checkpoint or the log was changed"
+                    "replay: at log index {index} the state hash is {hash} when replayed from \
+                     the start, but {expected} from the checkpoint at {checkpoint}: the \
+                     checkpoint or the log was changed"
                 ));
             }
         }
         Ok(())
     })?;
-    let from_zero = match whole {
-        true => format!("; from zero equal at {compared} indexes"),
-        false => "; not from zero, because the log before it is purged".to_owned(),
+    let full_replay_note = match is_unpurged {
+        true => format!("; a replay from the start matches at {compared} indexes"),
+        false => {
+            "; not replayed from the start, because the earlier log has been purged".to_owned()
+        }
     };
-    say(&format!(
-        "replay: {replayed} entries over the checkpoint at {checkpoint}: state hash {} at {}{from_zero}",
-        kept.hash(),
-        kept.applied()
+    print_note(&format!(
+        "replay: {replayed} entries after the checkpoint at {checkpoint}: state hash {} at \
+         {}{full_replay_note}",
+        from_checkpoint.hash(),
+        from_checkpoint.applied()
     ));
     Ok(())
 }
 
-fn fold(state: &mut State, entry: &Entry) -> Result<()> {
+fn apply_entry(state: &mut State, entry: &Entry) -> Result<()> {
     let index = entry.at.index;
-    if entry.kind != Kind::Batch {
+    if entry.kind != LogEntryKind::Batch {
         state.advance(index);
         return Ok(());
     }

@@ -1,26 +1,27 @@
-//! `schedule list` and `schedule bulk`: all schedules that match.
+//! `horolog schedule list` and `horolog schedule bulk`: operate on all schedules that match a
+//! filter.
 
 use anyhow::{Result, anyhow};
 use clap::Args;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::api::Members;
-use crate::cli::WrongUsage;
-use crate::cli::client::Server;
-use crate::cli::input::pairs;
-use crate::cli::output::{line, rows, say, text};
+use crate::api::RawObject;
+use crate::cli::UsageError;
+use crate::cli::client::ApiClient;
+use crate::cli::input::parse_pairs;
+use crate::cli::output::{field_text, print_line, print_note, print_rows};
 
-/// Schedules in an answer, as many as the server allows.
-const PAGE: u16 = 1_000;
+/// Schedules per page; the server's maximum.
+const PAGE_SIZE: u16 = 1_000;
 
-/// Which schedules.
+/// Filter that selects schedules.
 #[derive(Debug, Args)]
-pub struct FilterArgs {
+pub struct ScheduleFilterArgs {
     /// Only schedules of this group.
     #[arg(long)]
     group: Option<String>,
-    /// Only schedules with this label; repeat it for schedules that have several.
+    /// Only schedules with this label. Repeat to require several labels.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     /// Only schedules in this state: active, paused, finished or deleted.
@@ -29,19 +30,19 @@ pub struct FilterArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct BulkArgs {
-    /// What to do with the schedules.
+pub struct ScheduleBulkArgs {
+    /// Action to apply to the schedules.
     #[arg(value_parser = ["pause", "resume", "run", "change", "delete"])]
     action: String,
     #[command(flatten)]
-    filter: FilterArgs,
-    /// Take all schedules.
+    filter: ScheduleFilterArgs,
+    /// Select all schedules.
     #[arg(long, required_unless_present_any = ["group", "label", "state"])]
     all: bool,
-    /// With `pause`: why; `horolog schedule get` shows it.
+    /// With `pause`: the reason, shown by `horolog schedule get`.
     #[arg(long)]
     reason: Option<String>,
-    /// With `change`: members to change in each definition.
+    /// With `change`: the fields to change in each definition.
     #[arg(long, value_name = "JSON", required_if_eq("action", "change"))]
     set: Option<String>,
     /// Change nothing; show how many schedules would change.
@@ -49,31 +50,31 @@ pub struct BulkArgs {
     dry_run: bool,
 }
 
-/// Lists all schedules that match, page by page.
-pub async fn list(server: &Server, filter: &FilterArgs) -> Result<()> {
+/// Lists all matching schedules, page by page.
+pub async fn list(server: &ApiClient, filter: &ScheduleFilterArgs) -> Result<()> {
     let mut cursor: Option<String> = None;
     loop {
         let request = server
             .get("/v1/schedules")
-            .with("limit", Some(PAGE))
-            .with("group", filter.group.as_ref())
-            .with("state", filter.state.as_ref())
-            .with("cursor", cursor);
-        let answer = request.with_labels(&filter.label)?.await?;
-        answer.show(|page| {
-            let members = ["id", "version", "state", "next", "overlap", "running"];
-            rows(&page["schedules"], &members);
+            .query("limit", Some(PAGE_SIZE))
+            .query("group", filter.group.as_ref())
+            .query("state", filter.state.as_ref())
+            .query("cursor", cursor);
+        let response = request.with_labels(&filter.label)?.await?;
+        response.print(|page| {
+            let columns = ["id", "version", "state", "next", "overlap", "running"];
+            print_rows(&page["schedules"], &columns);
         });
-        match answer.json["next"].as_str() {
+        match response.json["next"].as_str() {
             Some(next) => cursor = Some(next.to_owned()),
             None => return Ok(()),
         }
     }
 }
 
-/// Sends one request after the other, until the server has gone through all schedules.
-pub async fn bulk(server: &Server, args: &BulkArgs) -> Result<()> {
-    let labels = pairs("--label", '=', &args.filter.label)?;
+/// Applies a bulk action page by page until the server has processed all schedules.
+pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
+    let labels = parse_pairs("--label", '=', &args.filter.label)?;
     let mut filter = json!({ "labels": labels });
     for (name, value) in [("group", &args.filter.group), ("state", &args.filter.state)] {
         if let Some(value) = value {
@@ -84,34 +85,36 @@ pub async fn bulk(server: &Server, args: &BulkArgs) -> Result<()> {
     if let Some(reason) = &args.reason {
         body["reason"] = json!(reason);
     }
-    let wrong = |e| WrongUsage(format!("--set: {e}"));
+    let usage_error = |e| UsageError(format!("--set: {e}"));
     let set = args.set.as_deref().map(serde_json::from_str::<&RawValue>);
-    let set = set.transpose().map_err(wrong)?;
+    let set = set.transpose().map_err(usage_error)?;
     loop {
         let text = body.to_string();
-        let mut sent = Members::read(&text).map_err(|e| anyhow!(e.detail))?;
+        let mut fields = RawObject::read(&text).map_err(|e| anyhow!(e.detail))?;
         if let Some(set) = set {
-            sent.put("change", set.get().to_owned());
+            fields.put("change", set.get().to_owned());
         }
-        let request = server.post("/v1/schedules/bulk").text(sent.to_string());
-        let answer = request.await?;
-        answer.show(|done| counts(done, args.dry_run));
-        match &answer.json["next"] {
+        let request = server
+            .post("/v1/schedules/bulk")
+            .raw_json(fields.to_string());
+        let response = request.await?;
+        response.print(|result| print_counts(result, args.dry_run));
+        match &response.json["next"] {
             Value::Null => return Ok(()),
             next => body["cursor"] = next.clone(),
         }
     }
 }
 
-fn counts(done: &Value, dry_run: bool) {
+fn print_counts(result: &Value, dry_run: bool) {
     let would = if dry_run { "would be " } else { "" };
-    let (matched, changed) = (&done["matched"], &done["changed"]);
-    line(&format!("{matched} matched, {changed} {would}changed"));
-    for (reason, n) in done["skipped"].as_object().into_iter().flatten() {
-        line(&format!("{n} are left out: {reason}"));
+    let (matched, changed) = (&result["matched"], &result["changed"]);
+    print_line(&format!("{matched} matched, {changed} {would}changed"));
+    for (reason, n) in result["skipped"].as_object().into_iter().flatten() {
+        print_line(&format!("{n} skipped: {reason}"));
     }
-    let refused = &done["refused"];
-    for id in refused.as_object().into_iter().flat_map(|all| all.keys()) {
-        say(&format!("{id}: {}", text(refused, id)));
+    let rejected = &result["refused"];
+    for id in rejected.as_object().into_iter().flat_map(|all| all.keys()) {
+        print_note(&format!("{id}: {}", field_text(rejected, id)));
     }
 }

@@ -1,4 +1,4 @@
-//! The definition of a schedule as it is sent: flags, on top of a file or of what the server has.
+//! Builds a schedule definition by applying flags on top of a file or the current definition.
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
@@ -6,18 +6,18 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-use super::next::dst;
-use crate::api::{Members, Part, merge};
+use super::next::parse_dst;
+use crate::api::{MergeScope, RawObject, merge};
 use crate::calendar::Dst;
-use crate::cli::WrongUsage;
-use crate::cli::input::{pairs, read};
-use crate::cli::lenient::{NESTED, lenient};
+use crate::cli::UsageError;
+use crate::cli::input::{parse_pairs, read_input};
+use crate::cli::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
 use crate::model::{Span, Time};
 
-/// The definition of a schedule: a file of JSON, or flags for the most used members.
+/// A schedule definition: a JSON file, or flags for the most common fields.
 #[derive(Debug, Args)]
 pub struct DefinitionArgs {
-    /// File with the definition as JSON; - is standard input. Other flags override its members.
+    /// JSON file with the definition, or - for standard input. Other flags override its fields.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Cron expression, such as '0 9 * * MON-FRI'; may be repeated.
@@ -29,31 +29,32 @@ pub struct DefinitionArgs {
     /// Fire once, at this time.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     at: Option<Time>,
-    /// Time zone, such as Europe/Berlin; by default UTC.
+    /// Time zone, such as Europe/Berlin. Default: UTC.
     #[arg(long)]
     zone: Option<String>,
-    /// Rules for expressions of six and seven fields: quartz, spring or unix.
+    /// Dialect of expressions with six or seven fields: quartz, spring or unix.
     #[arg(long)]
     dialect: Option<String>,
-    /// What to do when the clocks change: gap=skip or gap=after for times that are left out,
-    /// overlap=once or overlap=twice for times that come twice.
-    #[arg(long, value_name = "gap=…,overlap=…", value_parser = dst)]
+    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once or
+    /// overlap=twice for repeated ones.
+    #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst)]
     dst: Option<Dst>,
-    /// URL to call; with --invoke, the URL that is asked to run the handler.
+    /// URL to call. With --invoke, the URL that runs the handler.
     #[arg(long)]
     url: Option<String>,
-    /// Handler to run: 'bean.method("a", 2L)'. Without --url it runs in a program that embeds a
-    /// node.
+    /// Handler to run, such as 'bean.method("a", 2L)'. Without --url, it runs in a program that
+    /// embeds a node.
     #[arg(long, value_name = "TARGET")]
     invoke: Option<String>,
     /// Parameters for the handler, a JSON object.
     #[arg(long, value_name = "JSON")]
     params: Option<String>,
-    /// What to do while the previous run has not ended: allow, skip, queue_one, queue_all or
-    /// cancel_running.
+    /// Overlap policy, for when the previous run has not finished: allow, skip, queue_one,
+    /// queue_all or cancel_running.
     #[arg(long)]
     overlap: Option<String>,
-    /// What to do with missed occurrences: skip, once, or JSON such as '{"all": {"window": "1h"}}'.
+    /// Catch-up policy for missed occurrences: skip, once, or JSON such as '{"all": {"window":
+    /// "1h"}}'.
     #[arg(long)]
     catch_up: Option<String>,
     /// How late an occurrence may fire before it counts as missed.
@@ -62,7 +63,7 @@ pub struct DefinitionArgs {
     /// Label of the schedule and of its runs; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Calendar on whose days and hours it does not run; may be repeated.
+    /// Calendar whose days and hours are excluded; may be repeated.
     #[arg(long, value_name = "CALENDAR")]
     except: Vec<String>,
     /// Finish the schedule after this many runs.
@@ -71,12 +72,12 @@ pub struct DefinitionArgs {
 }
 
 impl DefinitionArgs {
-    /// Puts the flags on top of a definition; the rest of it stays as it was written.
-    pub fn onto<'a>(&self, base: &'a str) -> Result<Members<'a>> {
-        let mut whole = Members::read(base).map_err(|e| anyhow!(e.detail))?;
+    /// Applies the flags on top of `base`. Other fields are kept verbatim.
+    pub fn apply_to<'a>(&self, base: &'a str) -> Result<RawObject<'a>> {
+        let mut definition = RawObject::read(base).map_err(|e| anyhow!(e.detail))?;
         let mut set = |name: &str, value: Option<Value>| {
             if let Some(value) = value {
-                whole.put(name, value.to_string());
+                definition.put(name, value.to_string());
             }
         };
         let crons = (!self.cron.is_empty()).then(|| json!(self.cron));
@@ -93,32 +94,33 @@ impl DefinitionArgs {
         set("misfire", self.misfire.map(|span| json!(span)));
         set("max_runs", self.max_runs.map(|n| json!(n)));
         if let Some(params) = &self.params {
-            let wrong = |e| WrongUsage(format!("--params: {e}"));
-            let params: &RawValue = serde_json::from_str(params).map_err(wrong)?;
-            whole.put("params", params.get().to_owned());
+            let invalid = |e| UsageError(format!("--params: {e}"));
+            let params: &RawValue = serde_json::from_str(params).map_err(invalid)?;
+            definition.put("params", params.get().to_owned());
         }
-        let labels = pairs("--label", '=', &self.label)?.into_iter();
+        let labels = parse_pairs("--label", '=', &self.label)?.into_iter();
         let labels = labels.map(|(key, value)| (key.to_owned(), json!(value)));
         let labels = Value::Object(labels.collect());
-        let target = whole.get("target").unwrap_or_default();
-        let target = self.target(!lenient(target, NESTED)["invoke"].is_null());
+        let target = definition.get("target").unwrap_or_default();
+        let target = self.target_patch(!parse_lenient(target, TASK_DEPTH_MAX)["invoke"].is_null());
         let calendars = (!self.except.is_empty()).then(|| json!({ "except": self.except }));
-        let calendars = calendars.map(|calendars| ("calendars", calendars, Part::Any));
+        let calendars = calendars.map(|calendars| ("calendars", calendars, MergeScope::Any));
         let merged = [
-            ("labels", labels, Part::Any),
-            ("target", target, Part::Target),
+            ("labels", labels, MergeScope::Any),
+            ("target", target, MergeScope::Target),
         ];
         for (name, patch, part) in merged.into_iter().chain(calendars) {
-            let now = whole.get(name).unwrap_or("{}");
-            let now = merge(now, &patch.to_string(), part).map_err(|e| anyhow!(e.detail))?;
-            whole.put(name, now);
+            let current = definition.get(name).unwrap_or("{}");
+            let current =
+                merge(current, &patch.to_string(), part).map_err(|e| anyhow!(e.detail))?;
+            definition.put(name, current);
         }
-        Ok(whole)
+        Ok(definition)
     }
 
-    /// What changes of the target. Its headers stay, except for hidden ones if the host changes:
-    /// the server does not send these to another host.
-    fn target(&self, invokes: bool) -> Value {
+    /// Returns the merge patch for the target. Headers are kept, except that the server drops
+    /// hidden headers if the host changes.
+    fn target_patch(&self, invokes: bool) -> Value {
         match (&self.invoke, &self.url) {
             (None, None) => json!({}),
             (None, Some(url)) if invokes => json!({ "url": url }),
@@ -128,22 +130,22 @@ impl DefinitionArgs {
         }
     }
 
-    /// What `--file` holds, if it is given.
-    pub fn file(&self) -> Result<Option<String>> {
+    /// Returns the contents of `--file`, if given.
+    pub fn read_file(&self) -> Result<Option<String>> {
         self.file.as_deref().map(read_object).transpose()
     }
 }
 
 fn read_object(path: &Path) -> Result<String> {
-    let wrong = || format!("{} is not a JSON object", path.display());
-    let text = String::from_utf8(read(path)?).with_context(wrong)?;
-    let _: Members<'_> = serde_json::from_str(&text).with_context(wrong)?;
+    let invalid = || format!("{} is not a JSON object", path.display());
+    let text = String::from_utf8(read_input(path)?).with_context(invalid)?;
+    let _: RawObject<'_> = serde_json::from_str(&text).with_context(invalid)?;
     Ok(text)
 }
 
-/// The definition in a schedule as the server shows it.
-pub fn sendable(shown: &str) -> Result<String> {
-    let members = [
+/// Extracts the writable definition fields from a schedule returned by the server.
+pub fn writable_fields(schedule: &str) -> Result<String> {
+    let fields = [
         "crons",
         "every",
         "at",
@@ -170,11 +172,13 @@ pub fn sendable(shown: &str) -> Result<String> {
         "on_success",
         "on_failure",
     ];
-    let all = Members::read(shown).map_err(|e| anyhow!(e.detail))?.given();
-    let mut kept = Members::default();
-    for member in members {
-        if let Some(value) = all.get(member) {
-            kept.put(member, value.to_owned());
+    let all = RawObject::read(schedule)
+        .map_err(|e| anyhow!(e.detail))?
+        .without_nulls();
+    let mut kept = RawObject::default();
+    for field in fields {
+        if let Some(value) = all.get(field) {
+            kept.put(field, value.to_owned());
         }
     }
     Ok(kept.to_string())

@@ -1,31 +1,31 @@
-//! `schedule …`: create, read and change schedules.
+//! `horolog schedule`: creates, inspects and updates schedules.
 
 mod bulk;
 mod definition;
-mod moves;
 mod next;
 mod runs;
+mod tz_diff;
 
 use anyhow::Result;
 use clap::Subcommand;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::{Asked, Server, path};
-use super::output::{data, line, rows, say, table, text};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{field_text, print_data, print_line, print_note, print_rows, print_table};
 use crate::model::{Span, Time, schedule_id};
-use bulk::{BulkArgs, FilterArgs, bulk, list};
-use definition::{DefinitionArgs, sendable};
-use moves::moves;
-use next::{NextArgs, next_fires};
-use runs::{fires, fires_of, runs};
+use bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
+use definition::{DefinitionArgs, writable_fields};
+use next::{NextArgs, print_next_occurrences};
+use runs::{print_occurrences, show_run_history, show_runs};
+use tz_diff::tz_diff;
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Prints when cron expressions fire next, and what changes of the clock do to them.
+pub enum ScheduleCommand {
+    /// Prints the next occurrences of cron expressions, and how DST transitions affect them.
     ///
-    /// Works without a server. Five fields are Unix cron, six or seven are Quartz; @daily and the
-    /// like, and @every 90s, are understood as well.
+    /// Works without a server. Five fields are Unix cron; six or seven are Quartz. Shortcuts such
+    /// as @daily and @every 90s are also supported.
     Next(NextArgs),
     /// Creates a schedule.
     Create {
@@ -40,31 +40,31 @@ pub enum Verb {
         id: String,
     },
     /// Lists schedules.
-    List(FilterArgs),
-    /// Changes the definition of a schedule; this makes a new version.
+    List(ScheduleFilterArgs),
+    /// Updates the definition of a schedule, which creates a new version.
     ///
-    /// What no flag names stays as it is. With --file, the file replaces the whole definition.
+    /// Fields without a flag are unchanged. With --file, the file replaces the whole definition.
     Update {
         /// Id of the schedule.
         id: String,
         #[command(flatten)]
         definition: DefinitionArgs,
-        /// Change it only if this is its current version.
+        /// Update the schedule only if this is its current version.
         #[arg(long, value_name = "N")]
         if_version: Option<u32>,
         /// Change nothing; show which occurrences would differ.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Pauses a schedule: its occurrences are skipped until it is resumed.
+    /// Pauses a schedule. Its occurrences are skipped until it is resumed.
     Pause {
         /// Id of the schedule.
         id: String,
-        /// Why; `horolog schedule get` shows it.
+        /// Reason for the pause, shown by `horolog schedule get`.
         #[arg(long)]
         reason: Option<String>,
     },
-    /// Lets a paused schedule fire again.
+    /// Resumes a paused schedule.
     Resume {
         /// Id of the schedule.
         id: String,
@@ -79,7 +79,7 @@ pub enum Verb {
         /// Id of the schedule.
         id: String,
     },
-    /// Runs a schedule for each of its occurrences in a past range of time.
+    /// Runs a schedule once for each of its occurrences in a past time range.
     Backfill {
         /// Id of the schedule.
         id: String,
@@ -89,11 +89,11 @@ pub enum Verb {
         /// End of the range.
         #[arg(long, value_name = "TIME", value_parser = Time::parse)]
         to: Time,
-        /// Time between two runs.
+        /// Interval between runs.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         pace: Option<Span>,
     },
-    /// Shows the versions of a schedule: who made them, when, and what changed.
+    /// Lists the versions of a schedule, with author, time and changes.
     History {
         /// Id of the schedule.
         id: String,
@@ -106,7 +106,7 @@ pub enum Verb {
         #[arg(value_name = "VERSION")]
         version: u32,
     },
-    /// Shows the latest occurrences of a schedule, and what became of each.
+    /// Shows a schedule's run history: its latest occurrences and their outcomes.
     Fires {
         /// Id of the schedule.
         id: String,
@@ -114,147 +114,153 @@ pub enum Verb {
         /// or queued.
         #[arg(long)]
         outcome: Option<String>,
-        /// Most occurrences to show.
+        /// Maximum number of occurrences to show.
         #[arg(long, value_name = "N", default_value_t = 100)]
         limit: u16,
     },
-    /// Shows the latest runs of one schedule or of all.
+    /// Shows the latest runs of one schedule or of all schedules.
     Runs {
         /// Only runs of this schedule.
         #[arg(long, value_name = "ID")]
         schedule: Option<String>,
-        /// Most runs to show.
+        /// Maximum number of runs to show.
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: u16,
     },
-    /// Shows the busiest seconds of the next day, over all schedules.
+    /// Shows the upcoming seconds with the most occurrences, across all schedules.
     Forecast {
-        /// How far to look ahead; by default 1d.
+        /// How far to look ahead. Default: 1d.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         span: Option<Span>,
     },
-    /// Says which schedules will fire at other times once the nodes run this program.
+    /// Lists the schedules whose fire times change under this binary's time zone data.
     ///
-    /// To be asked before an upgrade: new time-zone data come with the program.
-    Moves,
-    /// Pauses, resumes, runs, changes or deletes all schedules that match.
-    Bulk(BulkArgs),
+    /// Run it with the new binary before an upgrade: time zone data is built into the binary.
+    #[command(alias = "moves")]
+    TzDiff,
+    /// Pauses, resumes, runs, changes or deletes all matching schedules.
+    Bulk(ScheduleBulkArgs),
 }
 
-/// Does what a `schedule` line says.
+/// Runs a `schedule` subcommand.
 ///
 /// # Errors
-/// [`WrongUsage`](crate::cli::WrongUsage): an expression or the zone is refused. Otherwise what the
-/// server said.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    if let Verb::Next(next) = &args.verb {
-        return next_fires(next, args.remote.json);
+/// Fails with [`UsageError`](crate::cli::UsageError) for an invalid expression or zone, or if the
+/// request fails.
+pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
+    if let ScheduleCommand::Next(next) = &args.verb {
+        return print_next_occurrences(next, args.remote.json);
     }
-    let server = Server::new(&args.remote)?;
-    let own = |id: &str| path(["schedules", &full(id)]);
-    let part = |id: &str, part: &str| path(["schedules", &full(id), part]);
-    let schedule = match args.verb {
-        Verb::Next(_) => return Ok(()),
-        Verb::Create { id, definition } => {
-            let file = definition.file()?;
-            let mut whole = definition.onto(file.as_deref().unwrap_or("{}"))?;
-            whole.put("id", json!(id).to_string());
-            server.post("/v1/schedules").text(whole.to_string())
+    let server = ApiClient::new(&args.remote)?;
+    let schedule_path = |id: &str| api_path(["schedules", &qualified_id(id)]);
+    let part = |id: &str, part: &str| api_path(["schedules", &qualified_id(id), part]);
+    let request = match args.verb {
+        ScheduleCommand::Next(_) => return Ok(()),
+        ScheduleCommand::Create { id, definition } => {
+            let file = definition.read_file()?;
+            let mut body = definition.apply_to(file.as_deref().unwrap_or("{}"))?;
+            body.put("id", json!(id).to_string());
+            server.post("/v1/schedules").raw_json(body.to_string())
         }
-        Verb::Get { id } => server.get(own(&id)),
-        Verb::Update {
+        ScheduleCommand::Get { id } => server.get(schedule_path(&id)),
+        ScheduleCommand::Update {
             id,
             definition,
             if_version,
             dry_run,
         } => {
-            let now = server.get(own(&id)).await?;
-            let base = match definition.file()? {
+            let current = server.get(schedule_path(&id)).await?;
+            let base = match definition.read_file()? {
                 Some(file) => file,
-                None => sendable(&now.text)?,
+                None => writable_fields(&current.text)?,
             };
-            let mut whole = definition.onto(&base)?;
-            whole.put("id", json!(id).to_string());
-            let version = if_version.map_or(now.json["version"].clone(), |v| json!(v));
-            whole.put("version", version.to_string());
-            let request = server.request(Method::PUT, own(&id));
-            let request = request.text(whole.to_string());
+            let mut body = definition.apply_to(&base)?;
+            body.put("id", json!(id).to_string());
+            let version = if_version.map_or(current.json["version"].clone(), |v| json!(v));
+            body.put("version", version.to_string());
+            let request = server.request(Method::PUT, schedule_path(&id));
+            let request = request.raw_json(body.to_string());
             if dry_run {
-                let answer = request.with("dry_run", Some(true)).await?;
-                data(answer.text.trim_end());
+                let response = request.query("dry_run", Some(true)).await?;
+                print_data(response.text.trim_end());
                 return Ok(());
             }
             request
         }
-        Verb::Pause { id, reason } => {
+        ScheduleCommand::Pause { id, reason } => {
             let reason = json!({ "reason": reason });
             server.post(part(&id, "pause")).json(&reason)
         }
-        Verb::Resume { id } => server.post(part(&id, "resume")),
-        Verb::Delete { id } => server.request(Method::DELETE, own(&id)),
-        Verb::Revert { id, version } => {
+        ScheduleCommand::Resume { id } => server.post(part(&id, "resume")),
+        ScheduleCommand::Delete { id } => server.request(Method::DELETE, schedule_path(&id)),
+        ScheduleCommand::Revert { id, version } => {
             let version = json!({ "version": version });
             server.post(part(&id, "revert")).json(&version)
         }
-        Verb::Run { id } => {
-            server.post(part(&id, "run")).await?.show(fires);
+        ScheduleCommand::Run { id } => {
+            server
+                .post(part(&id, "run"))
+                .await?
+                .print(print_occurrences);
             return Ok(());
         }
-        Verb::Backfill { id, from, to, pace } => {
+        ScheduleCommand::Backfill { id, from, to, pace } => {
             let mut body = json!({ "from": from, "to": to });
             if let Some(pace) = pace {
                 body["pace"] = json!(pace);
             }
             let request = server.post(part(&id, "backfill")).json(&body);
-            request.await?.show(fires);
+            request.await?.print(print_occurrences);
             return Ok(());
         }
-        Verb::History { id } => {
-            server.get(part(&id, "history")).await?.show(|answer| {
-                let members = ["version", "at", "by", "changed", "why", "occurrences"];
-                rows(&answer["versions"], &members);
+        ScheduleCommand::History { id } => {
+            server.get(part(&id, "history")).await?.print(|response| {
+                let columns = ["version", "at", "by", "changed", "why", "occurrences"];
+                print_rows(&response["versions"], &columns);
             });
             return Ok(());
         }
-        Verb::Fires { id, outcome, limit } => {
-            let request = server.get(part(&id, "fires")).with("limit", Some(limit));
-            let request = request.with("outcome", outcome);
-            return fires_of(&server, &full(&id), request).await;
+        ScheduleCommand::Fires { id, outcome, limit } => {
+            let request = server.get(part(&id, "fires")).query("limit", Some(limit));
+            let request = request.query("outcome", outcome);
+            return show_run_history(&server, &qualified_id(&id), request).await;
         }
-        Verb::Runs { schedule, limit } => return runs(&server, schedule.as_deref(), limit).await,
-        Verb::List(filter) => return list(&server, &filter).await,
-        Verb::Bulk(args) => return bulk(&server, &args).await,
-        Verb::Moves => return moves(&server).await,
-        Verb::Forecast { span } => {
+        ScheduleCommand::Runs { schedule, limit } => {
+            return show_runs(&server, schedule.as_deref(), limit).await;
+        }
+        ScheduleCommand::List(filter) => return list(&server, &filter).await,
+        ScheduleCommand::Bulk(args) => return bulk(&server, &args).await,
+        ScheduleCommand::TzDiff => return tz_diff(&server).await,
+        ScheduleCommand::Forecast { span } => {
             let request = server.get("/v1/schedules/forecast");
-            request.with("span", span).await?.show(forecast);
+            request.query("span", span).await?.print(print_forecast);
             return Ok(());
         }
     };
-    schedule.await?.show(told);
+    request.await?.print(print_schedule);
     Ok(())
 }
 
-/// The id with its group, so that a schedule called `bulk` is not taken for that path. The server
-/// explains what is wrong with a wrong one.
-fn full(id: &str) -> String {
-    schedule_id(id).map_or_else(|_| id.to_owned(), |full| full.to_string())
+/// Qualifies an id with its group, so that a schedule named `bulk` is not mistaken for that route.
+/// An invalid id is passed through for the server to reject.
+fn qualified_id(id: &str) -> String {
+    schedule_id(id).map_or_else(|_| id.to_owned(), |qualified| qualified.to_string())
 }
 
-fn forecast(seen: &Value) {
-    let busiest = seen["busiest"].as_array().into_iter().flatten();
+fn print_forecast(forecast: &Value) {
+    let busiest = forecast["busiest"].as_array().into_iter().flatten();
     let row = |row: &Value| {
         let second = row[0].as_str().unwrap_or_default();
         vec![second.to_owned(), row[1].to_string()]
     };
-    table(&["second", "occurrences"], busiest.map(row));
-    let (count, until) = (&seen["occurrences"], text(seen, "until"));
-    say(&format!("{count} occurrences until {until}"));
+    print_table(&["second", "occurrences"], busiest.map(row));
+    let (count, until) = (&forecast["occurrences"], field_text(forecast, "until"));
+    print_note(&format!("{count} occurrences until {until}"));
 }
 
-/// Prints a schedule, a member a line.
-fn told(schedule: &Value) {
-    for member in [
+/// Prints a schedule, one field per line.
+fn print_schedule(schedule: &Value) {
+    for field in [
         "id",
         "version",
         "state",
@@ -278,9 +284,9 @@ fn told(schedule: &Value) {
         "changed_at",
         "changed_by",
     ] {
-        let value = text(schedule, member);
+        let value = field_text(schedule, field);
         if !["", "{}"].contains(&&*value) {
-            line(&format!("{member:<12} {value}"));
+            print_line(&format!("{field:<12} {value}"));
         }
     }
 }

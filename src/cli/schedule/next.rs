@@ -1,4 +1,4 @@
-//! `schedule next`: when expressions fire, calculated here.
+//! `horolog schedule next`: computes the next occurrences of cron expressions without a server.
 
 use anyhow::Result;
 use clap::Args;
@@ -8,46 +8,46 @@ use crate::calendar::{
     DayRule, Dst, Effect, Gap, Jump, Overlap, Plan, PlanError, PlanSpec, Reading, SixFields,
     preview, tz_version,
 };
-use crate::cli::WrongUsage;
-use crate::cli::output::{data, say, table};
+use crate::cli::UsageError;
+use crate::cli::output::{print_data, print_note, print_table};
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;
 
-/// How far ahead changes of the clock are shown.
-const PREVIEW: Span = Span::days(366);
+/// How far ahead DST transitions are shown.
+const DST_HORIZON: Span = Span::days(366);
 
 #[derive(Debug, Args)]
 pub struct NextArgs {
-    /// Cron expressions, such as '0 30 9 ? * MON-FRI'; several together make one schedule.
+    /// Cron expressions, such as '0 30 9 ? * MON-FRI'. Several are combined into one schedule.
     #[arg(required = true, value_name = "EXPR")]
     expressions: Vec<String>,
-    /// Time zone: an IANA name such as Europe/Berlin, a Windows name, or an offset; by default UTC.
+    /// Time zone: an IANA name such as Europe/Berlin, a Windows name, or an offset. Default: UTC.
     #[arg(long)]
     zone: Option<String>,
-    /// Rules for expressions of six and seven fields: quartz, spring or unix.
-    #[arg(long, value_parser = dialect, default_value = "quartz")]
+    /// Dialect of expressions with six or seven fields: quartz, spring or unix.
+    #[arg(long, value_parser = parse_dialect, default_value = "quartz")]
     dialect: SixFields,
-    /// How many occurrences to print.
+    /// Number of occurrences to print.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     count: u16,
-    /// Print the occurrences after this time; by default after now.
+    /// Print the occurrences after this time. Default: now.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     from: Option<Time>,
-    /// What to do when the clocks change: gap=skip or gap=after for times that are left out,
-    /// overlap=once or overlap=twice for times that come twice.
-    #[arg(long, value_name = "gap=…,overlap=…", value_parser = dst, default_value = "gap=skip,overlap=once")]
+    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once or
+    /// overlap=twice for repeated ones.
+    #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst, default_value = "gap=skip,overlap=once")]
     dst: Dst,
-    /// Name of the schedule; it determines the value of H in an expression.
+    /// Schedule name, which determines the value of H in an expression.
     #[arg(long, default_value = "")]
     name: String,
 }
 
-fn dialect(text: &str) -> Result<SixFields, String> {
+fn parse_dialect(text: &str) -> Result<SixFields, String> {
     serde_json::from_value(json!(text)).map_err(|e| e.to_string())
 }
 
-/// Reads `gap=after,overlap=twice`.
-pub fn dst(text: &str) -> Result<Dst, String> {
+/// Parses a DST policy such as `gap=after,overlap=twice`.
+pub fn parse_dst(text: &str) -> Result<Dst, String> {
     let mut dst = Dst::default();
     for part in text.split(',') {
         match part.trim() {
@@ -57,7 +57,8 @@ pub fn dst(text: &str) -> Result<Dst, String> {
             "overlap=twice" => dst.overlap = Overlap::Twice,
             other => {
                 return Err(format!(
-                    "{other:?} is none of gap=skip, gap=after, overlap=once, overlap=twice"
+                    "invalid policy {other:?}: expected gap=skip, gap=after, overlap=once or \
+                     overlap=twice"
                 ));
             }
         }
@@ -65,36 +66,42 @@ pub fn dst(text: &str) -> Result<Dst, String> {
     Ok(dst)
 }
 
-/// Prints the next occurrences, and what changes of the clock do to them.
+/// Prints the next occurrences and how DST transitions affect them.
 ///
 /// # Errors
-/// [`WrongUsage`]: an expression or the zone is refused.
-pub fn next_fires(args: &NextArgs, json: bool) -> Result<()> {
-    let wrong = |e: PlanError| WrongUsage(e.to_string());
+/// Fails with [`UsageError`] if an expression or the zone is invalid.
+pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
+    let usage_error = |e: PlanError| UsageError(e.to_string());
     let spec = PlanSpec {
         crons: args.expressions.clone(),
         dst: args.dst,
         ..PlanSpec::default()
     };
-    // As a schedule that is created now.
+    // Use the same rules as for a newly created schedule.
     let reading = Reading {
         dialect: args.dialect,
         day_rule: DayRule::Cron,
     };
-    let zone = spec.kept(args.zone.as_deref()).map_err(wrong)?.zone;
+    let zone = spec.kept(args.zone.as_deref()).map_err(usage_error)?.zone;
     let spec = PlanSpec { zone, ..spec };
-    let plan = Plan::read(&args.name, &spec, reading).map_err(wrong)?;
+    let plan = Plan::read(&args.name, &spec, reading).map_err(usage_error)?;
     let from = args.from.unwrap_or_else(|| SystemClock::default().wall());
     let fires: Vec<Time> = plan.after(from).take(usize::from(args.count)).collect();
-    let jumps = preview(&plan, from, PREVIEW);
+    let transitions = preview(&plan, from, DST_HORIZON);
     match json {
-        true => data(&as_json(&plan, &spec, from, &fires, &jumps).to_string()),
-        false => for_people(&plan, args.count, &fires, &jumps),
+        true => print_data(&to_json(&plan, &spec, from, &fires, &transitions).to_string()),
+        false => print_text(&plan, args.count, &fires, &transitions),
     }
     Ok(())
 }
 
-fn as_json(plan: &Plan, spec: &PlanSpec, from: Time, fires: &[Time], jumps: &[Jump]) -> Value {
+fn to_json(
+    plan: &Plan,
+    spec: &PlanSpec,
+    from: Time,
+    fires: &[Time],
+    transitions: &[Jump],
+) -> Value {
     let fires = fires
         .iter()
         .map(|at| json!({ "at": at, "local": plan.shown(*at), "weekday": plan.weekday(*at) }));
@@ -107,11 +114,11 @@ fn as_json(plan: &Plan, spec: &PlanSpec, from: Time, fires: &[Time], jumps: &[Ju
         "from": from,
         "fires": fires.collect::<Vec<_>>(),
         "notes": plan.notes(),
-        "jumps": jumps,
+        "jumps": transitions,
     })
 }
 
-fn for_people(plan: &Plan, count: u16, fires: &[Time], jumps: &[Jump]) {
+fn print_text(plan: &Plan, count: u16, fires: &[Time], transitions: &[Jump]) {
     let row = |at: &Time| {
         vec![
             at.to_string(),
@@ -119,36 +126,36 @@ fn for_people(plan: &Plan, count: u16, fires: &[Time], jumps: &[Jump]) {
             plan.shown(*at),
         ]
     };
-    table(&["time", "day", "local time"], fires.iter().map(row));
+    print_table(&["time", "day", "local time"], fires.iter().map(row));
     if fires.len() < usize::from(count) {
-        say("no more after these");
+        print_note("no further occurrences");
     }
-    plan.notes().iter().for_each(|note| say(note));
-    for jump in jumps {
-        say(&in_words(jump));
+    plan.notes().iter().for_each(|note| print_note(note));
+    for transition in transitions {
+        print_note(&describe_transition(transition));
     }
-    say(&format!("time-zone data {}", tz_version()));
+    print_note(&format!("time zone data {}", tz_version()));
 }
 
-/// What a change of the clock does, in a sentence.
-fn in_words(jump: &Jump) -> String {
-    let (clock, then) = match jump.effect {
-        Effect::Skipped => ("leaves out", "they are skipped"),
-        Effect::MovedToEnd => ("leaves out", "they fire once, at the end of the gap"),
+/// Describes the effect of a DST transition in one sentence.
+fn describe_transition(transition: &Jump) -> String {
+    let (change, effect) = match transition.effect {
+        Effect::Skipped => ("skips", "they are skipped"),
+        Effect::MovedToEnd => ("skips", "they fire once, at the end of the gap"),
         Effect::FiresOnce => ("repeats", "they fire the first time only"),
         Effect::FiresTwice => ("repeats", "they fire both times"),
     };
-    let more = match jump.count - jump.times.len() {
+    let more = match transition.count - transition.times.len() {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     format!(
-        "at {} the clock {clock} {} to {}, with {}{more} of {}: {then}",
-        jump.at,
-        jump.wall_from,
-        jump.wall_to,
-        jump.times.join(", "),
-        jump.member
+        "at {} the clock {change} {} to {}, with {}{more} of {}: {effect}",
+        transition.at,
+        transition.wall_from,
+        transition.wall_to,
+        transition.times.join(", "),
+        transition.member
     )
 }
 
@@ -157,20 +164,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_are_read() {
+    fn parses_dst_policies() {
         let after = Dst {
             gap: Gap::After,
             overlap: Overlap::Once,
         };
-        assert_eq!(dst("gap=after"), Ok(after));
+        assert_eq!(parse_dst("gap=after"), Ok(after));
         let both = Dst {
             gap: Gap::After,
             overlap: Overlap::Twice,
         };
-        assert_eq!(dst("overlap=twice, gap=after"), Ok(both));
+        assert_eq!(parse_dst("overlap=twice, gap=after"), Ok(both));
         for bad in ["", "gap", "gap=twice", "gap=skip,", "overlap=never"] {
             assert!(
-                dst(bad).unwrap_err().contains("is none of gap=skip"),
+                parse_dst(bad).unwrap_err().contains("expected gap=skip"),
                 "{bad}"
             );
         }

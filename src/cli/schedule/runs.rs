@@ -1,34 +1,38 @@
-//! What became of schedules: `schedule fires` and `schedule runs`.
+//! `horolog schedule fires` and `horolog schedule runs`: print the run history of schedules.
 
 use anyhow::Result;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use crate::cli::client::{Request, Server};
-use crate::cli::output::{line, table, text};
+use crate::cli::client::{ApiClient, ApiRequest};
+use crate::cli::output::{field_text, print_line, print_table};
 
-/// How many of the latest runs are searched for errors.
-const RUNS_ASKED: u16 = 1_000;
+/// Number of recent runs that are searched for errors.
+const ERROR_SEARCH_LIMIT: u16 = 1_000;
 
-/// The task of a run, or of an occurrence.
-fn task_of(line: &Value) -> String {
-    match &line["task"] {
+/// Returns the task of a run or an occurrence as `app/id`.
+fn task_of(entry: &Value) -> String {
+    match &entry["task"] {
         Value::Null => String::new(),
-        task => format!("{}/{}", text(task, "app"), text(task, "id")),
+        task => format!("{}/{}", field_text(task, "app"), field_text(task, "id")),
     }
 }
 
-/// A table, and below it each error once: an error is too long for a column.
-fn lines(lines: &Value, columns: &[&str], errors: &BTreeMap<String, String>) {
-    let lines = lines.as_array().into_iter().flatten();
-    let cell = |line: &Value, name: &str| match name {
-        "task" => task_of(line),
-        "attempts" => line[name].as_array().map_or(0, Vec::len).to_string(),
-        // Schedules keep to whole seconds.
-        _ => text(line, name).replace(".000Z", "Z"),
+/// Prints a table followed by each distinct error, because errors are too long for a column.
+fn print_with_errors(
+    print_with_errors: &Value,
+    columns: &[&str],
+    errors: &BTreeMap<String, String>,
+) {
+    let lines = print_with_errors.as_array().into_iter().flatten();
+    let cell = |entry: &Value, name: &str| match name {
+        "task" => task_of(entry),
+        "attempts" => entry[name].as_array().map_or(0, Vec::len).to_string(),
+        // Schedules fire on whole seconds.
+        _ => field_text(entry, name).replace(".000Z", "Z"),
     };
-    let row = |line| columns.iter().map(|name| cell(line, name)).collect();
-    table(columns, lines.clone().map(row));
+    let row = |entry| columns.iter().map(|name| cell(entry, name)).collect();
+    print_table(columns, lines.clone().map(row));
     let mut failed: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for task in lines.map(task_of) {
         if let Some(error) = errors.get(&task) {
@@ -37,64 +41,62 @@ fn lines(lines: &Value, columns: &[&str], errors: &BTreeMap<String, String>) {
     }
     for (error, tasks) in failed {
         let (count, last) = (tasks.len(), &tasks[0]);
-        line(&format!("\n{error}: {count}, the last one {last}"));
+        print_line(&format!("\n{error}: {count}, most recently {last}"));
     }
 }
 
-/// Why tasks have failed, by task.
-fn errors_of(runs: &Value) -> BTreeMap<String, String> {
+/// Returns the errors of the failed runs, by task.
+fn errors_by_task(runs: &Value) -> BTreeMap<String, String> {
     let runs = runs["runs"].as_array().into_iter().flatten();
     let failed = runs.filter(|run| !run["error"].is_null());
     failed
-        .map(|run| (task_of(run), text(run, "error")))
+        .map(|run| (task_of(run), field_text(run, "error")))
         .collect()
 }
 
-/// Prints what became of occurrences.
-pub fn fires(answer: &Value) {
-    ledger(answer, &BTreeMap::new());
+/// Prints occurrences and their outcomes.
+pub fn print_occurrences(response: &Value) {
+    print_run_history(response, &BTreeMap::new());
 }
 
-fn ledger(answer: &Value, errors: &BTreeMap<String, String>) {
+fn print_run_history(response: &Value, errors: &BTreeMap<String, String>) {
     let columns = [
         "planned", "outcome", "stage", "task", "reason", "calendar", "cause", "decided", "ended",
         "version",
     ];
-    lines(&answer["fires"], &columns, errors);
+    print_with_errors(&response["fires"], &columns, errors);
 }
 
-/// Prints the occurrences of a schedule, with the errors of failed runs, as far as these are kept.
-///
-/// # Errors
-/// What the server said.
-pub async fn fires_of(server: &Server, id: &str, request: Request<'_>) -> Result<()> {
-    let answer = request.await?;
-    let fires = answer.json["fires"].as_array();
+/// Prints a schedule's occurrences, with the errors of the failed runs that are still retained.
+pub async fn show_run_history(server: &ApiClient, id: &str, request: ApiRequest<'_>) -> Result<()> {
+    let response = request.await?;
+    let fires = response.json["fires"].as_array();
     let dead = |fire: &Value| fire["stage"] == "dead";
     let failed = fires.into_iter().flatten().any(dead) && !server.as_json;
     let errors = match failed {
-        true => errors_of(&latest(server, Some(id), RUNS_ASKED).await?.json),
+        true => errors_by_task(
+            &latest_runs(server, Some(id), ERROR_SEARCH_LIMIT)
+                .await?
+                .json,
+        ),
         false => BTreeMap::new(),
     };
-    answer.show(|answer| ledger(answer, &errors));
+    response.print(|response| print_run_history(response, &errors));
     Ok(())
 }
 
-/// Prints the latest runs, of one schedule or of all.
-///
-/// # Errors
-/// What the server said.
-pub async fn runs(server: &Server, id: Option<&str>, limit: u16) -> Result<()> {
-    latest(server, id, limit).await?.show(|answer| {
+/// Prints the latest runs of one schedule or of all schedules.
+pub async fn show_runs(server: &ApiClient, id: Option<&str>, limit: u16) -> Result<()> {
+    latest_runs(server, id, limit).await?.print(|response| {
         let columns = [
             "planned", "stage", "task", "attempts", "cause", "ended", "schedule",
         ];
-        lines(&answer["runs"], &columns, &errors_of(answer));
+        print_with_errors(&response["runs"], &columns, &errors_by_task(response));
     });
     Ok(())
 }
 
-fn latest<'a>(server: &'a Server, id: Option<&str>, limit: u16) -> Request<'a> {
-    let request = server.get("/v1/runs").with("limit", Some(limit));
-    request.with("schedule", id)
+fn latest_runs<'a>(server: &'a ApiClient, id: Option<&str>, limit: u16) -> ApiRequest<'a> {
+    let request = server.get("/v1/runs").query("limit", Some(limit));
+    request.query("schedule", id)
 }

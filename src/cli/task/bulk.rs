@@ -1,4 +1,4 @@
-//! `task change` and `task bulk`: changes one task, or does the same with many.
+//! `horolog task update` and `horolog task bulk`: update one task, or apply an action to many.
 
 use anyhow::Result;
 use clap::Args;
@@ -7,49 +7,49 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::Name;
-use super::list::FilterArgs;
-use crate::cli::WrongUsage;
-use crate::cli::client::Server;
-use crate::cli::input::pairs;
-use crate::cli::output::{line, say};
+use super::TaskNameArgs;
+use super::list::TaskFilterArgs;
+use crate::cli::UsageError;
+use crate::cli::client::ApiClient;
+use crate::cli::input::parse_pairs;
+use crate::cli::output::{print_line, print_note};
 use crate::model::{Span, Time};
 
 #[derive(Debug, Args)]
-pub struct ChangeArgs {
+pub struct UpdateArgs {
     #[command(flatten)]
-    pub name: Name,
+    pub name: TaskNameArgs,
     #[command(flatten)]
-    what: What,
+    what: TaskPatchArgs,
 }
 
-/// What changes; the rest of the task stays.
+/// The fields to update. All others are unchanged.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-struct What {
+struct TaskPatchArgs {
     /// New due time, as RFC 3339 or in epoch milliseconds.
     #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "delay")]
     at: Option<Time>,
-    /// New due time, counted from now: 10s, 1h30m, 1d.
+    /// New due time, relative to now: 10s, 1h30m, 1d.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     delay: Option<Span>,
     /// New URL to call.
     #[arg(long)]
     url: Option<String>,
-    /// Set this label; may be repeated. Other labels stay.
+    /// Set this label; may be repeated. Other labels are kept.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Any members of the task, as in PATCH /v1/tasks/APP/ID; null restores the default.
+    /// Any task fields, as in PATCH /v1/tasks/APP/ID. null restores a field's default.
     #[arg(long, value_name = "JSON", conflicts_with_all = ["at", "delay", "url", "label"])]
     set: Option<String>,
 }
 
-impl ChangeArgs {
-    /// The request's body.
+impl UpdateArgs {
+    /// Builds the request body.
     pub fn body(&self) -> Result<Vec<u8>> {
-        let What { set, url, .. } = &self.what;
+        let TaskPatchArgs { set, url, .. } = &self.what;
         if let Some(set) = set {
-            return Ok(parsed(set)?.get().into());
+            return Ok(parse_set_flag(set)?.get().into());
         }
         let mut body = json!({});
         if let Some(at) = self.what.at {
@@ -61,7 +61,7 @@ impl ChangeArgs {
         if let Some(url) = url {
             body["target"] = json!({ "http": { "url": url } });
         }
-        let labels = pairs("--label", '=', &self.what.label)?;
+        let labels = parse_pairs("--label", '=', &self.what.label)?;
         if !labels.is_empty() {
             body["labels"] = json!(labels);
         }
@@ -69,31 +69,31 @@ impl ChangeArgs {
     }
 }
 
-/// JSON that is sent as it was written.
-fn parsed(set: &str) -> Result<Box<RawValue>> {
-    Ok(serde_json::from_str(set).map_err(|e| WrongUsage(format!("--set: {e}")))?)
+/// Validates `--set` as JSON, keeping its text verbatim.
+fn parse_set_flag(set: &str) -> Result<Box<RawValue>> {
+    Ok(serde_json::from_str(set).map_err(|e| UsageError(format!("--set: {e}")))?)
 }
 
 #[derive(Debug, Args)]
-pub struct BulkArgs {
-    /// What to do with the tasks.
+pub struct TaskBulkArgs {
+    /// Action to apply to the tasks.
     #[arg(value_parser = ["cancel", "run", "change", "done"])]
     action: String,
     #[command(flatten)]
-    filter: FilterArgs,
-    /// Take all tasks of all applications.
+    filter: TaskFilterArgs,
+    /// Select all tasks of all applications.
     #[arg(long, required_unless_present_any = ["app", "stage", "label", "due_from", "due_to"])]
     all: bool,
-    /// With `change`: members to change in each task.
+    /// With `change`: the fields to change in each task.
     #[arg(long, value_name = "JSON", required_if_eq("action", "change"))]
     set: Option<String>,
-    /// Do it; without this flag the tasks are only counted.
+    /// Apply the action. Without this flag, the tasks are only counted.
     #[arg(long)]
     yes: bool,
 }
 
 #[derive(Serialize)]
-struct Request<'a> {
+struct TaskBulkRequest<'a> {
     filter: &'a Value,
     action: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,51 +102,55 @@ struct Request<'a> {
     cursor: Value,
 }
 
-/// The sums of all answers.
+/// Totals across all pages.
 #[derive(Default)]
-struct Counts {
+struct BulkTotals {
     matched: u64,
     changed: u64,
     skipped: BTreeMap<String, u64>,
 }
 
-/// Counts the tasks, and with `--yes` does it.
-pub async fn bulk(server: &Server, args: &BulkArgs) -> Result<()> {
+/// Counts the matching tasks and, with `--yes`, applies the action.
+pub async fn bulk(server: &ApiClient, args: &TaskBulkArgs) -> Result<()> {
     let action = &args.action;
     if !(server.as_json && args.yes) {
-        let counts = walk(server, args, true).await?;
+        let counts = send_all_pages(server, args, true).await?;
         if !server.as_json {
-            let Counts {
+            let BulkTotals {
                 matched, changed, ..
             } = counts;
-            line(&format!(
+            print_line(&format!(
                 "{matched} tasks match; {action} is possible for {changed}"
             ));
-            counts.tell_skipped();
+            counts.print_skipped();
         }
     }
     if !args.yes {
-        say("nothing was changed; --yes does it");
+        print_note("nothing was changed; pass --yes to apply");
         return Ok(());
     }
-    let done = walk(server, args, false).await?;
+    let done = send_all_pages(server, args, false).await?;
     if !server.as_json {
-        line(&format!("{action}: {} tasks", done.changed));
+        print_line(&format!("{action}: {} tasks", done.changed));
         if done.changed < done.matched {
-            done.tell_skipped();
+            done.print_skipped();
         }
     }
     Ok(())
 }
 
-/// Sends one request after the other, until the server has gone through all tasks.
-async fn walk(server: &Server, args: &BulkArgs, dry_run: bool) -> Result<Counts> {
+/// Sends the bulk request page by page until the server has processed all tasks.
+async fn send_all_pages(
+    server: &ApiClient,
+    args: &TaskBulkArgs,
+    dry_run: bool,
+) -> Result<BulkTotals> {
     let filter = args.filter.json()?;
-    let change = args.set.as_deref().map(parsed).transpose()?;
-    let mut counts = Counts::default();
+    let change = args.set.as_deref().map(parse_set_flag).transpose()?;
+    let mut counts = BulkTotals::default();
     let mut cursor = Value::Null;
     loop {
-        let body = Request {
+        let body = TaskBulkRequest {
             filter: &filter,
             action: &args.action,
             change: change.as_deref(),
@@ -154,25 +158,25 @@ async fn walk(server: &Server, args: &BulkArgs, dry_run: bool) -> Result<Counts>
             cursor,
         };
         let request = server.post("/v1/tasks/bulk");
-        let answer = request.text(serde_json::to_vec(&body)?).await?;
-        answer.show(|_| ());
+        let response = request.raw_json(serde_json::to_vec(&body)?).await?;
+        response.print(|_| ());
         let count = |value: &Value| value.as_u64().unwrap_or_default();
-        counts.matched += count(&answer.json["matched"]);
-        counts.changed += count(&answer.json["changed"]);
-        for (reason, n) in answer.json["skipped"].as_object().into_iter().flatten() {
+        counts.matched += count(&response.json["matched"]);
+        counts.changed += count(&response.json["changed"]);
+        for (reason, n) in response.json["skipped"].as_object().into_iter().flatten() {
             *counts.skipped.entry(reason.clone()).or_default() += count(n);
         }
-        cursor = answer.json["next"].clone();
+        cursor = response.json["next"].clone();
         if cursor.is_null() {
             return Ok(counts);
         }
     }
 }
 
-impl Counts {
-    fn tell_skipped(&self) {
+impl BulkTotals {
+    fn print_skipped(&self) {
         for (reason, n) in &self.skipped {
-            line(&format!("{n} are left out: {reason}"));
+            print_line(&format!("{n} skipped: {reason}"));
         }
     }
 }
@@ -183,25 +187,25 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
-        args: ChangeArgs,
+        args: UpdateArgs,
     }
 
     fn body(more: &[&str]) -> String {
         let line = ["x", "shop", "a"].iter().chain(more);
-        let body = Line::parse_from(line).args.body().unwrap();
+        let body = TestCli::parse_from(line).args.body().unwrap();
         String::from_utf8(body).unwrap()
     }
 
     #[test]
-    fn flags_become_a_patch() {
+    fn builds_patch_from_flags() {
         let set = r#"{"target": {"http": {"body": 1.0}}}"#;
         assert_eq!(body(&["--set", set]), set, "as it was written");
         assert_eq!(
             body(&["--delay", "3h", "--label", "a=b", "--url", "http://c/"]),
             r#"{"delay":"3h","labels":{"a":"b"},"target":{"http":{"url":"http://c/"}}}"#
         );
-        assert!(Line::try_parse_from(["x", "shop", "a"]).is_err());
+        assert!(TestCli::try_parse_from(["x", "shop", "a"]).is_err());
     }
 }

@@ -1,116 +1,130 @@
-//! `task explain`: why tasks are in their stages, and what happened around a time.
+//! `horolog task explain`: explains the stage of a task, or what happened around a given time.
 
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::Value;
 
-use super::Name;
-use super::history::{earlier, title};
-use super::list::{FilterArgs, ListArgs, page};
-use crate::cli::client::Server;
-use crate::cli::lenient::{NESTED, lenient};
-use crate::cli::output::{in_line, line, say, text};
+use super::TaskNameArgs;
+use super::history::{earlier_tasks, print_purged_heading};
+use super::list::{ListArgs, TaskFilterArgs, fetch_page};
+use crate::cli::client::ApiClient;
+use crate::cli::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
+use crate::cli::output::{escape_inline, field_text, print_line, print_note};
 use crate::model::Span;
 
 #[derive(Debug, Args)]
 pub struct ExplainArgs {
-    /// Application of the task; may be left out with --label or --at.
+    /// Application of the task; optional with --label or --at.
     #[arg(required_unless_present_any = ["label", "at"])]
     app: Option<String>,
     /// Id of the task.
     #[arg(required_unless_present_any = ["label", "at"], conflicts_with = "label")]
     id: Option<String>,
-    /// Explain the tasks with this label; repeat it for tasks that have several.
+    /// Explain the tasks with this label. Repeat to require several labels.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Explain what happened around this time, for instance 2026-11-08T19:04:25+08:00.
+    /// Explain what happened around this time, such as 2026-11-08T19:04:25+08:00.
     ///
-    /// With --label it tells what the tasks with the label did; without it, what failed, was late
-    /// or moved to another node. The answer shows times in the offset given here.
+    /// With --label, reports what the matching tasks did. Otherwise reports what failed, was late
+    /// or moved to another node. Times are shown in the UTC offset given here.
     #[arg(long, value_name = "TIME", conflicts_with = "id")]
     at: Option<String>,
-    /// With --at, how long before and after; by default 1m.
+    /// With --at: how far to look before and after. Default: 1m.
     #[arg(long, value_name = "DURATION", requires = "at", value_parser = Span::parse)]
     within: Option<Span>,
 }
 
-/// Explains one task, a time, or a page of the tasks that have the labels.
-pub async fn explain(server: &Server, args: ExplainArgs) -> Result<()> {
+/// Explains one task, a point in time, or the first page of tasks with the given labels.
+pub async fn explain(server: &ApiClient, args: ExplainArgs) -> Result<()> {
     if let (Some(app), Some(id)) = (&args.app, &args.id) {
         let (app, id) = (app.clone(), id.clone());
-        let answer = server.get(Name { app, id }.part("explain")).await?;
-        answer.show(story);
+        let response = server
+            .get(TaskNameArgs { app, id }.sub_path("explain"))
+            .await?;
+        response.print(print_explanation);
         return Ok(());
     }
     if args.at.is_some() {
-        let request = server.get("/v1/explain").with("at", args.at);
-        let request = request.with("within", args.within).with("app", args.app);
-        request.with_labels(&args.label)?.await?.show(around);
+        let request = server.get("/v1/explain").query("at", args.at);
+        let request = request.query("within", args.within).query("app", args.app);
+        request
+            .with_labels(&args.label)?
+            .await?
+            .print(print_time_window);
         return Ok(());
     }
-    labelled(server, args.app, args.label).await
+    explain_by_label(server, args.app, args.label).await
 }
 
-async fn labelled(server: &Server, app: Option<String>, label: Vec<String>) -> Result<()> {
-    let filter = FilterArgs {
+async fn explain_by_label(
+    server: &ApiClient,
+    app: Option<String>,
+    label: Vec<String>,
+) -> Result<()> {
+    let filter = TaskFilterArgs {
         app,
         label,
-        ..FilterArgs::default()
+        ..TaskFilterArgs::default()
     };
-    let wanted = ListArgs {
+    let query = ListArgs {
         filter,
         ..ListArgs::default()
     };
-    let mut found = page(server, &wanted, None).await?;
-    // A page may be empty although others follow.
+    let mut found = fetch_page(server, &query, None).await?;
+    // A page may be empty even though more follow.
     while found.tasks.is_empty()
         && let Some(cursor) = found.next.take()
     {
-        found = page(server, &wanted, Some(&cursor)).await?;
+        found = fetch_page(server, &query, Some(&cursor)).await?;
     }
     if found.tasks.is_empty() {
-        bail!("no task has {}", wanted.filter.label.join(" and "));
+        bail!("no task has {}", query.filter.label.join(" and "));
     }
     for task in &found.tasks {
-        let task = lenient(task.get(), NESTED);
-        let (app, id) = (text(&task, "app"), text(&task, "id"));
-        let answer = server.get(Name { app, id }.part("explain")).await?;
-        answer.show(|answer| {
-            heading(answer);
-            story(answer);
+        let task = parse_lenient(task.get(), TASK_DEPTH_MAX);
+        let (app, id) = (field_text(&task, "app"), field_text(&task, "id"));
+        let response = server
+            .get(TaskNameArgs { app, id }.sub_path("explain"))
+            .await?;
+        response.print(|response| {
+            print_heading(response);
+            print_explanation(response);
         });
     }
     if found.next.is_some() {
-        say("there are more: add a --label or the application, or see `task list --all`");
+        print_note(
+            "more tasks match: narrow the search with --label or an application, or use `task \
+             list --all`",
+        );
     }
     Ok(())
 }
 
-fn around(answer: &Value) {
-    sentences(answer);
-    for task in answer["tasks"].as_array().into_iter().flatten() {
-        line("");
-        heading(task);
-        line(&text(task, "then"));
-        line("The whole story:");
-        sentences(task);
+fn print_time_window(response: &Value) {
+    print_sentences(response);
+    for task in response["tasks"].as_array().into_iter().flatten() {
+        print_line("");
+        print_heading(task);
+        print_line(&field_text(task, "then"));
+        print_line("Full history:");
+        print_sentences(task);
     }
 }
 
-fn heading(task: &Value) {
-    let [app, id, stage] = ["app", "id", "stage"].map(|name| text(task, name));
-    line(&format!("{app}/{id} ({stage})"));
+fn print_heading(task: &Value) {
+    let [app, id, stage] = ["app", "id", "stage"].map(|name| field_text(task, name));
+    print_line(&format!("{app}/{id} ({stage})"));
 }
 
-/// The sentences about a task, and about earlier tasks with the same id.
-fn story(answer: &Value) {
-    title(answer);
-    sentences(answer);
-    earlier(answer).for_each(story);
+/// Prints the explanation of a task, and of earlier tasks with the same id.
+fn print_explanation(response: &Value) {
+    print_purged_heading(response);
+    print_sentences(response);
+    earlier_tasks(response).for_each(print_explanation);
 }
 
-fn sentences(answer: &Value) {
-    for sentence in answer["sentences"].as_array().into_iter().flatten() {
-        line(&in_line(sentence.as_str().unwrap_or_default()));
+fn print_sentences(response: &Value) {
+    for sentence in response["sentences"].as_array().into_iter().flatten() {
+        print_line(&escape_inline(sentence.as_str().unwrap_or_default()));
     }
 }

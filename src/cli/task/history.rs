@@ -1,44 +1,44 @@
-//! What happened to a task, and to earlier tasks with the same id.
+//! Prints the events and attempts of a task, and of earlier tasks with the same id.
 
 use serde_json::Value;
 
-use crate::cli::output::{self, line, text};
+use crate::cli::output::{self, field_text, print_line};
 
-/// `task events`.
-pub fn events(answer: &Value) {
+/// Prints the output of `task events`.
+pub fn print_events(response: &Value) {
     let columns = [
         "index", "at", "kind", "attempt", "node", "error", "status", "by",
     ];
-    rows(answer, "events", &columns);
+    print_history(response, "events", &columns);
 }
 
-/// `task attempts`.
-pub fn attempts(answer: &Value) {
+/// Prints the output of `task attempts`.
+pub fn print_attempts(response: &Value) {
     let columns = [
         "attempt", "started", "status", "node", "error", "answer", "ended", "fence",
     ];
-    rows(answer, "attempts", &columns);
+    print_history(response, "attempts", &columns);
 }
 
-fn rows(answer: &Value, part: &str, columns: &[&str]) {
-    title(answer);
-    output::rows(&answer[part], columns);
-    earlier(answer).for_each(|before| rows(before, part, columns));
+fn print_history(response: &Value, field: &str, columns: &[&str]) {
+    print_purged_heading(response);
+    output::print_rows(&response[field], columns);
+    earlier_tasks(response).for_each(|before| print_history(before, field, columns));
 }
 
-/// The answers about earlier tasks with the same id.
-pub fn earlier(answer: &Value) -> impl Iterator<Item = &Value> {
-    answer["past"].as_array().into_iter().flatten()
+/// Returns the histories of earlier tasks with the same id.
+pub fn earlier_tasks(response: &Value) -> impl Iterator<Item = &Value> {
+    response["past"].as_array().into_iter().flatten()
 }
 
-/// A line that says which task follows, if it is one that has been deleted.
-pub fn title(answer: &Value) {
-    let task = &answer["task"];
-    if answer["retired"] == true {
-        let members = ["stage", "created_at", "finished_at"];
-        let [stage, created, finished] = members.map(|name| text(task, name));
-        line(&format!(
-            "A task that was: {stage}, submitted {created}, ended {finished}."
+/// Prints a heading if the task has been purged.
+pub fn print_purged_heading(response: &Value) {
+    let task = &response["task"];
+    if response["retired"] == true {
+        let fields = ["stage", "created_at", "finished_at"];
+        let [stage, created, finished] = fields.map(|name| field_text(task, name));
+        print_line(&format!(
+            "Purged task: {stage}, submitted {created}, finished {finished}."
         ));
     }
 }

@@ -1,4 +1,4 @@
-//! `task list`, and the filter that `task bulk` and `task explain` share with it.
+//! `horolog task list`, and the task filter that it shares with `task bulk` and `task explain`.
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::cli::client::{Request, Server};
-use crate::cli::input::pairs;
-use crate::cli::lenient::{NESTED, lenient};
-use crate::cli::output::{data, say, table, text};
+use crate::cli::client::{ApiClient, ApiRequest};
+use crate::cli::input::parse_pairs;
+use crate::cli::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
+use crate::cli::output::{field_text, print_data, print_note, print_table};
 
-/// Which tasks.
+/// Filter that selects tasks.
 #[derive(Debug, Default, Args)]
-pub struct FilterArgs {
+pub struct TaskFilterArgs {
     /// Only tasks of this application.
     #[arg(long)]
     pub app: Option<String>,
@@ -21,7 +21,7 @@ pub struct FilterArgs {
     /// cancelled.
     #[arg(long)]
     pub stage: Option<String>,
-    /// Only tasks with this label; repeat it for tasks that have several.
+    /// Only tasks with this label. Repeat to require several labels.
     #[arg(long, value_name = "KEY=VALUE")]
     pub label: Vec<String>,
     /// Only tasks that are due at this time or later.
@@ -35,28 +35,28 @@ pub struct FilterArgs {
 #[derive(Debug, Default, Args)]
 pub struct ListArgs {
     #[command(flatten)]
-    pub filter: FilterArgs,
-    /// Most tasks in an answer.
+    pub filter: TaskFilterArgs,
+    /// Maximum number of tasks per page.
     #[arg(long, value_name = "N")]
     pub limit: Option<usize>,
-    /// Continue where the previous answer ended: its `next`.
+    /// Continue from the `next` cursor of the previous response.
     #[arg(long)]
     pub cursor: Option<String>,
-    /// List all tasks, with as many requests as that takes.
+    /// Fetch all pages.
     #[arg(long)]
     pub all: bool,
 }
 
-/// A page of a list; tasks stay as the server wrote them.
+/// One page of a task list. Tasks are kept as the server's raw JSON.
 #[derive(Deserialize, Serialize)]
-pub struct Page {
+pub struct RawTaskPage {
     pub tasks: Vec<Box<RawValue>>,
     pub next: Option<String>,
 }
 
-impl FilterArgs {
-    /// What is given, by its name in the API; labels come on top.
-    fn members(&self) -> impl Iterator<Item = (&'static str, &str)> {
+impl TaskFilterArgs {
+    /// Returns the filters that are set, by API name, excluding labels.
+    fn fields(&self) -> impl Iterator<Item = (&'static str, &str)> {
         [
             ("app", &self.app),
             ("stage", &self.stage),
@@ -67,11 +67,11 @@ impl FilterArgs {
         .filter_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 
-    /// The filter in the body of a request.
+    /// Returns the filter as JSON for a request body.
     pub fn json(&self) -> Result<Value> {
-        let mut filter = json!({ "labels": pairs("--label", '=', &self.label)? });
-        for (name, value) in self.members() {
-            // Digits are epoch milliseconds, a number in JSON.
+        let mut filter = json!({ "labels": parse_pairs("--label", '=', &self.label)? });
+        for (name, value) in self.fields() {
+            // A time that is all digits is in epoch milliseconds, which JSON needs as a number.
             let millis = value.parse::<u64>().ok();
             let millis = millis.filter(|_| name.starts_with("due_"));
             filter[name] = millis.map_or(json!(value), |millis| json!(millis));
@@ -81,45 +81,49 @@ impl FilterArgs {
 }
 
 impl ListArgs {
-    fn request<'a>(&self, server: &'a Server, cursor: Option<&str>) -> Result<Request<'a>> {
-        let members = self.filter.members();
-        let request = members.fold(server.get("/v1/tasks"), |request, (name, value)| {
-            request.with(name, Some(value))
+    fn request<'a>(&self, server: &'a ApiClient, cursor: Option<&str>) -> Result<ApiRequest<'a>> {
+        let fields = self.filter.fields();
+        let request = fields.fold(server.get("/v1/tasks"), |request, (name, value)| {
+            request.query(name, Some(value))
         });
-        let request = request.with("limit", self.limit).with("cursor", cursor);
+        let request = request.query("limit", self.limit).query("cursor", cursor);
         request.with_labels(&self.filter.label)
     }
 }
 
-/// Asks for one page.
-pub async fn page(server: &Server, args: &ListArgs, cursor: Option<&str>) -> Result<Page> {
-    let answer = args.request(server, cursor)?.await?;
-    serde_json::from_str(&answer.text).context("the server's answer is not a list of tasks")
+/// Fetches one page.
+pub async fn fetch_page(
+    server: &ApiClient,
+    args: &ListArgs,
+    cursor: Option<&str>,
+) -> Result<RawTaskPage> {
+    let response = args.request(server, cursor)?.await?;
+    serde_json::from_str(&response.text).context("the server's response is not a list of tasks")
 }
 
-/// Lists a page, or all of them.
-pub async fn list(server: &Server, args: ListArgs) -> Result<()> {
-    let mut list = page(server, &args, args.cursor.as_deref()).await?;
+/// Prints one page, or all pages with `--all`.
+pub async fn list(server: &ApiClient, args: ListArgs) -> Result<()> {
+    let mut list = fetch_page(server, &args, args.cursor.as_deref()).await?;
     while args.all
         && let Some(cursor) = list.next.take()
     {
-        let more = page(server, &args, Some(&cursor)).await?;
+        let more = fetch_page(server, &args, Some(&cursor)).await?;
         list.tasks.extend(more.tasks);
         list.next = more.next;
     }
     if server.as_json {
-        data(&serde_json::to_string(&list)?);
+        print_data(&serde_json::to_string(&list)?);
         return Ok(());
     }
     let columns = ["app", "id", "stage", "due_at", "error", "attempt"];
     let row = |task: &str| {
-        let task = lenient(task, NESTED);
-        columns.iter().map(|name| text(&task, name)).collect()
+        let task = parse_lenient(task, TASK_DEPTH_MAX);
+        columns.iter().map(|name| field_text(&task, name)).collect()
     };
-    table(&columns, list.tasks.iter().map(|task| row(task.get())));
+    print_table(&columns, list.tasks.iter().map(|task| row(task.get())));
     match list.next {
-        Some(cursor) => say(&format!("there are more: --cursor {cursor}, or --all")),
-        None => say(&format!("{} tasks", list.tasks.len())),
+        Some(cursor) => print_note(&format!("more tasks match: use --cursor {cursor} or --all")),
+        None => print_note(&format!("{} tasks", list.tasks.len())),
     }
     Ok(())
 }
@@ -127,22 +131,22 @@ pub async fn list(server: &Server, args: ListArgs) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::Remote;
+    use crate::cli::client::ClientArgs;
 
     #[test]
-    fn filters_become_a_query() {
+    fn builds_query_from_filters() {
         let args = ListArgs {
-            filter: FilterArgs {
+            filter: TaskFilterArgs {
                 app: Some("shop".into()),
                 label: vec!["order=1 7".into()],
                 due_from: Some("2026-01-01T00:00:00+01:00".into()),
-                ..FilterArgs::default()
+                ..TaskFilterArgs::default()
             },
             limit: Some(5),
             cursor: None,
             all: false,
         };
-        let server = Server::new(&Remote::at("http://a", None)).unwrap();
+        let server = ApiClient::new(&ClientArgs::for_url("http://a", None)).unwrap();
         let request = args.request(&server, Some("abc")).unwrap();
         let due = "due_from=2026-01-01T00%3A00%3A00%2B01%3A00";
         assert_eq!(

@@ -1,4 +1,4 @@
-//! `task …`: submit, read and change tasks.
+//! `horolog task`: submits, inspects and updates tasks.
 
 mod bulk;
 mod explain;
@@ -12,47 +12,48 @@ use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::{Asked, Server, path};
-use super::output::{self, line};
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{self, print_line};
 use crate::model::Span;
-use bulk::{BulkArgs, ChangeArgs, bulk};
+use bulk::{TaskBulkArgs, UpdateArgs, bulk};
 use explain::{ExplainArgs, explain};
 use list::{ListArgs, list};
 use submit::SubmitArgs;
 use tail::{TailArgs, tail};
 
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum TaskCommand {
     /// Submits a task.
     Submit(Box<SubmitArgs>),
     /// Shows a task.
-    Get(Name),
+    Get(TaskNameArgs),
     /// Cancels a task that has not started.
-    Cancel(Name),
+    Cancel(TaskNameArgs),
     /// Lists tasks.
     List(ListArgs),
     /// Shows the events of a task, and of earlier tasks with the same id.
     #[command(visible_alias = "history")]
-    Events(Name),
-    /// Shows each call of a task: when, by which node, and what the receiver answered.
-    Attempts(Name),
-    /// Explains in sentences why a task is in its stage.
+    Events(TaskNameArgs),
+    /// Shows each attempt of a task: its time, its node and the receiver's response.
+    Attempts(TaskNameArgs),
+    /// Explains why a task is in its current stage.
     ///
-    /// With --label it explains every task that has the label; with --at, what happened around that
-    /// time. When the task has been deleted, it explains how the last one with this id ended.
+    /// With --label, explains every task with that label. With --at, explains what happened around
+    /// that time. If the task has been purged, explains how the last task with its id ended.
     Explain(ExplainArgs),
-    /// Shows events as they happen; the server needs the setting feed.keep.
+    /// Streams events as they happen. Requires the server setting feed.keep.
     Tail(TailArgs),
     /// Runs a task now.
     Run(RunArgs),
-    /// Reports how a task ended.
+    /// Reports the outcome of a task.
     Done(DoneArgs),
-    /// Changes a task that has not started.
-    Change(ChangeArgs),
-    /// Cancels, runs, changes or completes all tasks that match.
+    /// Updates a task that has not started.
+    #[command(alias = "change")]
+    Update(UpdateArgs),
+    /// Cancels, runs, changes or completes all matching tasks.
     ///
-    /// Without --yes it only counts them.
-    Bulk(BulkArgs),
+    /// Without --yes, only counts them.
+    Bulk(TaskBulkArgs),
     /// Counts the tasks in each stage.
     Stats {
         /// Count only the tasks of this application.
@@ -61,9 +62,9 @@ pub enum Verb {
     },
 }
 
-/// Which task.
+/// Identifies a task.
 #[derive(Debug, Args)]
-pub struct Name {
+pub struct TaskNameArgs {
     /// Application of the task.
     app: String,
     /// Id of the task.
@@ -73,13 +74,13 @@ pub struct Name {
 #[derive(Debug, Args)]
 pub struct RunArgs {
     #[command(flatten)]
-    name: Name,
-    /// Run it even if it is done.
+    name: TaskNameArgs,
+    /// Run the task even if it is already done.
     #[arg(long)]
     again: bool,
-    /// Wait for the outcome, at most this long.
+    /// Wait up to this long for the outcome.
     ///
-    /// The exit status is 1 if the task is dead or cancelled then.
+    /// The exit status is 1 if the task is then dead or cancelled.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     wait: Option<Span>,
 }
@@ -87,75 +88,86 @@ pub struct RunArgs {
 #[derive(Debug, Args)]
 pub struct DoneArgs {
     #[command(flatten)]
-    name: Name,
-    /// Report a failure; without this flag, success.
+    name: TaskNameArgs,
+    /// Report a failure instead of success.
     #[arg(long)]
     failed: bool,
-    /// Reason of the failure.
+    /// Reason for the failure.
     #[arg(long, requires = "failed")]
     error: Option<String>,
     /// Result of the task.
     #[arg(long)]
     result: Option<String>,
-    /// Report only about this attempt: the value of its header `Horolog-Fence`.
+    /// Apply the report only to the attempt with this fencing token (its `Horolog-Fence` header).
     #[arg(long)]
     fence: Option<u64>,
 }
 
-impl Name {
+impl TaskNameArgs {
     fn path(&self) -> String {
-        path(["tasks", &self.app, &self.id])
+        api_path(["tasks", &self.app, &self.id])
     }
 
-    fn part(&self, part: &str) -> String {
-        path(["tasks", &self.app, &self.id, part])
+    fn sub_path(&self, sub_path: &str) -> String {
+        api_path(["tasks", &self.app, &self.id, sub_path])
     }
 }
 
-/// Does what a `task` line says.
-pub async fn run(args: Asked<Verb>) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let task = match args.verb {
-        Verb::Submit(args) => server.post("/v1/tasks").text(args.json()?),
-        Verb::Get(name) => server.get(name.path()),
-        Verb::Cancel(name) => server.request(Method::DELETE, name.path()),
-        Verb::Done(args) => server.post(args.name.part("done")).json(&args.body()),
-        Verb::Change(args) => {
+/// Runs a `task` subcommand.
+pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let request = match args.verb {
+        TaskCommand::Submit(args) => server.post("/v1/tasks").raw_json(args.json()?),
+        TaskCommand::Get(name) => server.get(name.path()),
+        TaskCommand::Cancel(name) => server.request(Method::DELETE, name.path()),
+        TaskCommand::Done(args) => server.post(args.name.sub_path("done")).json(&args.body()),
+        TaskCommand::Update(args) => {
             let request = server.request(Method::PATCH, args.name.path());
-            request.text(args.body()?)
+            request.raw_json(args.body()?)
         }
-        Verb::Run(args) => return run_now(&server, args).await,
-        Verb::List(args) => return list(&server, args).await,
-        Verb::Explain(args) => return explain(&server, args).await,
-        Verb::Bulk(args) => return bulk(&server, &args).await,
-        Verb::Tail(args) => return tail(&server, &args).await,
-        Verb::Events(name) => {
-            server.get(name.part("events")).await?.show(history::events);
+        TaskCommand::Run(args) => return run_now(&server, args).await,
+        TaskCommand::List(args) => return list(&server, args).await,
+        TaskCommand::Explain(args) => return explain(&server, args).await,
+        TaskCommand::Bulk(args) => return bulk(&server, &args).await,
+        TaskCommand::Tail(args) => return tail(&server, &args).await,
+        TaskCommand::Events(name) => {
+            server
+                .get(name.sub_path("events"))
+                .await?
+                .print(history::print_events);
             return Ok(());
         }
-        Verb::Attempts(name) => {
-            let answer = server.get(name.part("attempts")).await?;
-            answer.show(history::attempts);
+        TaskCommand::Attempts(name) => {
+            let response = server.get(name.sub_path("attempts")).await?;
+            response.print(history::print_attempts);
             return Ok(());
         }
-        Verb::Stats { app } => {
-            server.get("/v1/stats").with("app", app).await?.show(stats);
+        TaskCommand::Stats { app } => {
+            server
+                .get("/v1/stats")
+                .query("app", app)
+                .await?
+                .print(print_stats);
             return Ok(());
         }
     };
-    task.await?.show(output::task);
+    request.await?.print(output::print_task);
     Ok(())
 }
 
-/// Fails when the outcome was waited for, and the task has failed.
-async fn run_now(server: &Server, args: RunArgs) -> Result<()> {
-    let mut request = server.post(args.name.part("run")).with("wait", args.wait);
+/// Runs a task now. With `--wait`, fails if the task ends up dead or cancelled.
+async fn run_now(server: &ApiClient, args: RunArgs) -> Result<()> {
+    let mut request = server
+        .post(args.name.sub_path("run"))
+        .query("wait", args.wait);
     if args.again {
         request = request.json(&json!({ "again": true }));
     }
-    let answer = request.wait(args.wait.unwrap_or_default()).await?;
-    answer.show(output::task);
-    match answer.json["stage"].as_str() {
+    let response = request
+        .extend_timeout(args.wait.unwrap_or_default())
+        .await?;
+    response.print(output::print_task);
+    match response.json["stage"].as_str() {
         Some(stage @ ("dead" | "cancelled")) if args.wait.is_some() => bail!("the task is {stage}"),
         _ => Ok(()),
     }
@@ -164,12 +176,12 @@ async fn run_now(server: &Server, args: RunArgs) -> Result<()> {
 impl DoneArgs {
     fn body(&self) -> Value {
         let mut body = json!({ "ok": !self.failed });
-        let members = [
+        let fields = [
             ("error", self.error.clone().map(Value::from)),
             ("result", self.result.clone().map(Value::from)),
             ("fence", self.fence.map(Value::from)),
         ];
-        for (name, value) in members {
+        for (name, value) in fields {
             if let Some(value) = value {
                 body[name] = value;
             }
@@ -178,8 +190,8 @@ impl DoneArgs {
     }
 }
 
-fn stats(answer: &Value) {
-    for (stage, count) in answer["tasks"].as_object().into_iter().flatten() {
-        line(&format!("{stage:<12} {count}"));
+fn print_stats(response: &Value) {
+    for (stage, count) in response["tasks"].as_object().into_iter().flatten() {
+        print_line(&format!("{stage:<12} {count}"));
     }
 }

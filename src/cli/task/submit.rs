@@ -1,4 +1,4 @@
-//! `task submit`: a task from flags, or a file that holds it as JSON.
+//! `horolog task submit`: submits a task described by flags or by a JSON file.
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -7,11 +7,11 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::cli::input::{pairs, read};
+use crate::cli::input::{parse_pairs, read_input};
 use crate::model::{Placement, Span, Time};
 
-/// The flags that do not go with `--file`.
-const MEMBERS: [&str; 22] = [
+/// The flags that conflict with `--file`.
+const FIELD_FLAGS: [&str; 22] = [
     "app",
     "id",
     "at",
@@ -41,13 +41,13 @@ pub struct SubmitArgs {
     /// Application that the task belongs to.
     #[arg(long, required_unless_present = "file")]
     app: Option<String>,
-    /// Id of the task, unique within the application; by default a new UUID.
+    /// Id of the task, unique within the application. Default: a new UUID.
     #[arg(long)]
     id: Option<String>,
-    /// When the task is due, as RFC 3339 or in epoch milliseconds; by default now.
+    /// Due time, as RFC 3339 or in epoch milliseconds. Default: now.
     #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "delay")]
     at: Option<Time>,
-    /// When the task is due, counted from now: 250ms, 10s, 1h30m, 1d.
+    /// Due time, relative to now: 250ms, 10s, 1h30m, 1d.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     delay: Option<Span>,
     /// URL to call.
@@ -60,16 +60,17 @@ pub struct SubmitArgs {
     /// Parameters for the handler, a JSON object.
     #[arg(long, value_name = "JSON", requires = "invoke")]
     params: Option<String>,
-    /// Queue from which a worker fetches the task; nobody is called.
+    /// Queue from which a worker leases the task, instead of calling a URL.
     #[arg(long, conflicts_with = "url")]
     queue: Option<String>,
-    /// Whom the task is for: keys take turns in the queue, and can have limits.
+    /// Fairness key, such as a customer id. Keys are served round-robin and can have their own
+    /// limits.
     #[arg(long, requires = "queue")]
     key: Option<String>,
-    /// 0 to 9, 5 by default; higher goes first.
+    /// Priority from 0 to 9; higher runs first. Default: 5.
     #[arg(long, value_name = "N", requires = "queue")]
     priority: Option<u8>,
-    /// JSON for the worker.
+    /// JSON payload for the worker.
     #[arg(
         long,
         value_name = "JSON",
@@ -77,7 +78,7 @@ pub struct SubmitArgs {
         conflicts_with = "invoke"
     )]
     payload: Option<String>,
-    /// HTTP method; by default POST.
+    /// HTTP method. Default: POST.
     #[arg(long, conflicts_with = "invoke")]
     method: Option<String>,
     /// HTTP header to send; may be repeated.
@@ -89,35 +90,35 @@ pub struct SubmitArgs {
     /// JSON to send as the body, exactly as written.
     #[arg(long, value_name = "JSON", conflicts_with = "invoke")]
     body_json: Option<String>,
-    /// How long an attempt may take.
+    /// Timeout of each attempt.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     timeout: Option<Span>,
-    /// Most attempts, the first one included.
+    /// Maximum number of attempts, including the first.
     #[arg(long, value_name = "N")]
     attempts: Option<u32>,
-    /// After an answer 202: how long to wait for `task done`.
+    /// How long to wait for `task done` after a 202 response.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     accept_timeout: Option<Span>,
-    /// Give up if no attempt has started by this time; the task is dead then.
+    /// Mark the task as dead if no attempt has started by this time.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     expires_at: Option<Time>,
     /// Label to find the task by; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Which node makes the call: owner, round_robin, random, hash, leader, broadcast or
+    /// Which node delivers the task: owner, round_robin, random, hash, leader, broadcast or
     /// label:NAME=VALUE.
     #[arg(long, value_name = "WHERE")]
     placement: Option<Placement>,
-    /// Replace the task with this id, if that one has ended.
+    /// Replace an existing task with this id, if that task has finished.
     #[arg(long, requires = "id")]
     replace: bool,
-    /// File with the whole task as JSON; - is standard input.
-    #[arg(long, value_name = "FILE", conflicts_with_all = MEMBERS)]
+    /// JSON file with the whole task, or - for standard input.
+    #[arg(long, value_name = "FILE", conflicts_with_all = FIELD_FLAGS)]
     file: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
-struct Task<'a> {
+struct SubmitBody<'a> {
     app: &'a Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     id: &'a Option<String>,
@@ -125,9 +126,9 @@ struct Task<'a> {
     due_at: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<Span>,
-    target: Target<'a>,
+    target: TargetBody<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    retry: Option<Retry>,
+    retry: Option<RetryBody>,
     #[serde(skip_serializing_if = "Option::is_none")]
     accept_timeout: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,9 +143,9 @@ struct Task<'a> {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Target<'a> {
+enum TargetBody<'a> {
     Http {
-        http: Http<'a>,
+        http: HttpTargetBody<'a>,
     },
     Handler {
         invoke: &'a String,
@@ -153,11 +154,11 @@ enum Target<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         timeout: Option<Span>,
     },
-    Queue(Box<Work<'a>>),
+    Queue(Box<QueueTargetBody<'a>>),
 }
 
 #[derive(Serialize)]
-struct Work<'a> {
+struct QueueTargetBody<'a> {
     queue: &'a String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: &'a Option<String>,
@@ -174,7 +175,7 @@ struct Work<'a> {
 }
 
 #[derive(Serialize)]
-struct Http<'a> {
+struct HttpTargetBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     method: &'a Option<String>,
     url: &'a Option<String>,
@@ -187,18 +188,18 @@ struct Http<'a> {
 }
 
 #[derive(Serialize)]
-struct Retry {
+struct RetryBody {
     attempts: u32,
 }
 
 impl SubmitArgs {
-    /// The request's body.
+    /// Builds the request body.
     pub fn json(&self) -> Result<Vec<u8>> {
         if let Some(file) = &self.file {
-            return read(file);
+            return read_input(file);
         }
         let json = |text: &String| serde_json::from_str(text);
-        let given = |flag: &'static str, text: &Option<String>| {
+        let parse_flag = |flag: &'static str, text: &Option<String>| {
             text.as_ref().map(json).transpose().context(flag)
         };
         let body = match (&self.body, &self.body_json) {
@@ -206,40 +207,40 @@ impl SubmitArgs {
             (None, Some(text)) => Some(json(text).context("--body-json")?),
             (None, None) => None,
         };
-        let task = Task {
+        let task = SubmitBody {
             app: &self.app,
             id: &self.id,
             due_at: self.at,
             delay: self.delay,
             target: match (&self.queue, &self.invoke) {
-                (Some(queue), invoke) => Target::Queue(Box::new(Work {
+                (Some(queue), invoke) => TargetBody::Queue(Box::new(QueueTargetBody {
                     queue,
                     key: &self.key,
                     priority: self.priority,
-                    payload: given("--payload", &self.payload)?,
+                    payload: parse_flag("--payload", &self.payload)?,
                     invoke,
-                    params: given("--params", &self.params)?,
+                    params: parse_flag("--params", &self.params)?,
                     timeout: self.timeout,
                 })),
-                (None, Some(invoke)) => Target::Handler {
+                (None, Some(invoke)) => TargetBody::Handler {
                     invoke,
-                    params: given("--params", &self.params)?,
+                    params: parse_flag("--params", &self.params)?,
                     timeout: self.timeout,
                 },
-                (None, None) => Target::Http {
-                    http: Http {
+                (None, None) => TargetBody::Http {
+                    http: HttpTargetBody {
                         method: &self.method,
                         url: &self.url,
-                        headers: pairs("--header", ':', &self.header)?,
+                        headers: parse_pairs("--header", ':', &self.header)?,
                         body,
                         timeout: self.timeout,
                     },
                 },
             },
-            retry: self.attempts.map(|attempts| Retry { attempts }),
+            retry: self.attempts.map(|attempts| RetryBody { attempts }),
             accept_timeout: self.accept_timeout,
             expires_at: self.expires_at,
-            labels: pairs("--label", '=', &self.label)?,
+            labels: parse_pairs("--label", '=', &self.label)?,
             placement: &self.placement,
             replace: self.replace.then_some("final"),
         };
@@ -253,13 +254,13 @@ mod tests {
     use clap::Parser;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         args: SubmitArgs,
     }
 
     #[test]
-    fn flags_become_a_task() {
+    fn builds_task_from_flags() {
         let line = [
             "x",
             "--app",
@@ -277,7 +278,7 @@ mod tests {
             "--label",
             "order=17",
         ];
-        let json = Line::parse_from(line).args.json().unwrap();
+        let json = TestCli::parse_from(line).args.json().unwrap();
         assert_eq!(
             String::from_utf8(json).unwrap(),
             r#"{"app":"shop","due_at":"2030-01-01T00:00:00.000Z","target":{"http":{"url":"http://a/","headers":{"x-a":"b:c"},"#.to_owned()
@@ -286,30 +287,30 @@ mod tests {
     }
 
     #[test]
-    fn a_handler_may_be_the_target() {
+    fn builds_handler_target() {
         let line = ["x", "--app", "shop", "--invoke", "demo.run(1)"];
         let more = ["--params", "{\"n\": 1.0}", "--timeout", "3s"];
-        let args = Line::parse_from(line.into_iter().chain(more)).args;
+        let args = TestCli::parse_from(line.into_iter().chain(more)).args;
         assert_eq!(
             String::from_utf8(args.json().unwrap()).unwrap(),
             r#"{"app":"shop","target":{"invoke":"demo.run(1)","params":{"n": 1.0},"timeout":"3s"}}"#
         );
         let both = line.into_iter().chain(["--url", "http://a/"]);
-        assert!(Line::try_parse_from(both).is_err());
+        assert!(TestCli::try_parse_from(both).is_err());
     }
 
     #[test]
-    fn a_file_says_everything_itself() {
+    fn file_conflicts_with_all_other_flags() {
         use clap::CommandFactory as _;
-        let command = Line::command();
+        let command = TestCli::command();
         let flags = command.get_arguments().map(|arg| arg.get_id().as_str());
         let others: Vec<_> = flags.filter(|id| *id != "file").collect();
-        assert_eq!(others, MEMBERS);
-        assert!(Line::try_parse_from(["x", "--file", "f", "--label", "a=b"]).is_err());
+        assert_eq!(others, FIELD_FLAGS);
+        assert!(TestCli::try_parse_from(["x", "--file", "f", "--label", "a=b"]).is_err());
     }
 
     #[test]
-    fn an_instant_in_seconds_is_wrong_usage() {
+    fn epoch_seconds_are_a_usage_error() {
         let line = [
             "x",
             "--app",
@@ -319,14 +320,14 @@ mod tests {
             "--at",
             "1893456000",
         ];
-        let error = Line::try_parse_from(line).unwrap_err();
+        let error = TestCli::try_parse_from(line).unwrap_err();
         assert_eq!(error.exit_code(), 2);
         assert!(error.to_string().contains("looks like seconds"), "{error}");
     }
 
     #[test]
-    fn broken_pairs_are_named() {
-        let args = Line::parse_from(["x", "--app", "a", "--url", "u", "--label", "k"]).args;
+    fn invalid_pair_error_names_the_flag() {
+        let args = TestCli::parse_from(["x", "--app", "a", "--url", "u", "--label", "k"]).args;
         assert!(args.json().unwrap_err().to_string().contains("--label"));
     }
 }

@@ -1,10 +1,10 @@
-//! `top`: what the cluster does at the moment, on one page that renews itself.
+//! `horolog top`: a live terminal dashboard of the cluster.
 //!
-//! `ask.rs` asks the nodes, `view.rs` makes figures of two answers, `page.rs` lines of those, and `screen.rs`
-//! has the terminal.
+//! `sampler` polls the nodes, `view` derives statistics from the samples, `render` lays them out as
+//! text, and `screen` controls the terminal.
 
-mod ask;
-mod page;
+mod render;
+mod sampler;
 mod screen;
 mod view;
 
@@ -14,96 +14,100 @@ use std::collections::VecDeque;
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
-use super::client::{Remote, Server};
-use super::output::{data, line};
+use super::client::{ApiClient, ClientArgs};
+use super::output::{print_data, print_line};
 use crate::model::Span;
-use ask::{Asker, Sample};
-use page::{Order, Size, page};
-use screen::{Event, Screen};
-use view::View;
+use render::{ScreenSize, SortOrder, render_dashboard};
+use sampler::{ClusterSample, Sampler};
+use screen::{InputEvent, Screen};
+use view::Dashboard;
 
-/// Figures for a second are those of this time.
-const WINDOW: Duration = Duration::from_secs(10);
-/// Between the two looks of a single page.
-const ONCE: Duration = Duration::from_secs(1);
-/// Shorter pauses would be a load of their own.
-const EVERY_MIN: Span = Span(200);
+/// Sliding window over which rates are computed.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// Interval between the two samples for one-shot output.
+const ONE_SHOT_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum refresh interval. Polling faster would itself load the cluster.
+const INTERVAL_MIN: Span = Span(200);
 
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// Time between two looks.
-    #[arg(long, value_name = "DURATION", value_parser = every, default_value = "2s")]
+    /// Refresh interval.
+    #[arg(long, value_name = "DURATION", value_parser = parse_interval, default_value = "2s")]
     every: Span,
-    /// Print one page and end, as without a terminal.
+    /// Print the dashboard once and exit, as when the output is not a terminal.
     #[arg(long)]
     once: bool,
     #[command(flatten)]
-    remote: Remote,
+    remote: ClientArgs,
 }
 
-fn every(text: &str) -> Result<Span, String> {
+fn parse_interval(text: &str) -> Result<Span, String> {
     match Span::parse(text)? {
-        span if span < EVERY_MIN => Err(format!("at least {EVERY_MIN}")),
+        span if span < INTERVAL_MIN => Err(format!("must be at least {INTERVAL_MIN}")),
         span => Ok(span),
     }
 }
 
-/// Shows the page until somebody wants no more of it.
+/// Shows the dashboard until the user quits.
 ///
 /// # Errors
-/// The server cannot be asked, at the beginning; later that is a line of the page.
+/// Fails if the first sample fails. Later errors are shown in the footer.
 pub async fn run(args: TopArgs) -> Result<()> {
-    let server = Server::new(&args.remote)?;
-    let mut asker = Asker::new(server, &args.remote);
-    let mut samples = VecDeque::from([asker.look().await?]);
+    let server = ApiClient::new(&args.remote)?;
+    let mut sampler = Sampler::new(server, &args.remote);
+    let mut samples = VecDeque::from([sampler.sample().await?]);
     if args.once || args.remote.json || !stdout().is_terminal() {
-        #[allow(clippy::disallowed_methods)] // What happens in a second is counted.
-        tokio::time::sleep(ONCE).await;
-        samples.push_back(asker.look().await?);
-        let view = View::between(&samples);
+        #[allow(clippy::disallowed_methods)] // Rates need two samples some time apart.
+        tokio::time::sleep(ONE_SHOT_INTERVAL).await;
+        samples.push_back(sampler.sample().await?);
+        let view = Dashboard::between(&samples);
         match args.remote.json {
-            true => data(&serde_json::to_string(&view)?),
-            false => page(&view, Order::default(), Size::of_a_pipe())
+            true => print_data(&serde_json::to_string(&view)?),
+            false => render_dashboard(&view, SortOrder::default(), ScreenSize::for_pipe())
                 .iter()
-                .for_each(|row| line(row.text.trim_end())),
+                .for_each(|row| print_line(row.text.trim_end())),
         }
         return Ok(());
     }
-    watch(&mut asker, samples, args.every).await
+    run_live(&mut sampler, samples, args.every).await
 }
 
-async fn watch(asker: &mut Asker, mut samples: VecDeque<Sample>, every: Span) -> Result<()> {
+async fn run_live(
+    sampler: &mut Sampler,
+    mut samples: VecDeque<ClusterSample>,
+    interval: Span,
+) -> Result<()> {
     let mut screen = Screen::open()?;
-    let (mut order, mut paused, mut trouble) = (Order::default(), false, None);
-    let mut ticks = tokio::time::interval(every.std());
+    let (mut order, mut paused, mut last_error) = (SortOrder::default(), false, None);
+    let mut ticks = tokio::time::interval(interval.std());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     ticks.tick().await;
     loop {
-        let mut rows = page(&View::between(&samples), order, screen.size());
-        rows.push(page::foot(order, paused, trouble.as_deref()));
-        screen.show(&rows)?;
-        let looked = tokio::select! {
-            event = screen.event() => {
+        let mut rows = render_dashboard(&Dashboard::between(&samples), order, screen.size());
+        rows.push(render::footer(order, paused, last_error.as_deref()));
+        screen.draw(&rows)?;
+        let sampled = tokio::select! {
+            event = screen.next_event() => {
                 match event {
-                    Event::Quit => return Ok(()),
-                    Event::Sort => order = order.next(),
-                    Event::Pause => paused = !paused,
-                    Event::Resized => {}
+                    InputEvent::Quit => return Ok(()),
+                    InputEvent::Sort => order = order.next(),
+                    InputEvent::Pause => paused = !paused,
+                    InputEvent::Resized => {}
                 }
                 continue;
             }
-            looked = async { ticks.tick().await; asker.look().await }, if !paused => looked,
+            sampled = async { ticks.tick().await; sampler.sample().await }, if !paused => sampled,
         };
-        match looked {
+        match sampled {
             Ok(sample) => {
-                trouble = None;
+                last_error = None;
                 samples.push_back(sample);
                 let newest = samples.back().map_or(Duration::ZERO, |last| last.at);
-                while samples.len() > 2 && newest.saturating_sub(samples[1].at) >= WINDOW {
+                while samples.len() > 2 && newest.saturating_sub(samples[1].at) >= RATE_WINDOW {
                     samples.pop_front();
                 }
             }
-            Err(error) => trouble = Some(format!("{error:#}")),
+            Err(error) => last_error = Some(format!("{error:#}")),
         }
     }
 }

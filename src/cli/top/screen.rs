@@ -1,4 +1,5 @@
-//! The terminal: a page of its own, keys as they are pressed, and everything as it was in the end.
+//! Terminal control for `top`: alternate screen, raw keyboard input, and restoring the terminal on
+//! exit.
 
 use anyhow::{Context as _, Result};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
@@ -7,34 +8,35 @@ use std::sync::{Mutex, PoisonError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 
-use super::page::{Look, Row, Size};
+use super::render::{RowStyle, ScreenRow, ScreenSize};
 use crate::node::telemetry::in_colour;
 
-/// The other screen, no cursor, and lines that are cut at the edge.
-const OPEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
-const CLOSE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
-/// A terminal that does not know its size.
-const USUAL: (u16, u16) = (80, 24);
+/// Switches to the alternate screen, hides the cursor and disables line wrapping.
+const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
+const LEAVE_SCREEN: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
+/// Size assumed if the terminal does not report one.
+const DEFAULT_SIZE: (u16, u16) = (80, 24);
 const CTRL_C: u8 = 3;
 const ESCAPE: u8 = 27;
 
-/// How the terminal was, for as long as it is otherwise: also for a panic.
-static WAS: Mutex<Option<Option<Termios>>> = Mutex::new(None);
+/// The original terminal mode; `Some` while the screen is open. It is global so that the panic hook
+/// can restore it.
+static SAVED_MODE: Mutex<Option<Option<Termios>>> = Mutex::new(None);
 
-/// What somebody wants.
+/// A key press or signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum InputEvent {
     Quit,
     Sort,
     Pause,
     Resized,
 }
 
-/// See the module. Dropped, it leaves the terminal as it was.
+/// A full-screen terminal session. Restores the terminal when dropped.
 pub struct Screen {
-    keys: Receiver<Event>,
+    keys: Receiver<InputEvent>,
     resized: Signal,
-    stopped: [Signal; 3],
+    stop_signals: [Signal; 3],
 }
 
 impl Screen {
@@ -45,13 +47,13 @@ impl Screen {
             SignalKind::hangup(),
         ];
         let [interrupt, terminate, hangup] = to_stop.map(signal);
-        let stopped = [interrupt?, terminate?, hangup?];
+        let stop_signals = [interrupt?, terminate?, hangup?];
         let resized = signal(SignalKind::window_change())?;
-        let known = WAS
+        let previous = SAVED_MODE
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .replace(raw()?);
-        if known.is_none() {
+            .replace(enable_raw_mode()?);
+        if previous.is_none() {
             let hook = std::panic::take_hook();
             std::panic::set_hook(Box::new(move |panic| {
                 restore();
@@ -59,48 +61,48 @@ impl Screen {
             }));
         }
         let screen = Screen {
-            keys: keys(),
+            keys: spawn_key_reader(),
             resized,
-            stopped,
+            stop_signals,
         };
-        write(OPEN)?;
+        write(ENTER_SCREEN)?;
         Ok(screen)
     }
 
-    pub fn size(&self) -> Size {
+    pub fn size(&self) -> ScreenSize {
         let size = tcgetwinsize(stdout()).map(|size| (size.ws_col, size.ws_row));
         let size = size
             .ok()
             .filter(|(columns, rows)| *columns > 0 && *rows > 0);
-        let (columns, rows) = size.unwrap_or(USUAL);
-        Size {
+        let (columns, rows) = size.unwrap_or(DEFAULT_SIZE);
+        ScreenSize {
             columns,
             rows: Some(rows),
         }
     }
 
-    /// Draws the rows; the last of them at the lower edge.
-    pub fn show(&self, rows: &[Row]) -> Result<()> {
-        let height = usize::from(self.size().rows.unwrap_or(USUAL.1));
+    /// Draws the rows, with the last one at the bottom of the screen.
+    pub fn draw(&self, rows: &[ScreenRow]) -> Result<()> {
+        let height = usize::from(self.size().rows.unwrap_or(DEFAULT_SIZE.1));
         let Some((last, above)) = rows.split_last() else {
             return Ok(());
         };
         let mut text = "\x1b[H".to_owned();
         for row in above.iter().take(height.saturating_sub(1)) {
-            text.push_str(&format!("{}\x1b[K\r\n", drawn(row)));
+            text.push_str(&format!("{}\x1b[K\r\n", styled(row)));
         }
-        text.push_str(&format!("\x1b[J\x1b[{height};1H{}\x1b[K", drawn(last)));
+        text.push_str(&format!("\x1b[J\x1b[{height};1H{}\x1b[K", styled(last)));
         write(&text)
     }
 
-    pub async fn event(&mut self) -> Event {
-        let [interrupt, terminate, hangup] = &mut self.stopped;
+    pub async fn next_event(&mut self) -> InputEvent {
+        let [interrupt, terminate, hangup] = &mut self.stop_signals;
         tokio::select! {
             Some(key) = self.keys.recv() => key,
-            _ = self.resized.recv() => Event::Resized,
-            _ = interrupt.recv() => Event::Quit,
-            _ = terminate.recv() => Event::Quit,
-            _ = hangup.recv() => Event::Quit,
+            _ = self.resized.recv() => InputEvent::Resized,
+            _ = interrupt.recv() => InputEvent::Quit,
+            _ = terminate.recv() => InputEvent::Quit,
+            _ = hangup.recv() => InputEvent::Quit,
         }
     }
 }
@@ -111,12 +113,12 @@ impl Drop for Screen {
     }
 }
 
-fn drawn(row: &Row) -> String {
-    match row.look {
+fn styled(row: &ScreenRow) -> String {
+    match row.style {
         _ if !in_colour() => row.text.clone(),
-        Look::Plain => row.text.clone(),
-        Look::Head => format!("\x1b[1m{}\x1b[0m", row.text),
-        Look::Alarm => format!("\x1b[1;31m{}\x1b[0m", row.text),
+        RowStyle::Plain => row.text.clone(),
+        RowStyle::Heading => format!("\x1b[1m{}\x1b[0m", row.text),
+        RowStyle::Alarm => format!("\x1b[1;31m{}\x1b[0m", row.text),
     }
 }
 
@@ -125,45 +127,49 @@ fn write(text: &str) -> Result<()> {
     let written = stdout
         .write_all(text.as_bytes())
         .and_then(|()| stdout.flush());
-    written.context("the terminal")
+    written.context("cannot write to the terminal")
 }
 
-/// Has keys handed on as they are pressed. Returns how the terminal was; `None`: standard input is none.
-fn raw() -> Result<Option<Termios>> {
-    let Ok(was) = tcgetattr(stdin()) else {
+/// Enables raw mode. Returns the previous mode, or `None` if standard input is not a terminal.
+fn enable_raw_mode() -> Result<Option<Termios>> {
+    let Ok(saved) = tcgetattr(stdin()) else {
         return Ok(None);
     };
-    let mut raw = was.clone();
+    let mut raw = saved.clone();
     raw.make_raw();
-    tcsetattr(stdin(), OptionalActions::Now, &raw).context("the terminal")?;
-    Ok(Some(was))
+    tcsetattr(stdin(), OptionalActions::Now, &raw)
+        .context("cannot put the terminal in raw mode")?;
+    Ok(Some(saved))
 }
 
-/// Leaves the terminal as it was, once.
+/// Restores the terminal. Idempotent.
 fn restore() {
-    let was = WAS.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let Some(was) = was else { return };
-    let _ = write(CLOSE);
-    if let Some(was) = was {
-        let _ = tcsetattr(stdin(), OptionalActions::Now, &was);
+    let saved = SAVED_MODE
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .take();
+    let Some(saved) = saved else { return };
+    let _ = write(LEAVE_SCREEN);
+    if let Some(saved) = saved {
+        let _ = tcsetattr(stdin(), OptionalActions::Now, &saved);
     }
 }
 
-/// What the keys mean. A thread of its own reads them, which nobody waits for in the end.
-fn keys() -> Receiver<Event> {
-    let (pressed, keys) = channel(8);
+/// Reads key presses on a detached thread and sends them as events.
+fn spawn_key_reader() -> Receiver<InputEvent> {
+    let (sender, keys) = channel(8);
     std::thread::spawn(move || {
         let mut bytes = [0; 64];
         while let Ok(count @ 1..) = stdin().read(&mut bytes) {
-            // An arrow key begins with an escape, too, and means nothing here.
+            // Match a lone ESC only: arrow keys also start with ESC, and are ignored.
             let event = match &bytes[..count] {
-                [b'q' | b'Q' | CTRL_C | ESCAPE] => Event::Quit,
-                [b's' | b'S'] => Event::Sort,
-                [b'p' | b'P' | b' '] => Event::Pause,
-                bytes if bytes.contains(&CTRL_C) => Event::Quit,
+                [b'q' | b'Q' | CTRL_C | ESCAPE] => InputEvent::Quit,
+                [b's' | b'S'] => InputEvent::Sort,
+                [b'p' | b'P' | b' '] => InputEvent::Pause,
+                bytes if bytes.contains(&CTRL_C) => InputEvent::Quit,
                 _ => continue,
             };
-            if pressed.blocking_send(event).is_err() {
+            if sender.blocking_send(event).is_err() {
                 return;
             }
         }

@@ -1,90 +1,91 @@
-//! Figures out of two looks: how much happens in a second, and how things stand.
+//! Derives the dashboard's rates and current totals from samples.
 
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::ask::{Metrics, Sample};
+use super::sampler::{ClusterSample, MetricValues};
 
-/// Results of attempts that are no failures: those that have yet to end, or were no calls.
-const NO_FAILURES: [&str; 6] = ["done", "accepted", "stale", "away", "lost", "short"];
-const ATTEMPTS: &str = "horolog_attempts_total{result=\"";
-const LATENESS: &str = "horolog_lateness_seconds_bucket{le=\"";
+/// Attempt results that do not count as failures: successes, attempts still in progress, and those
+/// that made no request.
+const NON_FAILURE_RESULTS: [&str; 6] = ["done", "accepted", "stale", "away", "lost", "short"];
+const ATTEMPTS_PREFIX: &str = "horolog_attempts_total{result=\"";
+const LATENESS_PREFIX: &str = "horolog_lateness_seconds_bucket{le=\"";
 
-/// Everything that a page shows.
+/// The data shown on the dashboard, and the output of `top --json`.
 #[derive(Debug, Default, Serialize)]
-pub struct View {
+pub struct Dashboard {
     pub leader: Option<u64>,
     pub feature_level: u64,
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeSummary>,
     /// Tasks by stage.
     pub tasks: BTreeMap<String, u64>,
-    /// Those of them that should have been called by now.
+    /// Number of tasks that are overdue for delivery.
     pub late: u64,
-    pub per_second: PerSecond,
-    pub lateness: Lateness,
-    pub apps: Vec<App>,
-    pub targets: Vec<Target>,
-    /// Those that fire next first.
-    pub schedules: Vec<Coming>,
+    pub per_second: TaskRates,
+    pub lateness: LatenessQuantiles,
+    pub apps: Vec<AppSummary>,
+    pub targets: Vec<TargetSummary>,
+    /// Ordered by next fire time.
+    pub schedules: Vec<UpcomingRun>,
 }
 
-/// A schedule, and when it fires next.
+/// A schedule and its next fire time.
 #[derive(Debug, Default, Serialize)]
-pub struct Coming {
+pub struct UpcomingRun {
     pub id: String,
     pub next: String,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub struct Node {
+pub struct NodeSummary {
     pub id: u64,
     pub role: String,
     pub alive: bool,
-    /// Whether it told what it calls: it may not be reached from here.
+    /// Whether the node responded to this sample. A live node may be unreachable from the client.
     pub answers: bool,
     pub load: f64,
-    /// Log entries that it has yet to apply.
+    /// Log entries that the node has yet to apply.
     pub lag: u64,
     pub disk_free_bytes: Option<u64>,
-    /// How long the call has been due that has waited longest.
+    /// How long the node's oldest queued delivery has been due.
     pub waits_ms: u64,
     pub clock_skew_ms: i64,
     pub version: String,
 }
 
-/// Of the whole cluster, except for nodes that do not answer.
+/// Cluster-wide rates, excluding nodes that did not respond.
 #[derive(Debug, Default, Serialize)]
-pub struct PerSecond {
+pub struct TaskRates {
     pub submitted: f64,
-    /// Calls that began.
+    /// Deliveries started.
     pub begun: f64,
     pub done: f64,
     pub failed: f64,
 }
 
-/// Upper bounds for how late calls began: half of them, and all but one in a hundred.
+/// Upper bounds for the p50 and p99 scheduling delay.
 #[derive(Debug, Default, Serialize)]
-pub struct Lateness {
+pub struct LatenessQuantiles {
     pub p50_ms: Option<f64>,
     pub p99_ms: Option<f64>,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub struct App {
+pub struct AppSummary {
     pub app: String,
-    /// Tasks that ended in a second.
+    /// Tasks finished per second.
     pub ended_per_second: f64,
     pub waiting: u64,
-    /// Due or being called.
+    /// Tasks that are due or running.
     pub open: u64,
     pub dead: u64,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub struct Target {
+pub struct TargetSummary {
     pub target: String,
-    /// The worst that a node has: `open`, `half_open` or `closed`.
+    /// The worst circuit breaker state on any node: `open`, `half_open` or `closed`.
     pub breaker: String,
     pub queued: u64,
     pub in_flight: u64,
@@ -92,27 +93,27 @@ pub struct Target {
     pub failed: u64,
 }
 
-fn each<'a>(value: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> {
+fn array_items<'a>(value: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> {
     value[list].as_array().into_iter().flatten()
 }
 
-fn number(value: &Value, member: &str) -> u64 {
-    value[member].as_u64().unwrap_or_default()
+fn number(value: &Value, field: &str) -> u64 {
+    value[field].as_u64().unwrap_or_default()
 }
 
-fn text(value: &Value, member: &str) -> String {
-    value[member].as_str().unwrap_or_default().to_owned()
+fn text(value: &Value, field: &str) -> String {
+    value[field].as_str().unwrap_or_default().to_owned()
 }
 
 fn sum(counts: &Value, stages: &[&str]) -> u64 {
     stages.iter().map(|stage| number(counts, stage)).sum()
 }
 
-impl View {
-    /// How things stand at the last look, and what has happened since the first.
-    pub fn between(samples: &VecDeque<Sample>) -> View {
+impl Dashboard {
+    /// Computes totals from the last sample, and rates between the first and the last.
+    pub fn between(samples: &VecDeque<ClusterSample>) -> Dashboard {
         let (Some(first), Some(last)) = (samples.front(), samples.back()) else {
-            return View::default();
+            return Dashboard::default();
         };
         let seconds = last.at.saturating_sub(first.at).as_secs_f64();
         let rate = |growth: f64| match seconds > 0.0 {
@@ -120,15 +121,15 @@ impl View {
             false => 0.0,
         };
         let tasks = last.stats["tasks"].as_object().into_iter().flatten();
-        let results = grown(first, last, ATTEMPTS);
-        let of = |wanted: fn(&str) -> bool| {
+        let results = counter_increase(first, last, ATTEMPTS_PREFIX);
+        let rate_of = |wanted: fn(&str) -> bool| {
             let wanted = results.iter().filter(|(result, _)| wanted(result));
             rate(wanted.map(|(_, count)| count).sum())
         };
-        let submitted = |sample: &Sample| number(&sample.stats, "submitted") as f64;
-        let buckets = grown(first, last, LATENESS);
+        let submitted = |sample: &ClusterSample| number(&sample.stats, "submitted") as f64;
+        let buckets = counter_increase(first, last, LATENESS_PREFIX);
         let begun = buckets.get("+Inf").copied().unwrap_or_default();
-        View {
+        Dashboard {
             leader: last.cluster["leader"].as_u64(),
             feature_level: number(&last.cluster, "feature_level"),
             nodes: nodes(last),
@@ -136,15 +137,15 @@ impl View {
                 .map(|(stage, count)| (stage.clone(), count.as_u64().unwrap_or_default()))
                 .collect(),
             late: number(&last.late, "count"),
-            per_second: PerSecond {
+            per_second: TaskRates {
                 submitted: rate(submitted(last) - submitted(first)),
                 begun: rate(begun),
-                done: of(|result| result == "done"),
-                failed: of(|result| !NO_FAILURES.contains(&result)),
+                done: rate_of(|result| result == "done"),
+                failed: rate_of(|result| !NON_FAILURE_RESULTS.contains(&result)),
             },
-            lateness: Lateness {
-                p50_ms: within(&buckets, 0.5),
-                p99_ms: within(&buckets, 0.99),
+            lateness: LatenessQuantiles {
+                p50_ms: quantile_bound(&buckets, 0.5),
+                p99_ms: quantile_bound(&buckets, 0.99),
             },
             apps: apps(first, last, rate),
             targets: targets(last),
@@ -153,53 +154,57 @@ impl View {
     }
 }
 
-/// By how much the counters of all nodes have grown that have one label; those of a node that has started
-/// anew are counted from its start.
-fn grown(first: &Sample, last: &Sample, prefix: &str) -> BTreeMap<String, f64> {
-    let mut grown = BTreeMap::new();
+/// Returns the increase of a single-label counter by label value, summed over all nodes. The
+/// counters of a restarted node count from zero.
+fn counter_increase(
+    first: &ClusterSample,
+    last: &ClusterSample,
+    prefix: &str,
+) -> BTreeMap<String, f64> {
+    let mut increase = BTreeMap::new();
     for (id, (now, _)) in &last.nodes {
         let Some((before, _)) = first.nodes.get(id) else {
             continue;
         };
-        let anew = total(now) < total(before);
+        let restarted = delivery_count(now) < delivery_count(before);
         for (label, value) in now.labelled(prefix) {
-            let before = match anew {
+            let before = match restarted {
                 true => 0.0,
                 false => before.get(&format!("{prefix}{label}\"}}")),
             };
-            *grown.entry(label.to_owned()).or_default() += value - before;
+            *increase.entry(label.to_owned()).or_default() += value - before;
         }
     }
-    grown
+    increase
 }
 
-/// Calls of a node since its start.
-fn total(metrics: &Metrics) -> f64 {
+/// Returns the number of deliveries since the node started.
+fn delivery_count(metrics: &MetricValues) -> f64 {
     metrics.get("horolog_lateness_seconds_count")
 }
 
-/// The upper bound of the bucket in which such a part of the calls lies, in milliseconds.
-fn within(buckets: &BTreeMap<String, f64>, part: f64) -> Option<f64> {
+/// Returns the upper bound, in milliseconds, of the histogram bucket that contains `quantile`.
+fn quantile_bound(buckets: &BTreeMap<String, f64>, quantile: f64) -> Option<f64> {
     let all = *buckets.get("+Inf")?;
     let enough = |(bound, count): (&String, &f64)| {
         let bound: f64 = bound.parse().ok()?;
-        (all > 0.0 && *count >= all * part && bound.is_finite()).then_some(bound * 1e3)
+        (all > 0.0 && *count >= all * quantile && bound.is_finite()).then_some(bound * 1e3)
     };
     buckets.iter().filter_map(enough).min_by(f64::total_cmp)
 }
 
-fn nodes(last: &Sample) -> Vec<Node> {
-    let newest = each(&last.cluster, "nodes").map(|node| number(node, "last_applied"));
+fn nodes(last: &ClusterSample) -> Vec<NodeSummary> {
+    let newest = array_items(&last.cluster, "nodes").map(|node| number(node, "last_applied"));
     let newest = newest.max().unwrap_or_default();
     let node = |node: &Value| {
         let id = number(node, "id");
-        let told = last.nodes.get(&id);
-        let free = told.map(|(metrics, _)| metrics.get("horolog_disk_free_bytes") as u64);
-        Node {
+        let reported = last.nodes.get(&id);
+        let free = reported.map(|(metrics, _)| metrics.get("horolog_disk_free_bytes") as u64);
+        NodeSummary {
             id,
             role: text(node, "role"),
             alive: node["alive"] == true,
-            answers: told.is_some(),
+            answers: reported.is_some(),
             load: node["load"].as_f64().unwrap_or_default(),
             lag: newest - number(node, "last_applied"),
             disk_free_bytes: free,
@@ -208,53 +213,53 @@ fn nodes(last: &Sample) -> Vec<Node> {
             version: text(node, "version"),
         }
     };
-    each(&last.cluster, "nodes").map(node).collect()
+    array_items(&last.cluster, "nodes").map(node).collect()
 }
 
-fn apps(first: &Sample, last: &Sample, rate: impl Fn(f64) -> f64) -> Vec<App> {
+fn apps(first: &ClusterSample, last: &ClusterSample, rate: impl Fn(f64) -> f64) -> Vec<AppSummary> {
     let ended = |app: &Value| sum(&app["tasks"], &["done", "dead", "cancelled"]) as f64;
-    let before: BTreeMap<_, _> = each(&first.stats, "apps")
+    let before: BTreeMap<_, _> = array_items(&first.stats, "apps")
         .map(|app| (app["app"].as_str(), ended(app)))
         .collect();
     let app = |app: &Value| {
-        let known = before.get(&app["app"].as_str());
-        App {
+        let previous = before.get(&app["app"].as_str());
+        AppSummary {
             app: text(app, "app"),
-            ended_per_second: known.map_or(0.0, |before| rate(ended(app) - before)),
+            ended_per_second: previous.map_or(0.0, |before| rate(ended(app) - before)),
             waiting: sum(&app["tasks"], &["scheduled", "retrying"]),
             open: sum(&app["tasks"], &["triggered", "running", "accepted"]),
             dead: number(&app["tasks"], "dead"),
         }
     };
-    each(&last.stats, "apps").map(app).collect()
+    array_items(&last.stats, "apps").map(app).collect()
 }
 
-/// What all nodes together say of each target, the worst first.
-fn targets(last: &Sample) -> Vec<Target> {
+/// Aggregates each target's statistics over all nodes, worst first.
+fn targets(last: &ClusterSample) -> Vec<TargetSummary> {
     let rank = |breaker: &str| {
         ["open", "half_open"]
             .iter()
             .position(|bad| *bad == breaker)
             .unwrap_or(2)
     };
-    let mut all: BTreeMap<String, Target> = BTreeMap::new();
-    for told in last
+    let mut all: BTreeMap<String, TargetSummary> = BTreeMap::new();
+    for reported in last
         .nodes
         .values()
-        .flat_map(|(_, targets)| each(targets, "targets"))
+        .flat_map(|(_, targets)| array_items(targets, "targets"))
     {
-        let (name, breaker) = (text(told, "target"), text(told, "breaker"));
+        let (name, breaker) = (text(reported, "target"), text(reported, "breaker"));
         let target = all.entry(name.clone()).or_default();
         if target.target.is_empty() || rank(&breaker) < rank(&target.breaker) {
             target.breaker = breaker;
         }
         target.target = name;
-        target.queued += number(told, "queued");
-        target.in_flight += number(told, "in_flight");
-        target.calls += number(told, "calls");
-        target.failed += number(told, "failed");
+        target.queued += number(reported, "queued");
+        target.in_flight += number(reported, "in_flight");
+        target.calls += number(reported, "calls");
+        target.failed += number(reported, "failed");
     }
-    let mut all: Vec<Target> = all.into_values().collect();
+    let mut all: Vec<TargetSummary> = all.into_values().collect();
     all.sort_by_key(|target| {
         let busy = target.queued + target.in_flight;
         (
@@ -265,12 +270,13 @@ fn targets(last: &Sample) -> Vec<Target> {
     all
 }
 
-fn schedules(last: &Sample) -> Vec<Coming> {
-    let next = each(&last.schedules, "schedules").filter(|schedule| schedule["next"].is_string());
+fn schedules(last: &ClusterSample) -> Vec<UpcomingRun> {
+    let next =
+        array_items(&last.schedules, "schedules").filter(|schedule| schedule["next"].is_string());
     let mut next: Vec<_> = next.map(|s| (text(s, "next"), text(s, "id"))).collect();
     next.sort_unstable();
-    let coming = next.into_iter().map(|(next, id)| Coming { id, next });
-    coming.collect()
+    let upcoming = next.into_iter().map(|(next, id)| UpcomingRun { id, next });
+    upcoming.collect()
 }
 
 #[cfg(test)]
@@ -279,13 +285,13 @@ mod tests {
     use serde_json::json;
     use std::time::Duration;
 
-    fn sample(second: u64, done: u64, metrics: &str) -> Sample {
+    fn sample(second: u64, done: u64, metrics: &str) -> ClusterSample {
         let app = json!({ "app": "shop", "tasks": { "done": done, "dead": 1, "scheduled": 7 } });
         let targets = json!({ "targets": [
             { "target": "http://a:1", "breaker": "closed", "queued": 9, "in_flight": 1 },
             { "target": "http://b:1", "breaker": "open", "queued": 2, "in_flight": 0 },
         ] });
-        Sample {
+        ClusterSample {
             at: Duration::from_secs(second),
             cluster: json!({ "leader": 1, "nodes": [
                 { "id": 1, "alive": true, "last_applied": 90 },
@@ -298,7 +304,7 @@ mod tests {
                 { "id": "a.never", "next": null },
                 { "id": "a.soon", "next": "2027-01-01T00:00:00.000Z" },
             ] }),
-            nodes: [(1, (Metrics::parse(metrics), targets))].into(),
+            nodes: [(1, (MetricValues::parse(metrics), targets))].into(),
         }
     }
 
@@ -318,8 +324,8 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_in_a_second_is_the_difference_of_two_looks() {
-        let view = View::between(
+    fn computes_rates_from_two_samples() {
+        let view = Dashboard::between(
             &[
                 sample(10, 20, &metrics(20, 0)),
                 sample(14, 60, &metrics(60, 4)),
@@ -350,8 +356,8 @@ mod tests {
             "the open breaker first"
         );
         assert_eq!((view.schedules[0].id.as_str(), view.late), ("a.soon", 3));
-        // Its process has started anew.
-        let view = View::between(
+        // The node has restarted, so its counters were reset.
+        let view = Dashboard::between(
             &[
                 sample(10, 20, &metrics(20, 0)),
                 sample(11, 20, &metrics(3, 0)),
@@ -362,8 +368,8 @@ mod tests {
     }
 
     #[test]
-    fn one_look_has_no_rates() {
-        let view = View::between(&[sample(10, 20, &metrics(20, 0))].into());
+    fn single_sample_has_no_rates() {
+        let view = Dashboard::between(&[sample(10, 20, &metrics(20, 0))].into());
         assert_eq!((view.per_second.done, view.lateness.p50_ms), (0.0, None));
     }
 }

@@ -1,56 +1,59 @@
-//! Bridges to other systems.
+//! The bridges page: the state and progress of each connector.
 
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::ask::{Asked, May, Visitor};
-use crate::console::look::page;
-use crate::console::look::parts::{Button, count, each, encoded, state, table, text};
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::layout::components::{
+    ActionButton, array_items, count_cell, field_text, status_badge, table, url_encode,
+};
+use crate::console::layout::page;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Bridges", body(&visitor).await)
 }
 
-async fn body(visitor: &Visitor) -> Asked<Markup> {
-    let found = visitor.client.read("/v1/bridges").await?;
-    let rows = each(&found, "bridges").map(|bridge| {
+async fn body(visitor: &Visitor) -> PageResult<Markup> {
+    let response = visitor.client.get_local("/v1/bridges").await?;
+    let rows = array_items(&response, "bridges").map(|bridge| {
         let paused = bridge["paused"].is_object();
         let (name, verb) = if paused { ("Resume", "resume") } else { ("Pause", "pause") };
-        let button = Button {
+        let button = ActionButton {
             name,
-            call: format!("POST /v1/bridges/{}/{verb}", encoded(&text(bridge, "name"))),
+            call: format!("POST /v1/bridges/{}/{verb}", url_encode(&field_text(bridge, "name"))),
             body: &[],
-            sure: None,
-            needs: May::Operate,
+            confirm: None,
+            needs: VisitorRole::Operate,
             app: None,
         };
-        let error = text(bridge, "error");
-        let standing = match (paused, error.is_empty()) {
+        let error = field_text(bridge, "error");
+        let status = match (paused, error.is_empty()) {
             (true, _) => "paused",
             (false, true) => "active",
             (false, false) => "failed",
         };
         vec![
-            html! { strong { (text(bridge, "name")) } div.soft { (text(bridge, "kind")) " " (text(bridge, "type")) } },
-            html! { (state(standing)) @if !error.is_empty() { div.bad { (error) } } },
-            html! { (text(bridge, "node")) },
-            count(&bridge["passed"]),
-            count(&bridge["rejected"]),
-            count(&bridge["lag"]),
-            button.show(visitor),
+            html! { strong { (field_text(bridge, "name")) } div.soft { (field_text(bridge, "kind")) " " (field_text(bridge, "type")) } },
+            html! { (status_badge(status)) @if !error.is_empty() { div.bad { (error) } } },
+            html! { (field_text(bridge, "node")) },
+            count_cell(&bridge["passed"]),
+            count_cell(&bridge["rejected"]),
+            count_cell(&bridge["lag"]),
+            button.render(visitor),
         ]
     });
-    let heads = [
+    let headers = [
         "Bridge",
         "State",
         "Node",
-        "#Passed",
+        "#Processed",
         "#Rejected",
-        "#Waiting",
+        "#Lag",
         "",
     ];
     Ok(html! {
-        p.hint { "Bridges make tasks of what other systems send, and tell others what happens. Settings name them." }
-        (table(&heads, rows.collect(), "No bridge has ever run."))
+        p.hint { "Bridges create tasks from messages in other systems, and publish events to them. \
+             They are configured in the settings." }
+        (table(&headers, rows.collect(), "No bridge has run yet."))
     })
 }

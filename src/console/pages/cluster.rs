@@ -1,33 +1,37 @@
-//! The nodes, what each of them does, and how they come and go.
+//! The cluster page: nodes, shard ownership and membership changes.
 
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::console::ask::{Asked, May, Visitor};
-use crate::console::look::page;
-use crate::console::look::parts::{
-    Button, count, each, facts, mark, panel, span, state, table, text,
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::layout::components::{
+    ActionButton, array_items, count_cell, field_text, format_duration, icon, panel, status_badge,
+    summary_list, table,
 };
+use crate::console::layout::page;
 use crate::model::Span;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Cluster", body(&visitor).await)
 }
 
-async fn body(visitor: &Visitor) -> Asked<Markup> {
-    let found = visitor.client.get("/v1/cluster").await?;
-    let leader = found["leader"].as_u64();
-    let hashes = agree(&found);
-    let known = [
+async fn body(visitor: &Visitor) -> PageResult<Markup> {
+    let cluster = visitor.client.get("/v1/cluster").await?;
+    let leader = cluster["leader"].as_u64();
+    let hashes = compare_state_hashes(&cluster);
+    let summary = [
         (
             "Leader",
-            html! { @match leader { Some(node) => { "node " (node) }, None => span.bad { "none is heard" } } },
+            html! { @match leader { Some(node) => { "node " (node) }, None => span.bad { "no leader" } } },
         ),
-        ("Term", html! { (text(&found, "term")) }),
-        ("Feature level", html! { (text(&found, "feature_level")) }),
+        ("Term", html! { (field_text(&cluster, "term")) }),
         (
-            "Same state everywhere",
+            "Feature level",
+            html! { (field_text(&cluster, "feature_level")) },
+        ),
+        (
+            "Replicas consistent",
             html! {
                 @match hashes {
                     Some((index, true)) => { "yes, at log index " (index) },
@@ -38,25 +42,26 @@ async fn body(visitor: &Visitor) -> Asked<Markup> {
         ),
     ];
     Ok(html! {
-        (facts(&known))
-        (panel("Nodes", None, &nodes(&found, visitor)))
-        (panel("Shards", None, &shards(&found)))
-        @if visitor.may(May::Operate, None) { div.panels { (add()) (replace(&found)) } }
+        (summary_list(&summary))
+        (panel("Nodes", None, &nodes(&cluster, visitor)))
+        (panel("Shards", None, &shards(&cluster)))
+        @if visitor.is_allowed(VisitorRole::Operate, None) { div.panels { (add_node_form()) (replace_node_form(&cluster)) } }
     })
 }
 
-/// Whether all nodes that are there had the same state at the last index that they share.
-fn agree(cluster: &Value) -> Option<(u64, bool)> {
-    let known = each(cluster, "nodes")
+/// Compares the state hashes of all live nodes at their latest common log index. Returns that index
+/// and whether they match.
+fn compare_state_hashes(cluster: &Value) -> Option<(u64, bool)> {
+    let hashes = array_items(cluster, "nodes")
         .filter(|node| node["alive"] == true)
         .map(|node| {
-            let pairs = each(node, "state_hashes");
+            let pairs = array_items(node, "state_hashes");
             let pairs =
-                pairs.filter_map(|one| Some((one["index"].as_u64()?, one["hash"].as_str()?)));
+                pairs.filter_map(|entry| Some((entry["index"].as_u64()?, entry["hash"].as_str()?)));
             pairs.collect::<std::collections::BTreeMap<_, _>>()
         });
-    let known: Vec<_> = known.collect();
-    let (first, others) = known.split_first()?;
+    let hashes: Vec<_> = hashes.collect();
+    let (first, others) = hashes.split_first()?;
     let shared = first.iter().rev();
     let mut shared =
         shared.filter(|(index, _)| others.iter().all(|other| other.contains_key(index)));
@@ -67,149 +72,145 @@ fn agree(cluster: &Value) -> Option<(u64, bool)> {
     ))
 }
 
-/// How much of the work a node has.
-fn share(cluster: &Value, id: &str) -> (f64, String) {
+/// Returns the fraction of the shards that a node owns, and its label.
+fn shard_share(cluster: &Value, id: &str) -> (f64, String) {
     let total = cluster["shards"]["total"].as_f64().unwrap_or(1.0).max(1.0);
     let owned = cluster["shards"]["owned"][id].as_f64().unwrap_or_default();
     (owned / total, format!("{owned} of {total}"))
 }
 
-fn bar(part: f64, class: &str) -> Markup {
+fn bar(fraction: f64, class: &str) -> Markup {
     html! {
         svg.bar viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true" {
             rect.track width="100" height="8" {}
-            rect.{ (class) } width=(format!("{:.1}", part * 100.0)) height="8" {}
+            rect.{ (class) } width=(format!("{:.1}", fraction * 100.0)) height="8" {}
         }
     }
 }
 
-/// The nodes in a few words: for the overview.
-pub fn shares(cluster: &Value) -> Markup {
-    let rows = each(cluster, "nodes").map(|node| {
-        let id = text(node, "id");
-        let (part, says) = share(cluster, &id);
+/// Renders a short table of the nodes for the overview page.
+pub fn node_summary(cluster: &Value) -> Markup {
+    let rows = array_items(cluster, "nodes").map(|node| {
+        let id = field_text(node, "id");
+        let (fraction, label) = shard_share(cluster, &id);
         vec![
             html! { (id) },
-            state(if node["alive"] == true {
+            status_badge(if node["alive"] == true {
                 "alive"
             } else {
                 "gone"
             }),
-            html! { (text(node, "role")) },
-            html! { (bar(part, "busy")) span.soft { (says) " shards" } },
+            html! { (field_text(node, "role")) },
+            html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
         ]
     });
-    table(
-        &["Node", "State", "Role", "Share of the work"],
-        rows.collect(),
-        "",
-    )
+    table(&["Node", "State", "Role", "Shards"], rows.collect(), "")
 }
 
 fn nodes(cluster: &Value, visitor: &Visitor) -> Markup {
-    let rows = each(cluster, "nodes").map(|node| {
-        let id = text(node, "id");
-        let (part, says) = share(cluster, &id);
+    let rows = array_items(cluster, "nodes").map(|node| {
+        let id = field_text(node, "id");
+        let (fraction, label) = shard_share(cluster, &id);
         let load = node["load"].as_f64().unwrap_or_default();
-        let waits = Span(node["queue_age_ms"].as_u64().unwrap_or_default());
+        let queue_age = Span(node["queue_age_ms"].as_u64().unwrap_or_default());
         vec![
             html! { strong { (id) } },
             html! {
-                (state(if node["alive"] == true { "alive" } else { "gone" }))
-                @if node["resigns"] == true { div.soft { "takes no work" } }
+                (status_badge(if node["alive"] == true { "alive" } else { "gone" }))
+                @if node["resigns"] == true { div.soft { "draining" } }
                 @if let Some(reason) = node["stalled"].as_str() { div.soft { "stalled: " (reason) } }
             },
-            html! { (text(node, "role")) },
-            html! { (bar(part, "busy")) span.soft { (says) " shards" } },
-            html! { (bar(load, if load > 0.8 { "warn" } else { "good" })) span.soft { (format!("{:.0} %", load * 100.0)) @if waits.0 > 0 { ", due for " (span(waits)) } } },
-            html! { (text(node, "http")) div.soft { "peers: " (text(node, "peer")) } },
-            html! { (text(node, "version")) @if let Some(timing) = node["timing"].as_str() { div.soft { "timing: " (timing) } } },
-            count(&node["last_applied"]),
+            html! { (field_text(node, "role")) },
+            html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
+            html! { (bar(load, if load > 0.8 { "warn" } else { "good" })) span.soft { (format!("{:.0} %", load * 100.0)) @if queue_age.0 > 0 { ", queue age " (format_duration(queue_age)) } } },
+            html! { (field_text(node, "http")) div.soft { "peers: " (field_text(node, "peer")) } },
+            html! { (field_text(node, "version")) @if let Some(timing) = node["timing"].as_str() { div.soft { "timing: " (timing) } } },
+            count_cell(&node["last_applied"]),
             buttons(visitor, node, &id),
         ]
     });
-    let heads = [
+    let headers = [
         "Node",
         "State",
         "Role",
-        "Share of the work",
+        "Shards",
         "Load",
         "Address",
         "Version",
         "#Log index",
         "",
     ];
-    table(&heads, rows.collect(), "")
+    table(&headers, rows.collect(), "")
 }
 
 fn buttons(visitor: &Visitor, node: &Value, id: &str) -> Markup {
-    let button = |name, call: String, body: &[(&str, &str)], sure: Option<String>| {
-        let button = Button {
+    let button = |name, call: String, body: &[(&str, &str)], confirm: Option<String>| {
+        let button = ActionButton {
             name,
             call,
             body,
-            sure,
-            needs: May::Operate,
+            confirm,
+            needs: VisitorRole::Operate,
             app: None,
         };
-        button.show(visitor)
+        button.render(visitor)
     };
     let drain = || "POST /v1/cluster/drain".to_owned();
     html! {
         div.actions {
             @if node["role"] == "follower" && node["alive"] == true {
-                (button("Let it lead", "POST /v1/cluster/lead".into(), &[("node", id)], None))
+                (button("Make leader", "POST /v1/cluster/lead".into(), &[("node", id)], None))
             }
             @if node["resigns"] == true {
-                (button("Give it work", drain(), &[("node", id), ("drain", "false")], None))
+                (button("Undrain", drain(), &[("node", id), ("drain", "false")], None))
             } @else if node["alive"] == true {
-                (button("Drain", drain(), &[("node", id)], Some(format!("Node {id} gives its work to the others, and takes no more"))))
+                (button("Drain", drain(), &[("node", id)], Some(format!("Node {id} will move its shards to the other nodes and take no new ones"))))
             }
-            (button("Remove", format!("DELETE /v1/cluster/nodes/{id}"), &[], Some(format!("Node {id} leaves the cluster for good: it never comes back with its directory"))))
+            (button("Remove", format!("DELETE /v1/cluster/nodes/{id}"), &[], Some(format!("Node {id} will be removed permanently and cannot rejoin with its data directory"))))
         }
     }
 }
 
-/// Who owns which shard, and how much is open there.
+/// Renders each shard with its owner and its number of open tasks.
 fn shards(cluster: &Value) -> Markup {
-    const SIGNS: [&str; 6] = ["full", "ring", "late", "failed", "hollow", "dot"];
-    let nodes: Vec<u64> = each(cluster, "nodes")
+    const SYMBOLS: [&str; 6] = ["full", "ring", "late", "failed", "hollow", "dot"];
+    let nodes: Vec<u64> = array_items(cluster, "nodes")
         .filter_map(|node| node["id"].as_u64())
         .collect();
-    let sign = |owner: u64| {
-        let place = nodes
+    let owner_style = |owner: u64| {
+        let position = nodes
             .iter()
             .position(|node| *node == owner)
             .unwrap_or(nodes.len());
         (
-            format!("node-{}", place % SIGNS.len()),
-            SIGNS[place % SIGNS.len()],
+            format!("node-{}", position % SYMBOLS.len()),
+            SYMBOLS[position % SYMBOLS.len()],
         )
     };
     html! {
-        div.shards role="img" aria-label="Shards by their owners; the table of nodes has the numbers" {
-            @for shard in each(&cluster["shards"], "progress") {
+        div.shards role="img" aria-label="Shards by owner; the nodes table has the counts" {
+            @for shard in array_items(&cluster["shards"], "progress") {
                 @let owner = shard["owner"].as_u64().unwrap_or_default();
-                @let (class, sign) = sign(owner);
-                span title={ "Shard " (text(shard, "shard")) ": node " (owner) ", " (text(shard, "open")) " open" } { (mark(&class, sign)) }
+                @let (class, symbol) = owner_style(owner);
+                span title={ "Shard " (field_text(shard, "shard")) ": node " (owner) ", " (field_text(shard, "open")) " open" } { (icon(&class, symbol)) }
             }
         }
         ul.legend {
-            @for node in &nodes { @let (class, sign) = sign(*node); li { (mark(&class, sign)) "node " (node) } }
+            @for node in &nodes { @let (class, symbol) = owner_style(*node); li { (icon(&class, symbol)) "node " (node) } }
         }
     }
 }
 
-fn add() -> Markup {
+fn add_node_form() -> Markup {
     panel(
         "Add a node",
         None,
         &html! {
-            p.hint { "Start it with " code { "horolog serve --join ADDRESS" } ", and it adds itself. One that waits is added here." }
+            p.hint { "A node started with " code { "horolog serve --join ADDRESS" } " adds itself. Use this form for a node that is waiting to be added." }
             form.filter method="post" action="/ui/do" {
                 input type="hidden" name="call" value="POST /v1/cluster/nodes";
                 input type="hidden" name="back" value="/ui/cluster";
-                label { span { "Number" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
+                label { span { "Node id" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
                 label { span { "Peer address" } input name="text.peer" placeholder="10.0.0.4:7500" required; }
                 button.main { "Add" }
             }
@@ -217,20 +218,21 @@ fn add() -> Markup {
     )
 }
 
-fn replace(cluster: &Value) -> Markup {
+fn replace_node_form(cluster: &Value) -> Markup {
     panel(
         "Replace a node",
         None,
         &html! {
-            p.hint { "The new one runs and waits. It takes the other's place when it has caught up, which may take minutes." }
+            p.hint { "The new node must be running. It replaces the old one once it has caught up, \
+                 which may take minutes." }
             form.filter method="post" action="/ui/sure" {
                 input type="hidden" name="call" value="POST /v1/cluster/nodes/{old}/replace";
-                input type="hidden" name="what" value="The old node leaves the cluster for good when the new one has caught up";
+                input type="hidden" name="what" value="The old node will be removed permanently once the new one has caught up";
                 input type="hidden" name="back" value="/ui/cluster";
-                label { span { "Old" } select name="path.old" {
-                    @for node in each(cluster, "nodes") { option value=(text(node, "id")) { "node " (text(node, "id")) } }
+                label { span { "Old node" } select name="path.old" {
+                    @for node in array_items(cluster, "nodes") { option value=(field_text(node, "id")) { "node " (field_text(node, "id")) } }
                 } }
-                label { span { "New number" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
+                label { span { "New node id" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
                 label { span { "Peer address" } input name="text.peer" placeholder="10.0.0.4:7500" required; }
                 button.main { "Replace…" }
             }

@@ -1,4 +1,4 @@
-//! What happens, while it happens: the change feed.
+//! The events page: a live view of the change feed.
 
 use axum::body::Body;
 use axum::extract::Query;
@@ -8,84 +8,84 @@ use futures::StreamExt as _;
 use maud::{Markup, html};
 use std::time::Duration;
 
-use crate::console::act::Fields;
-use crate::console::ask::{Asked, Failure, Visitor};
-use crate::console::look::page;
-use crate::console::look::parts::{address, problem};
+use crate::console::actions::FormFields;
+use crate::console::api_client::{ApiFailure, PageResult, Visitor};
+use crate::console::layout::components::{build_url, error_message};
+use crate::console::layout::page;
 
-/// What is told unless it is said: not each trigger and start, which are most of all.
-const USUAL: &str = "submitted,changed,run,retry,redispatched,done,dead,cancelled,expired,schedule.created,schedule.changed,\
+/// Event kinds shown by default. Excludes triggers and starts, which are the most frequent.
+const DEFAULT_KINDS: &str = "submitted,changed,run,retry,redispatched,done,dead,cancelled,expired,schedule.created,schedule.changed,\
 schedule.paused,schedule.resumed,schedule.deleted,app.paused,app.resumed";
-const FAILURES: &str = "retry,dead,expired,redispatched";
+const FAILURE_KINDS: &str = "retry,dead,expired,redispatched";
 
-/// Log entries whose events are told at once.
-const BEFORE: u64 = 50;
-/// Between two pieces of the feed.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Number of recent log entries whose events are shown when the page opens.
+const RECENT_ENTRIES: u64 = 50;
+/// Delay between chunks of the feed.
+const CHUNK_INTERVAL: Duration = Duration::from_millis(250);
 
-pub async fn show(visitor: Visitor, Query(asked): Query<Fields>) -> Response {
-    page(&visitor, "Events", body(&visitor, &asked).await)
+pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
+    page(&visitor, "Events", body(&visitor, &params).await)
 }
 
-fn feed(asked: &Fields, more: &[(&str, &str)]) -> String {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let kinds = match given("kinds") {
-        "" => USUAL,
+fn feed_url(params: &FormFields, more: &[(&str, &str)]) -> String {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let kinds = match param("kinds") {
+        "" => DEFAULT_KINDS,
         "all" => "",
-        "failures" => FAILURES,
+        "failures" => FAILURE_KINDS,
         kinds => kinds,
     };
-    let query = [("app", given("app")), ("id", given("id")), ("kinds", kinds)];
-    address("/v1/feed", query.into_iter().chain(more.iter().copied()))
+    let query = [("app", param("app")), ("id", param("id")), ("kinds", kinds)];
+    build_url("/v1/feed", query.into_iter().chain(more.iter().copied()))
 }
 
-async fn body(visitor: &Visitor, asked: &Fields) -> Asked<Markup> {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    // Whether there is a feed, and the filter makes sense.
-    let asked_for = feed(asked, &[("follow", "false")]);
-    // It begins with what has happened just now.
-    let stats = visitor.client.read("/v1/stats").await?;
+async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    // A probe request, to check that the feed is enabled and the filter is valid.
+    let probe_url = feed_url(params, &[("follow", "false")]);
+    // Start with the most recent events.
+    let stats = visitor.client.get_local("/v1/stats").await?;
     let from = stats["index"]
         .as_u64()
         .unwrap_or_default()
-        .saturating_sub(BEFORE)
+        .saturating_sub(RECENT_ENTRIES)
         .to_string();
-    let members = ["app", "id", "kinds"]
-        .map(|name| (name, given(name)))
+    let filters = ["app", "id", "kinds"]
+        .map(|name| (name, param(name)))
         .into_iter();
-    let stream = address(
+    let stream = build_url(
         "/ui/events/stream",
-        members.chain([("from", from.as_str())]),
+        filters.chain([("from", from.as_str())]),
     );
-    let refused = visitor
+    let probe_error = visitor
         .client
-        .stream(&asked_for, "text/event-stream")
+        .stream(&probe_url, "text/event-stream")
         .await
         .err();
     let kinds = [
-        ("", "what matters"),
-        ("failures", "only failures"),
-        ("all", "everything"),
+        ("", "Important"),
+        ("failures", "Failures only"),
+        ("all", "All"),
     ];
     Ok(html! {
         form.filter action="/ui/events" role="search" {
-            label { span { "Application" } input name="app" value=(given("app")) size="14"; }
-            label { span { "Id" } input name="id" value=(given("id")) size="20"; }
+            label { span { "Application" } input name="app" value=(param("app")) size="14"; }
+            label { span { "Id" } input name="id" value=(param("id")) size="20"; }
             label { span { "Events" } select name="kinds" {
-                @for (kinds, name) in kinds { option value=(kinds) selected[given("kinds") == kinds] { (name) } }
+                @for (kinds, name) in kinds { option value=(kinds) selected[param("kinds") == kinds] { (name) } }
             } }
             button.main { "Show" }
         }
-        @match refused {
-            Some(Failure { status: StatusCode::NOT_FOUND, .. }) => div.notice {
-                span { "This node keeps no change feed. Set " code { "feed.keep" } " on every node, for instance to " code { "\"1d\"" } ", to follow what happens." }
+        @match probe_error {
+            Some(ApiFailure { status: StatusCode::NOT_FOUND, .. }) => div.notice {
+                span { "The change feed is disabled on this node. Set " code { "feed.keep" } " on every node, for example to " code { "\"1d\"" } ", to see live events." }
             },
-            Some(failure) => (problem(&failure.detail)),
+            Some(failure) => (error_message(&failure.detail)),
             None => {
-                p.hint #told role="status" { "Needs a script: what happens is told here while it happens." }
+                p.hint #told role="status" { "Requires JavaScript: events appear here as they happen." }
                 div.table data-stream=(stream) {
                     table {
-                        thead { tr { @for head in ["At", "Event", "Of", "More"] { th scope="col" { (head) } } } }
+                        thead { tr { @for head in ["Time", "Event", "Subject", "Details"] { th scope="col" { (head) } } } }
                         tbody {}
                     }
                 }
@@ -94,20 +94,23 @@ async fn body(visitor: &Visitor, asked: &Fields) -> Asked<Markup> {
     })
 }
 
-/// The events for an open page.
-pub async fn stream(visitor: Visitor, Query(asked): Query<Fields>) -> Response {
-    let from = asked.get("from").map_or("now", String::as_str);
-    let feed = feed(&asked, &[("from", from)]);
-    let told = visitor.client.stream(&feed, "text/event-stream").await;
-    match told {
-        Ok(told) => told.map(|body| Body::from_stream(body.into_data_stream().then(slowly))),
+/// Streams the feed to an open page as server-sent events.
+pub async fn stream(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
+    let from = params.get("from").map_or("now", String::as_str);
+    let feed = feed_url(&params, &[("from", from)]);
+    let response = visitor.client.stream(&feed, "text/event-stream").await;
+    match response {
+        Ok(response) => {
+            response.map(|body| Body::from_stream(body.into_data_stream().then(throttle)))
+        }
         Err(failure) => (failure.status, failure.detail).into_response(),
     }
 }
 
-/// Nobody reads faster, and the feed makes no more than is taken.
-async fn slowly<T>(piece: T) -> T {
-    #[allow(clippy::disallowed_methods)] // A pause, at the rim.
-    tokio::time::sleep(PAUSE).await;
-    piece
+/// Throttles the stream to reading speed. Backpressure keeps the feed from producing more than is
+/// consumed.
+async fn throttle<T>(chunk: T) -> T {
+    #[allow(clippy::disallowed_methods)] // Deliberate throttling in the I/O layer.
+    tokio::time::sleep(CHUNK_INTERVAL).await;
+    chunk
 }

@@ -1,12 +1,12 @@
-//! The pages.
+//! The console's pages, one module each.
 
 pub mod bridges;
 pub mod calendars;
 pub mod cluster;
-pub mod dead;
+pub mod cron_preview;
+pub mod dead_letters;
 pub mod events;
 pub mod overview;
-pub mod preview;
 pub mod queues;
 pub mod schedule;
 pub mod schedules;

@@ -1,81 +1,88 @@
-//! Schedules, with what became of their last occurrences.
+//! The schedule list page, with each schedule's latest outcomes.
 
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::console::act::{Fields, filter};
-use crate::console::ask::{Asked, May, Visitor};
-use crate::console::draw::ledger::strip;
-use crate::console::look::page;
-use crate::console::look::parts::{
-    Button, address, count, each, encoded, problem, state, table, text, time,
+use crate::console::actions::{FormFields, bulk_filter};
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::charts::run_calendar::outcome_strip;
+use crate::console::layout::components::{
+    ActionButton, array_items, build_url, count_cell, error_message, field_text, status_badge,
+    table, time_with_relative, url_encode,
 };
+use crate::console::layout::page;
 
-/// On one page.
-const ROWS: usize = 100;
-/// Occurrences that each row shows.
-const FIRES: usize = 14;
-const MEMBERS: [&str; 3] = ["id", "group", "state"];
+/// Schedules per page.
+const PAGE_SIZE: usize = 100;
+/// Number of recent occurrences shown per schedule.
+const RECENT_OCCURRENCES: usize = 14;
+const FILTER_PARAMS: [&str; 3] = ["id", "group", "state"];
 const STATES: [&str; 4] = ["active", "paused", "finished", "deleted"];
 
-pub async fn show(visitor: Visitor, Query(asked): Query<Fields>) -> Response {
-    page(&visitor, "Schedules", body(&visitor, &asked).await)
+pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
+    page(&visitor, "Schedules", body(&visitor, &params).await)
 }
 
-/// What a button does to a schedule.
-pub fn button(visitor: &Visitor, id: &str, name: &str, verb: &str) -> Markup {
-    let button = Button {
+/// Renders a button that posts `verb` to a schedule.
+pub fn schedule_button(visitor: &Visitor, id: &str, name: &str, verb: &str) -> Markup {
+    let button = ActionButton {
         name,
-        call: format!("POST /v1/schedules/{}/{verb}", encoded(id)),
+        call: format!("POST /v1/schedules/{}/{verb}", url_encode(id)),
         body: &[],
-        sure: None,
-        needs: May::Manage,
+        confirm: None,
+        needs: VisitorRole::Manage,
         app: Some(group(id)),
     };
-    button.show(visitor)
+    button.render(visitor)
 }
 
-/// The application of its runs.
+/// Returns the schedule's group, which is the application of its runs.
 pub fn group(id: &str) -> &str {
     crate::model::split_schedule_id(id).0
 }
 
-async fn body(visitor: &Visitor, asked: &Fields) -> Asked<Markup> {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let (rows, fires) = (ROWS.to_string(), FIRES.to_string());
-    let wanted = MEMBERS.map(|name| (name, given(name))).into_iter();
-    let wanted = wanted.chain([
+async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let (rows, fires) = (PAGE_SIZE.to_string(), RECENT_OCCURRENCES.to_string());
+    let query = FILTER_PARAMS.map(|name| (name, param(name))).into_iter();
+    let query = query.chain([
         ("limit", &*rows),
         ("fires", &fires),
-        ("cursor", given("cursor")),
+        ("cursor", param("cursor")),
     ]);
-    let found = match visitor.client.read(&address("/v1/schedules", wanted)).await {
-        Ok(found) => found,
-        Err(failure) => return Ok(html! { (search(asked)) (problem(&failure.detail)) }),
+    let response = match visitor
+        .client
+        .get_local(&build_url("/v1/schedules", query))
+        .await
+    {
+        Ok(response) => response,
+        Err(failure) => {
+            return Ok(html! { (filter_form(params)) (error_message(&failure.detail)) });
+        }
     };
-    let rows = each(&found, "schedules").map(|schedule| {
-        let id = text(schedule, "id");
+    let rows = array_items(&response, "schedules").map(|schedule| {
+        let id = field_text(schedule, "id");
         vec![
-            html! { a.name href={ "/ui/schedules/" (encoded(&id)) } { (id) } },
-            html! { code { (fires_when(schedule)) } },
-            state(&text(schedule, "state")),
-            strip(schedule),
-            time(&schedule["next"]),
-            count(&schedule["totals"]["missed"]),
+            html! { a.name href={ "/ui/schedules/" (url_encode(&id)) } { (id) } },
+            html! { code { (format_timing(schedule)) } },
+            status_badge(&field_text(schedule, "state")),
+            outcome_strip(schedule),
+            time_with_relative(&schedule["next"]),
+            count_cell(&schedule["totals"]["missed"]),
             match schedule["state"].as_str() {
-                Some("paused") => button(visitor, &id, "Resume", "resume"),
-                Some("active") => button(visitor, &id, "Pause", "pause"),
+                Some("paused") => schedule_button(visitor, &id, "Resume", "resume"),
+                Some("active") => schedule_button(visitor, &id, "Pause", "pause"),
                 _ => html! {},
             },
         ]
     });
-    let next = found["next"].as_str().map(|cursor| {
-        let rest = MEMBERS.map(|name| (name, given(name))).into_iter();
-        address("/ui/schedules", rest.chain([("cursor", cursor)]))
+    let next = response["next"].as_str().map(|cursor| {
+        let rest = FILTER_PARAMS.map(|name| (name, param(name))).into_iter();
+        build_url("/ui/schedules", rest.chain([("cursor", cursor)]))
     });
-    let heads = [
+    let headers = [
         "Schedule",
         "When",
         "State",
@@ -85,68 +92,70 @@ async fn body(visitor: &Visitor, asked: &Fields) -> Asked<Markup> {
         "",
     ];
     Ok(html! {
-        (search(asked))
-        div.actions { span.push {} (for_all(visitor, asked)) a.button href="/ui/schedules/preview" { "Try an expression" } }
-        (table(&heads, rows.collect(), "No schedule is like that."))
+        (filter_form(params))
+        div.actions { span.push {} (bulk_buttons(visitor, params)) a.button href="/ui/schedules/preview" { "Preview a cron expression" } }
+        (table(&headers, rows.collect(), "No matching schedules."))
         @if let Some(next) = next { div.actions { a.button href=(next) { "Next page" } } }
     })
 }
 
-fn search(asked: &Fields) -> Markup {
-    let given = |name: &str| asked.get(name).cloned().unwrap_or_default();
+fn filter_form(params: &FormFields) -> Markup {
+    let param = |name: &str| params.get(name).cloned().unwrap_or_default();
     html! {
         form.filter action="/ui/schedules" role="search" {
-            label.wide { span { "Find" } input type="search" name="id" value=(given("id")) placeholder="part of the name"; }
-            label { span { "Group" } input name="group" value=(given("group")) size="14"; }
+            label.wide { span { "Find" } input type="search" name="id" value=(param("id")) placeholder="part of the name"; }
+            label { span { "Group" } input name="group" value=(param("group")) size="14"; }
             label { span { "State" } select name="state" {
-                option value="" { "all but deleted" }
-                @for state in STATES { option value=(state) selected[given("state") == state] { (state) } }
+                option value="" { "all except deleted" }
+                @for state in STATES { option value=(state) selected[param("state") == state] { (state) } }
             } }
             button.main { "Show" }
-            @if MEMBERS.iter().any(|name| !given(name).is_empty()) { a.button href="/ui/schedules" { "Clear" } }
+            @if FILTER_PARAMS.iter().any(|name| !param(name).is_empty()) { a.button href="/ui/schedules" { "Clear" } }
         }
     }
 }
 
-/// What can be done to all that the filter names.
-fn for_all(visitor: &Visitor, asked: &Fields) -> Markup {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let named = Value::Object(filter(MEMBERS.map(|name| (name, given(name))))).to_string();
-    let actions = match given("state") {
+/// Renders the bulk action buttons for the current filter.
+fn bulk_buttons(visitor: &Visitor, params: &FormFields) -> Markup {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let filter_json =
+        Value::Object(bulk_filter(FILTER_PARAMS.map(|name| (name, param(name))))).to_string();
+    let actions = match param("state") {
         "paused" => vec![(
             "Resume all",
             "resume",
-            "All schedules that this page lists fire again",
+            "All schedules that match this filter will be resumed",
         )],
         "" | "active" => vec![(
             "Pause all",
             "pause",
-            "All schedules that this page lists stop firing",
+            "All schedules that match this filter will be paused",
         )],
         _ => vec![],
     };
     html! {
-        @for (name, action, what) in actions {
-            (Button {
+        @for (name, action, confirmation) in actions {
+            (ActionButton {
                 name,
                 call: "POST /v1/schedules/bulk".into(),
-                body: &[("filter", &named), ("action", action)],
-                sure: Some(what.to_owned()),
-                needs: May::Manage,
-                app: Some(given("group")).filter(|group| !group.is_empty()),
-            }.show(visitor))
+                body: &[("filter", &filter_json), ("action", action)],
+                confirm: Some(confirmation.to_owned()),
+                needs: VisitorRole::Manage,
+                app: Some(param("group")).filter(|group| !group.is_empty()),
+            }.render(visitor))
         }
     }
 }
 
-/// The expressions of a schedule, and its zone.
-pub fn fires_when(schedule: &Value) -> String {
-    let one = ["every", "at"].map(|member| text(schedule, member));
-    let many = each(schedule, "crons").map(|cron| cron.as_str().unwrap_or_default().to_owned());
+/// Formats a schedule's expressions and time zone.
+pub fn format_timing(schedule: &Value) -> String {
+    let one = ["every", "at"].map(|field| field_text(schedule, field));
+    let many =
+        array_items(schedule, "crons").map(|cron| cron.as_str().unwrap_or_default().to_owned());
     let all: Vec<String> = one
         .into_iter()
         .filter(|text| !text.is_empty())
         .chain(many)
         .collect();
-    format!("{} {}", all.join(" | "), text(schedule, "zone"))
+    format!("{} {}", all.join(" | "), field_text(schedule, "zone"))
 }

@@ -1,184 +1,185 @@
-//! One task: where it stands, why, and how its attempts went.
+//! The detail page of a task: stage, explanation, attempts and events.
 
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::console::ask::{Asked, May, Visitor};
-use crate::console::draw::attempts::{Line, took};
-use crate::console::look::parts::{
-    Button, each, encoded, exact, facts, instant, panel, plain, sentence, span, state, table,
-    task_link, text, time,
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::charts::attempts::{AttemptTimeline, attempt_duration};
+use crate::console::layout::components::{
+    ActionButton, absolute_time, array_items, exact_time, explain_sentence, field_text,
+    format_duration, panel, parse_time, status_badge, summary_list, table, task_link,
+    time_with_relative, url_encode,
 };
-use crate::console::look::titled;
+use crate::console::layout::page_with_heading;
 
 pub async fn show(visitor: Visitor, Path((app, id)): Path<(String, String)>) -> Response {
     let title = format!("{app}/{id}");
     let heading = html! { span.soft { (app) "/" } wbr; (id) };
     let body = body(&visitor, &app, &id).await;
-    titled(&visitor, &title, &heading, body)
+    page_with_heading(&visitor, &title, &heading, body)
 }
 
-async fn body(visitor: &Visitor, app: &str, id: &str) -> Asked<Markup> {
-    let path = format!("/v1/tasks/{}/{}", encoded(app), encoded(id));
+async fn body(visitor: &Visitor, app: &str, id: &str) -> PageResult<Markup> {
+    let path = format!("/v1/tasks/{}/{}", url_encode(app), url_encode(id));
     let [events, attempts, explain] =
         ["events", "attempts", "explain"].map(|part| format!("{path}/{part}"));
     let client = &visitor.client;
-    let (events, attempts, story) = tokio::try_join!(
-        client.read(&events),
-        client.read(&attempts),
-        client.read(&explain),
+    let (events, attempts, explanation) = tokio::try_join!(
+        client.get_local(&events),
+        client.get_local(&attempts),
+        client.get_local(&explain),
     )?;
-    // Its story is kept for longer than the task.
-    let task = client.read(&path).await.ok();
-    let known = task.as_ref().unwrap_or(&events["task"]);
+    // A task's history outlives the task, so this read may fail.
+    let task = client.get_local(&path).await.ok();
+    let details = task.as_ref().unwrap_or(&events["task"]);
     Ok(html! {
         @match &task {
-            Some(task) => (buttons(visitor, app, &path, &text(task, "stage"))),
-            None => p.hint { "This task has left; this is what is known of it." },
+            Some(task) => (buttons(visitor, app, &path, &field_text(task, "stage"))),
+            None => p.hint { "This task has been purged. Only its history remains." },
         }
-        (standing(known, &attempts))
+        (summary(details, &attempts))
         div.panels {
-            (panel("Why", None, &html! {
-                ol.story { @for said in each(&story, "sentences") { li { (sentence(said.as_str().unwrap_or_default())) } } }
+            (panel("History", None, &html! {
+                ol.story { @for line in array_items(&explanation, "sentences") { li { (explain_sentence(line.as_str().unwrap_or_default())) } } }
             }))
-            (panel("What it is", None, &content(known)))
+            (panel("Details", None, &details_list(details)))
         }
-        (panel("Attempts", None, &calls(&attempts, client.now())))
-        (panel("Events", None, &happened(&events)))
+        (panel("Attempts", None, &attempts_table(&attempts, client.now())))
+        (panel("Events", None, &events_table(&events)))
         @if let Some(task) = &task {
-            details { summary { "All of it, as the API answers it" } pre { (serde_json::to_string_pretty(task).unwrap_or_default()) } }
+            details { summary { "Raw JSON" } pre { (serde_json::to_string_pretty(task).unwrap_or_default()) } }
         }
     })
 }
 
 fn buttons(visitor: &Visitor, app: &str, path: &str, stage: &str) -> Markup {
-    let button = |name, call: String, sure: Option<&str>| {
-        let button = Button {
+    let button = |name, call: String, confirm: Option<&str>| {
+        let button = ActionButton {
             name,
             call,
             body: &[],
-            sure: sure.map(str::to_owned),
-            needs: May::Manage,
+            confirm: confirm.map(str::to_owned),
+            needs: VisitorRole::Manage,
             app: Some(app),
         };
-        button.show(visitor)
+        button.render(visitor)
     };
     html! {
         div.actions {
             @match stage {
                 "scheduled" | "retrying" => (button("Run now", format!("POST {path}/run"), None)),
-                "dead" | "cancelled" | "done" => (button("Run again", format!("POST {path}/run"), Some("This task is called again"))),
+                "dead" | "cancelled" | "done" => (button("Run again", format!("POST {path}/run"), Some("This task will run again"))),
                 _ => {},
             }
             @if ["scheduled", "retrying", "triggered"].contains(&stage) {
-                (button("Cancel", format!("DELETE {path}"), Some("This task will not be called")))
+                (button("Cancel", format!("DELETE {path}"), Some("This task will be cancelled and will not run")))
             }
             @if !["done", "dead", "cancelled"].contains(&stage) {
-                (button("Mark as done", format!("POST {path}/done"), Some("This task counts as done, and is not called again")))
+                (button("Mark as done", format!("POST {path}/done"), Some("This task will be marked as done and will not run again")))
             }
         }
     }
 }
 
-/// The few things that are asked first.
-fn standing(task: &Value, attempts: &Value) -> Markup {
-    let due = instant(&task["due_at"]);
-    let first = each(attempts, "attempts").next();
-    let began = first.and_then(|one| instant(&one["started"]));
-    let late = began.zip(due).filter(|(began, due)| began > due);
-    let mut known = vec![
-        ("Stage", state(&text(task, "stage"))),
-        ("Submitted", time(&task["created_at"])),
-        ("Due", time(&task["due_at"])),
+/// Renders the key facts at the top of the page.
+fn summary(task: &Value, attempts: &Value) -> Markup {
+    let due = parse_time(&task["due_at"]);
+    let first = array_items(attempts, "attempts").next();
+    let started = first.and_then(|attempt| parse_time(&attempt["started"]));
+    let late = started.zip(due).filter(|(started, due)| started > due);
+    let mut items = vec![
+        ("Stage", status_badge(&field_text(task, "stage"))),
+        ("Submitted", time_with_relative(&task["created_at"])),
+        ("Due", time_with_relative(&task["due_at"])),
     ];
     if let Some(first) = first {
-        let began = html! {
-            (plain(&first["started"]))
-            @if let Some((began, due)) = late { " " span.soft { (span(began.since(due))) " late" } }
+        let started = html! {
+            (absolute_time(&first["started"]))
+            @if let Some((started, due)) = late { " " span.soft { (format_duration(started.since(due))) " late" } }
         };
-        known.push(("First called", began));
+        items.push(("First attempt", started));
     }
     if !task["finished_at"].is_null() {
-        known.push(("Ended", time(&task["finished_at"])));
+        items.push(("Finished", time_with_relative(&task["finished_at"])));
     }
     if !task["owner"].is_null() {
-        known.push(("Node", html! { (text(task, "owner")) }));
+        items.push(("Node", html! { (field_text(task, "owner")) }));
     }
-    facts(&known)
+    summary_list(&items)
 }
 
-/// What is called, and how it is labelled.
-fn content(task: &Value) -> Markup {
+/// Renders the task's target, labels and outcome.
+fn details_list(task: &Value) -> Markup {
     let http = &task["target"]["http"];
     let labels = task["labels"].as_object();
     html! {
         dl.pairs {
             @if http.is_object() {
-                dt { "Calls" } dd { code { (text(http, "method")) " " (text(http, "url")) } }
-                @if !http["body"].is_null() { dt { "Body" } dd { pre.short { (text(http, "body")) } } }
+                dt { "Target" } dd { code { (field_text(http, "method")) " " (field_text(http, "url")) } }
+                @if !http["body"].is_null() { dt { "Body" } dd { pre.short { (field_text(http, "body")) } } }
             } @else if !task["target"].is_null() {
-                dt { "Calls" } dd { code { (text(&task["target"], "invoke")) } }
+                dt { "Target" } dd { code { (field_text(&task["target"], "invoke")) } }
             }
             @if labels.is_some_and(|labels| !labels.is_empty()) {
                 dt { "Labels" }
                 dd.chips { @for (key, value) in labels.into_iter().flatten() {
                     @let value = value.as_str().unwrap_or_default();
-                    a.chip href=(super::tasks::labelled(key, value)) { (key) "=" (value) }
+                    a.chip href=(super::tasks::label_search_url(key, value)) { (key) "=" (value) }
                 } }
             }
-            @if !task["outcome"].is_null() { dt { "Outcome" } dd { (text(task, "outcome")) } }
-            @if !task["error"].is_null() { dt { "Error" } dd.bad { (text(task, "error")) } }
-            @if let Some(group) = task["part_of"].as_str() { dt { "Part of" } dd { (task_link(&text(task, "app"), group)) } }
+            @if !task["outcome"].is_null() { dt { "Outcome" } dd { (field_text(task, "outcome")) } }
+            @if !task["error"].is_null() { dt { "Error" } dd.bad { (field_text(task, "error")) } }
+            @if let Some(group) = task["part_of"].as_str() { dt { "Parent" } dd { (task_link(&field_text(task, "app"), group)) } }
         }
     }
 }
 
-fn calls(attempts: &Value, now: crate::model::Time) -> Markup {
-    let line = Line::of(attempts, now);
-    let rows = each(attempts, "attempts").map(|one| {
-        let failed = !one["error"].is_null();
+fn attempts_table(attempts: &Value, now: crate::model::Time) -> Markup {
+    let timeline = AttemptTimeline::from_attempts(attempts, now);
+    let rows = array_items(attempts, "attempts").map(|attempt| {
+        let failed = !attempt["error"].is_null();
         vec![
-            html! { (text(one, "attempt")) },
-            exact(&one["started"]),
-            html! { (took(one)) },
-            html! { @if let Some(line) = line { (line.bar(one, now)) } },
-            html! { (text(one, "node")) },
+            html! { (field_text(attempt, "attempt")) },
+            exact_time(&attempt["started"]),
+            html! { (attempt_duration(attempt)) },
+            html! { @if let Some(timeline) = timeline { (timeline.bar(attempt, now)) } },
+            html! { (field_text(attempt, "node")) },
             html! {
-                @if failed { span.bad { (text(one, "error")) } }
-                @else if !one["status"].is_null() { "HTTP " (text(one, "status")) }
-                @if let Some(answer) = one["answer"].as_str().filter(|answer| !answer.is_empty()) {
-                    pre.short { (answer) }
+                @if failed { span.bad { (field_text(attempt, "error")) } }
+                @else if !attempt["status"].is_null() { "HTTP " (field_text(attempt, "status")) }
+                @if let Some(response) = attempt["answer"].as_str().filter(|response| !response.is_empty()) {
+                    pre.short { (response) }
                 }
             },
         ]
     });
-    let heads = [
+    let headers = [
         "#Attempt",
-        "Began",
-        "#Took",
-        "On one line of time",
+        "Started",
+        "#Duration",
+        "Timeline",
         "Node",
-        "Answer",
+        "Response",
     ];
-    table(&heads, rows.collect(), "It has not been called yet.")
+    table(&headers, rows.collect(), "No attempts yet.")
 }
 
-fn happened(events: &Value) -> Markup {
-    let rows = each(events, "events").map(|event| {
+fn events_table(events: &Value) -> Markup {
+    let rows = array_items(events, "events").map(|event| {
         vec![
-            exact(&event["at"]),
-            state(&text(event, "kind")),
-            html! { (text(event, "attempt")) },
-            html! { (text(event, "node")) },
-            html! { (text(event, "by")) },
-            html! { (text(event, "error")) },
-            html! { (text(event, "index")) },
+            exact_time(&event["at"]),
+            status_badge(&field_text(event, "kind")),
+            html! { (field_text(event, "attempt")) },
+            html! { (field_text(event, "node")) },
+            html! { (field_text(event, "by")) },
+            html! { (field_text(event, "error")) },
+            html! { (field_text(event, "index")) },
         ]
     });
-    let heads = [
-        "At",
+    let headers = [
+        "Time",
         "Event",
         "#Attempt",
         "Node",
@@ -186,5 +187,5 @@ fn happened(events: &Value) -> Markup {
         "Error",
         "#Log index",
     ];
-    table(&heads, rows.collect(), "")
+    table(&headers, rows.collect(), "")
 }

@@ -1,27 +1,28 @@
-//! Tasks, by filters that are part of the address.
+//! The task list page. Its filters are query parameters, so that a search can be linked to.
 
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::console::act::{Fields, filter};
-use crate::console::ask::{Asked, May, Visitor};
-use crate::console::look::page;
-use crate::console::look::parts::{
-    Button, address, each, encoded, grouped, problem, state, table, task_link, text, time,
+use crate::console::actions::{FormFields, bulk_filter};
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::layout::components::{
+    ActionButton, array_items, build_url, error_message, field_text, format_count, status_badge,
+    table, task_link, time_with_relative, url_encode,
 };
+use crate::console::layout::page;
 
-/// On one page.
-const ROWS: usize = 50;
-/// Applications that are offered, the busiest ones.
-const APPS: &str = "200";
-/// What can be asked for: the stages, and three more.
+/// Tasks per page.
+const PAGE_SIZE: usize = 50;
+/// Number of applications suggested in the filter; the busiest come first.
+const APP_SUGGESTIONS: &str = "200";
+/// Pseudo-stages that the filter accepts in addition to the real ones.
 const ANY: &str = "any";
 const LATE: &str = "late";
-/// Nothing was called yet.
-const WAITING: &str = "scheduled";
-/// In the order in which they are offered, and looked for the first that has tasks.
+/// The stage in which tasks have no attempts yet.
+const SCHEDULED: &str = "scheduled";
+/// Tab order. The default tab is the first stage that has tasks.
 const STAGES: [&str; 8] = [
     "scheduled",
     "retrying",
@@ -32,253 +33,261 @@ const STAGES: [&str; 8] = [
     "done",
     "cancelled",
 ];
-/// The parts of a filter that the address has.
-const MEMBERS: [&str; 6] = ["find", "app", "stage", "due_from", "due_to", "mistake"];
+/// The query parameters that make up the filter.
+const FILTER_PARAMS: [&str; 6] = ["find", "app", "stage", "due_from", "due_to", "mistake"];
 
-/// What somebody looks for by a few letters.
-enum Wanted<'a> {
-    Nothing,
+/// The parsed contents of the search box.
+enum SearchTerm<'a> {
+    Empty,
     Label(&'a str, &'a str),
-    /// An application, if it is named, and how the id begins.
+    /// An optional application and an id prefix.
     Id(Option<&'a str>, &'a str),
 }
 
-impl Wanted<'_> {
-    fn read(text: &str) -> Wanted<'_> {
+impl SearchTerm<'_> {
+    fn parse(text: &str) -> SearchTerm<'_> {
         match (text.split_once('='), text.split_once('/')) {
-            _ if text.is_empty() => Wanted::Nothing,
-            (Some((key, value)), _) => Wanted::Label(key.trim(), value.trim()),
-            (None, Some((app, id))) => Wanted::Id(Some(app), id),
-            (None, None) => Wanted::Id(None, text),
+            _ if text.is_empty() => SearchTerm::Empty,
+            (Some((key, value)), _) => SearchTerm::Label(key.trim(), value.trim()),
+            (None, Some((app, id))) => SearchTerm::Id(Some(app), id),
+            (None, None) => SearchTerm::Id(None, text),
         }
     }
 }
 
-pub async fn show(visitor: Visitor, Query(asked): Query<Fields>) -> Response {
-    page(&visitor, "Tasks", body(&visitor, &asked).await)
+pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
+    page(&visitor, "Tasks", body(&visitor, &params).await)
 }
 
-async fn body(visitor: &Visitor, asked: &Fields) -> Asked<Markup> {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let wanted = Wanted::read(given("find"));
-    let app = match wanted {
-        Wanted::Id(Some(app), _) => app,
-        _ => given("app"),
+async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let term = SearchTerm::parse(param("find"));
+    let app = match term {
+        SearchTerm::Id(Some(app), _) => app,
+        _ => param("app"),
     };
     let client = &visitor.client;
-    let stats_of = address("/v1/stats", [("app", app), ("apps", APPS)]);
-    // Elsewhere only their number is of interest.
-    let late_rows = if given("stage") == LATE { ROWS } else { 1 };
-    let late_of = format!("/v1/late?limit={late_rows}");
-    let (stats, late) = tokio::try_join!(client.read(&stats_of), client.read(&late_of))?;
+    let stats_url = build_url("/v1/stats", [("app", app), ("apps", APP_SUGGESTIONS)]);
+    // Other tabs need only the number of late tasks.
+    let late_rows = if param("stage") == LATE { PAGE_SIZE } else { 1 };
+    let late_url = format!("/v1/late?limit={late_rows}");
+    let (stats, late) =
+        tokio::try_join!(client.get_local(&stats_url), client.get_local(&late_url))?;
     let counted = |stage: &str| stats["tasks"][stage].as_u64().unwrap_or_default();
-    let stage = match (given("stage"), &wanted) {
-        ("", Wanted::Nothing) if given("mistake").is_empty() => STAGES
+    let stage = match (param("stage"), &term) {
+        ("", SearchTerm::Empty) if param("mistake").is_empty() => STAGES
             .into_iter()
             .find(|stage| counted(stage) > 0)
             .unwrap_or(ANY),
         ("", _) => ANY,
         (stage, _) => stage,
     };
-    let found = match stage {
+    let response = match stage {
         LATE => Ok(late.clone()),
-        _ => client.read(&query(asked, &wanted, (app, stage))).await,
+        _ => {
+            client
+                .get_local(&tasks_url(params, &term, (app, stage)))
+                .await
+        }
     };
-    let tabs = tabs(
-        asked,
+    let tabs = stage_tabs(
+        params,
         stage,
         &stats,
         late["count"].as_u64().unwrap_or_default(),
     );
-    let found = match found {
-        Ok(found) => found,
-        // A filter that makes no sense is there to be mended.
+    let response = match response {
+        Ok(response) => response,
+        // Keep the form visible, so that an invalid filter can be corrected.
         Err(failure) => {
-            return Ok(html! { (search(asked, &stats)) (tabs) (problem(&failure.detail)) });
+            return Ok(
+                html! { (filter_form(params, &stats)) (tabs) (error_message(&failure.detail)) },
+            );
         }
     };
-    let next = found["next"].as_str().map(|cursor| {
-        let rest = MEMBERS.map(|name| (name, if name == "stage" { stage } else { given(name) }));
-        address("/ui/tasks", rest.into_iter().chain([("cursor", cursor)]))
+    let next = response["next"].as_str().map(|cursor| {
+        let rest =
+            FILTER_PARAMS.map(|name| (name, if name == "stage" { stage } else { param(name) }));
+        build_url("/ui/tasks", rest.into_iter().chain([("cursor", cursor)]))
     });
-    let none = match next {
-        Some(_) => "None among those looked at so far; there are more.",
-        None => "No task is like that.",
+    let empty_text = match next {
+        Some(_) => "No matches among the tasks scanned so far. Continue on the next page.",
+        None => "No matching tasks.",
     };
-    let rows = each(&found, "tasks").map(|task| row(task, stage));
+    let rows = array_items(&response, "tasks").map(|task| row(task, stage));
     let when = match stage {
-        "done" | "dead" | "cancelled" => "Ended",
+        "done" | "dead" | "cancelled" => "Finished",
         _ => "Due",
     };
-    let heads: &[&str] = match stage {
-        WAITING => &["Task", "Stage", when, "Calls"],
-        _ => &[
-            "Task",
-            "Stage",
-            when,
-            "Calls",
-            "#Attempts",
-            "What went wrong",
-        ],
+    let headers: &[&str] = match stage {
+        SCHEDULED => &["Task", "Stage", when, "Target"],
+        _ => &["Task", "Stage", when, "Target", "#Attempts", "Error"],
     };
     Ok(html! {
-        (search(asked, &stats))
-        div.actions { (tabs) span.push {} (for_all(visitor, asked, &wanted, (app, stage))) }
-        (table(heads, rows.collect(), none))
+        (filter_form(params, &stats))
+        div.actions { (tabs) span.push {} (bulk_buttons(visitor, params, &term, (app, stage))) }
+        (table(headers, rows.collect(), empty_text))
         div.actions {
             @if let Some(next) = next { a.button href=(next) { "Next page" } }
-            @if asked.contains_key("cursor") { a.button href=(address("/ui/tasks", MEMBERS.map(|name| (name, given(name))))) { "First page" } }
+            @if params.contains_key("cursor") { a.button href=(build_url("/ui/tasks", FILTER_PARAMS.map(|name| (name, param(name))))) { "First page" } }
         }
     })
 }
 
-/// The question to the API. By time where it has that order, so that what matters comes first.
-fn query(asked: &Fields, wanted: &Wanted<'_>, (app, stage): (&str, &str)) -> String {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let limit = ROWS.to_string();
+/// Builds the API query. Orders by time where the API supports it, so that the most relevant tasks
+/// come first.
+fn tasks_url(params: &FormFields, term: &SearchTerm<'_>, (app, stage): (&str, &str)) -> String {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let limit = PAGE_SIZE.to_string();
     let mut query = vec![
         ("limit", limit.as_str()),
         ("app", app),
         ("stage", if stage == ANY { "" } else { stage }),
     ];
-    query.extend(["due_from", "due_to", "mistake", "cursor"].map(|name| (name, given(name))));
+    query.extend(["due_from", "due_to", "mistake", "cursor"].map(|name| (name, param(name))));
     let label;
-    match wanted {
-        Wanted::Id(_, id) => query.push(("id", id)),
-        Wanted::Label(key, value) => {
+    match term {
+        SearchTerm::Id(_, id) => query.push(("id", id)),
+        SearchTerm::Label(key, value) => {
             label = format!("label.{key}");
             query.push((&label, value));
         }
-        Wanted::Nothing if stage != ANY && stage != "accepted" => query.push(("order", "time")),
-        Wanted::Nothing => {}
+        SearchTerm::Empty if stage != ANY && stage != "accepted" => query.push(("order", "time")),
+        SearchTerm::Empty => {}
     }
-    address("/v1/tasks", query)
+    build_url("/v1/tasks", query)
 }
 
 fn row(task: &Value, stage: &str) -> Vec<Markup> {
-    let ended = matches!(stage, "done" | "dead" | "cancelled");
+    let is_finished = matches!(stage, "done" | "dead" | "cancelled");
     let target = match &task["target"]["http"] {
-        Value::Null => text(&task["target"], "invoke"),
-        http => text(http, "url"),
+        Value::Null => field_text(&task["target"], "invoke"),
+        http => field_text(http, "url"),
     };
-    let cut = |text: String| html! { span.cut title=(text) { (text) } };
+    let truncated = |text: String| html! { span.cut title=(text) { (text) } };
     let mut cells = vec![
-        task_link(&text(task, "app"), &text(task, "id")),
-        state(&text(task, "stage")),
-        time(&task[if ended { "finished_at" } else { "due_at" }]),
-        cut(target),
+        task_link(&field_text(task, "app"), &field_text(task, "id")),
+        status_badge(&field_text(task, "stage")),
+        time_with_relative(&task[if is_finished { "finished_at" } else { "due_at" }]),
+        truncated(target),
     ];
-    if stage != WAITING {
-        cells.extend([html! { (text(task, "attempt")) }, cut(text(task, "error"))]);
+    if stage != SCHEDULED {
+        cells.extend([
+            html! { (field_text(task, "attempt")) },
+            truncated(field_text(task, "error")),
+        ]);
     }
     cells
 }
 
-fn search(asked: &Fields, stats: &Value) -> Markup {
-    let given = |name: &str| asked.get(name).cloned().unwrap_or_default();
-    let apps = each(stats, "apps").map(|app| text(app, "app"));
+fn filter_form(params: &FormFields, stats: &Value) -> Markup {
+    let param = |name: &str| params.get(name).cloned().unwrap_or_default();
+    let apps = array_items(stats, "apps").map(|app| field_text(app, "app"));
     html! {
         form.filter action="/ui/tasks" role="search" {
-            label.wide { span { "Find" } input type="search" name="find" value=(given("find")) placeholder="id, app/id, or label=value"; }
-            label { span { "Application" } input name="app" value=(given("app")) list="apps" size="14"; }
+            label.wide { span { "Find" } input type="search" name="find" value=(param("find")) placeholder="id, app/id, or label=value"; }
+            label { span { "Application" } input name="app" value=(param("app")) list="apps" size="14"; }
             datalist #apps { @for app in apps { option value=(app) {} } }
-            label { span { "Due from" } input name="due_from" value=(given("due_from")) placeholder="2030-01-31T09:00Z" size="17"; }
-            label { span { "Due before" } input name="due_to" value=(given("due_to")) placeholder="2030-02-01T09:00Z" size="17"; }
-            @for kept in ["stage", "mistake"].into_iter().filter(|name| !given(name).is_empty()) {
-                input type="hidden" name=(kept) value=(given(kept));
+            label { span { "Due from" } input name="due_from" value=(param("due_from")) placeholder="2030-01-31T09:00Z" size="17"; }
+            label { span { "Due before" } input name="due_to" value=(param("due_to")) placeholder="2030-02-01T09:00Z" size="17"; }
+            @for hidden_param in ["stage", "mistake"].into_iter().filter(|name| !param(name).is_empty()) {
+                input type="hidden" name=(hidden_param) value=(param(hidden_param));
             }
             button.main { "Show" }
-            @if MEMBERS.iter().any(|name| !given(name).is_empty()) { a.button href="/ui/tasks" { "Clear" } }
+            @if FILTER_PARAMS.iter().any(|name| !param(name).is_empty()) { a.button href="/ui/tasks" { "Clear" } }
         }
-        @if !given("mistake").is_empty() {
-            p.hint { "Only dead letters with the same cause. " a href="/ui/dead" { "All causes" } }
+        @if !param("mistake").is_empty() {
+            p.hint { "Showing only dead letters with the same error. " a href="/ui/dead" { "All errors" } }
         }
     }
 }
 
-/// The stages with how many tasks each has, as links that keep the rest of the filter.
-fn tabs(asked: &Fields, chosen: &str, stats: &Value, late: u64) -> Markup {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let of = |stage: &str| stats["tasks"][stage].as_u64().unwrap_or_default();
-    let all = STAGES.iter().map(|stage| of(stage)).sum();
+/// Renders the stage tabs with their task counts. Each link keeps the rest of the filter.
+fn stage_tabs(params: &FormFields, chosen: &str, stats: &Value, late: u64) -> Markup {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let count_of = |stage: &str| stats["tasks"][stage].as_u64().unwrap_or_default();
+    let all = STAGES.iter().map(|stage| count_of(stage)).sum();
     let counted = [(ANY, all), (LATE, late)].into_iter();
-    let counted = counted.chain(STAGES.into_iter().map(|stage| (stage, of(stage))));
+    let counted = counted.chain(STAGES.into_iter().map(|stage| (stage, count_of(stage))));
     html! {
         nav.tabs aria-label="Stages" {
             @for (stage, count) in counted.filter(|(stage, count)| *count > 0 || *stage == chosen || *stage == ANY) {
-                @let rest = MEMBERS.into_iter().filter(|name| !["stage", "mistake"].contains(name));
-                a href=(address("/ui/tasks", rest.map(|name| (name, given(name))).chain([("stage", stage)])))
+                @let rest = FILTER_PARAMS.into_iter().filter(|name| !["stage", "mistake"].contains(name));
+                a href=(build_url("/ui/tasks", rest.map(|name| (name, param(name))).chain([("stage", stage)])))
                     aria-current=[(stage == chosen).then_some("page")] {
-                    (stage) " " span.soft { (grouped(count)) }
+                    (stage) " " span.soft { (format_count(count)) }
                 }
             }
         }
     }
 }
 
-/// What can be done to all that the filter names, as far as the API has that filter.
-fn for_all(
+/// Renders the bulk action buttons for the current filter, if the bulk API supports that filter.
+fn bulk_buttons(
     visitor: &Visitor,
-    asked: &Fields,
-    wanted: &Wanted<'_>,
+    params: &FormFields,
+    term: &SearchTerm<'_>,
     (app, stage): (&str, &str),
 ) -> Markup {
-    let given = |name: &str| asked.get(name).map_or("", |value| value.trim());
-    let mut named = filter([
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let mut bulk_body = bulk_filter([
         ("app", app),
-        ("due_from", given("due_from")),
-        ("due_to", given("due_to")),
-        ("mistake", given("mistake")),
+        ("due_from", param("due_from")),
+        ("due_to", param("due_to")),
+        ("mistake", param("mistake")),
     ]);
-    match wanted {
-        Wanted::Id(..) => return html! {},
-        Wanted::Label(key, value) => {
-            named.insert("labels".into(), Value::Object(filter([(*key, *value)])));
+    match term {
+        SearchTerm::Id(..) => return html! {},
+        SearchTerm::Label(key, value) => {
+            bulk_body.insert(
+                "labels".into(),
+                Value::Object(bulk_filter([(*key, *value)])),
+            );
         }
-        Wanted::Nothing => {}
+        SearchTerm::Empty => {}
     }
     let actions: &[(&str, &str, &str)] = match stage {
         "scheduled" | "retrying" => &[
             (
                 "Run all now",
                 "run",
-                "All tasks that this page lists run now",
+                "All tasks that match this filter will run now",
             ),
             (
                 "Cancel all",
                 "cancel",
-                "All tasks that this page lists are cancelled, and will not be called",
+                "All tasks that match this filter will be cancelled and will not run",
             ),
         ],
         "dead" | "cancelled" => &[(
-            "Run all again",
+            "Retry all",
             "run",
-            "All tasks that this page lists run again",
+            "All tasks that match this filter will run again",
         )],
         "accepted" => &[(
             "Mark all as done",
             "done",
-            "All tasks that this page lists count as done",
+            "All tasks that match this filter will be marked as done",
         )],
         _ => &[],
     };
-    named.insert("stage".into(), stage.into());
-    let named = Value::Object(named).to_string();
+    bulk_body.insert("stage".into(), stage.into());
+    let bulk_body = Value::Object(bulk_body).to_string();
     html! {
-        @for (name, action, what) in actions {
-            (Button {
+        @for (name, action, confirmation) in actions {
+            (ActionButton {
                 name,
                 call: "POST /v1/tasks/bulk".into(),
-                body: &[("filter", &named), ("action", action)],
-                sure: Some((*what).to_owned()),
-                needs: May::Manage,
+                body: &[("filter", &bulk_body), ("action", action)],
+                confirm: Some((*confirmation).to_owned()),
+                needs: VisitorRole::Manage,
                 app: Some(app).filter(|app| !app.is_empty()),
-            }.show(visitor))
+            }.render(visitor))
         }
     }
 }
 
-/// Where the tasks with a label are.
-pub fn labelled(key: &str, value: &str) -> String {
-    format!("/ui/tasks?find={}", encoded(&format!("{key}={value}")))
+/// Returns the URL of the task list filtered by a label.
+pub fn label_search_url(key: &str, value: &str) -> String {
+    format!("/ui/tasks?find={}", url_encode(&format!("{key}={value}")))
 }

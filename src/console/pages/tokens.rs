@@ -1,56 +1,58 @@
-//! Who may do what.
+//! The tokens page: lists, creates and revokes API tokens.
 
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::ask::{Asked, May, Visitor};
-use crate::console::look::page;
-use crate::console::look::parts::{Button, each, encoded, panel, table, text, time};
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::layout::components::{
+    ActionButton, array_items, field_text, panel, table, time_with_relative, url_encode,
+};
+use crate::console::layout::page;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Tokens", body(&visitor).await)
 }
 
-async fn body(visitor: &Visitor) -> Asked<Markup> {
-    let found = visitor.client.get("/v1/tokens").await?;
-    let rows = each(&found, "tokens").map(|token| {
-        let name = text(token, "name");
-        let apps: Vec<&str> = each(token, "apps").filter_map(|app| app.as_str()).collect();
-        let remove = Button {
-            name: "Remove",
-            call: format!("DELETE /v1/tokens/{}", encoded(&name)),
+async fn body(visitor: &Visitor) -> PageResult<Markup> {
+    let response = visitor.client.get("/v1/tokens").await?;
+    let rows = array_items(&response, "tokens").map(|token| {
+        let name = field_text(token, "name");
+        let apps: Vec<&str> = array_items(token, "apps").filter_map(|app| app.as_str()).collect();
+        let revoke = ActionButton {
+            name: "Revoke",
+            call: format!("DELETE /v1/tokens/{}", url_encode(&name)),
             body: &[],
-            sure: Some(format!(
-                "Whoever has the token {name} is refused from now on"
+            confirm: Some(format!(
+                "Token {name} will be revoked, and requests that use it will be rejected"
             )),
-            needs: May::Operate,
+            needs: VisitorRole::Operate,
             app: None,
         };
         vec![
             html! { strong { (name) } },
-            html! { (text(token, "role")) },
+            html! { (field_text(token, "role")) },
             html! { @if apps.is_empty() { em { "unrestricted" } } @else { "only " code { (apps.join(", ")) } } },
-            time(&token["made"]),
-            html! { (text(token, "by")) },
-            remove.show(visitor),
+            time_with_relative(&token["made"]),
+            html! { (field_text(token, "by")) },
+            revoke.render(visitor),
         ]
     });
-    let heads = ["Name", "Role", "Applications", "Made", "By", ""];
+    let headers = ["Name", "Role", "Applications", "Created", "By", ""];
     Ok(html! {
-        (table(&heads, rows.collect(), "There are none besides api.token."))
-        (panel("Make a token", None, &html! {
+        (table(&headers, rows.collect(), "No tokens other than api.token."))
+        (panel("Create a token", None, &html! {
             form.filter method="post" action="/ui/do" {
                 input type="hidden" name="call" value="POST /v1/tokens";
                 input type="hidden" name="back" value="/ui/tokens";
                 input type="hidden" name="shows" value="token";
                 label { span { "Name" } input name="text.name" required; }
                 label { span { "Role" } select name="json.role" {
-                    option value="read" { "read: look at everything" }
+                    option value="read" { "read: view everything" }
                     option value="manage" { "manage: change tasks and schedules" }
-                    option value="operate" { "operate: do everything" }
+                    option value="operate" { "operate: full access" }
                 } }
                 label { span { "Applications (manage only; empty: unrestricted)" } input name="list.apps" placeholder="shop, billing"; }
-                button.main { "Make" }
+                button.main { "Create" }
             }
         }))
     })

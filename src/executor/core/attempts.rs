@@ -1,114 +1,117 @@
-//! What is known of each attempt: whether it waits, has begun, or was withdrawn.
+//! Tracks the phase of each attempt on this node: waiting, started, finished or withdrawn.
 //!
-//! An attempt that has begun is remembered until the log closes it, even when its outcome was
-//! handed over long ago: a withdrawal must still hear "begun", and reading the state again must
-//! not start it twice.
+//! A started attempt is tracked until the log closes it, even long after its outcome was sent.
+//! Otherwise a withdrawal could wrongly succeed, or a reload from the state could start the attempt
+//! twice.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use crate::bugs::{self, Bug};
-use crate::executor::Id;
+use crate::executor::AttemptId;
 use crate::model::limits::OUTCOME_GRACE;
 use crate::model::{Fence, NodeId, Seq, Time};
-use crate::state::Open;
+use crate::state::OpenAttempt;
 
-/// Withdrawals remembered at most. One is short-lived: the log tells within moments what became
-/// of it. Beyond the bound a withdrawal is refused, which the caller hears as "too late".
+/// Maximum number of pending withdrawals. The log normally resolves each within moments. Beyond the
+/// limit a withdrawal is rejected, which the caller sees as "too late".
 const WITHDRAWN_MAX: usize = 1 << 16;
 
-/// Where an attempt is.
+/// The phase of a tracked attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// In the heap, not due yet.
+pub enum AttemptPhase {
+    /// In the timer heap, not yet due.
     Held,
     /// Due: being looked up, in its target's queue, or about to begin.
     Queued,
-    /// Came up while it was withdrawn; in no queue.
+    /// Became due while withdrawn, and is in no queue.
     Parked,
-    /// Its call is under way.
-    Begun { closed: bool },
-    /// Its outcome was handed over at this steady instant; the log has not closed it yet.
-    Ended { since: Duration },
+    /// The delivery is in flight. `closed` is set if the log has closed the attempt in the
+    /// meantime.
+    Started { closed: bool },
+    /// The outcome was sent at `since` (monotonic clock), but the log has not closed the attempt
+    /// yet.
+    Finished { since: Duration },
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub struct TrackedAttempt {
     pub at: Time,
-    /// Of the key: decides the shard.
+    /// Hash of the task's key, which determines its shard.
     pub hash: u64,
-    pub place: Place,
-    /// When it came up there was no node for it.
-    pub homeless: bool,
+    pub phase: AttemptPhase,
+    /// Whether the attempt had to wait for an eligible node.
+    pub waited_for_node: bool,
 }
 
-/// That an attempt was withdrawn.
+/// The pending withdrawals of one attempt.
 struct Withdrawal {
-    /// When it was asked for last.
+    /// Time of the latest withdrawal, on the monotonic clock.
     since: Duration,
-    /// By how many that have not taken it back: cancels and changes of one task may overlap.
-    asked: usize,
+    /// Number of withdrawals not yet undone. Cancels and updates of the same task may overlap.
+    count: usize,
 }
 
-/// The attempts of this node.
+/// The attempts that this node tracks.
 #[derive(Default)]
-pub struct Attempts {
-    entries: HashMap<Id, Entry>,
-    withdrawn: HashMap<Id, Withdrawal>,
-    /// Begun attempts in the order of their beginning, until they are old enough to be reported.
-    young: VecDeque<(Duration, Time, Id)>,
-    /// Which of those that have begun another node carries out.
-    elsewhere: HashMap<Id, NodeId>,
+pub struct AttemptTable {
+    entries: HashMap<AttemptId, TrackedAttempt>,
+    withdrawn: HashMap<AttemptId, Withdrawal>,
+    /// Started attempts in start order, kept until they are old enough to be reported.
+    unreported: VecDeque<(Duration, Time, AttemptId)>,
+    /// The remote executor of each started remote attempt.
+    remote_executors: HashMap<AttemptId, NodeId>,
 }
 
-impl Attempts {
-    /// Adds one; false when it is known already.
-    pub fn add(&mut self, open: Open) -> bool {
+impl AttemptTable {
+    /// Starts tracking an attempt. Returns false if it is already tracked.
+    pub fn add(&mut self, open: OpenAttempt) -> bool {
         let mut new = false;
         self.entries
             .entry((open.seq, open.fence))
             .or_insert_with(|| {
                 new = true;
-                Entry {
+                TrackedAttempt {
                     at: open.at,
                     hash: open.hash,
-                    place: Place::Held,
-                    homeless: false,
+                    phase: AttemptPhase::Held,
+                    waited_for_node: false,
                 }
             });
         new
     }
 
-    pub fn get(&self, id: Id) -> Option<Entry> {
+    pub fn get(&self, id: AttemptId) -> Option<TrackedAttempt> {
         self.entries.get(&id).copied()
     }
 
-    /// Moves a known attempt.
-    pub fn put(&mut self, id: Id, place: Place) {
+    /// Sets the phase of an attempt, if it is tracked.
+    pub fn set_phase(&mut self, id: AttemptId, phase: AttemptPhase) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.place = place;
+            entry.phase = phase;
         }
     }
 
-    /// Notes that no node may or can carry it out at present.
-    pub fn is_homeless(&mut self, id: Id) {
+    /// Records that no node can execute the attempt at the moment.
+    pub fn mark_waiting_for_node(&mut self, id: AttemptId) {
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.homeless = true;
+            entry.waited_for_node = true;
         }
     }
 
-    /// Forgets an attempt that has not begun.
-    pub fn remove(&mut self, id: Id) {
-        self.elsewhere.remove(&id);
+    /// Stops tracking an attempt.
+    pub fn remove(&mut self, id: AttemptId) {
+        self.remote_executors.remove(&id);
         self.entries.remove(&id);
     }
 
-    /// The log closed it: forgotten, unless its call is still under way.
-    pub fn close(&mut self, id: Id) {
+    /// Handles the log closing an attempt: removes it, or marks it closed if its delivery is still
+    /// in flight.
+    pub fn close(&mut self, id: AttemptId) {
         self.withdrawn.remove(&id);
         match self.entries.get_mut(&id) {
-            Some(Entry {
-                place: Place::Begun { closed },
+            Some(TrackedAttempt {
+                phase: AttemptPhase::Started { closed },
                 ..
             }) => *closed = true,
             Some(_) => drop(self.entries.remove(&id)),
@@ -116,35 +119,39 @@ impl Attempts {
         }
     }
 
-    /// Its call begins.
-    pub fn begin(&mut self, id: Id, wall: Time, steady: Duration) {
-        self.put(id, Place::Begun { closed: false });
-        self.young.push_back((steady, wall, id));
+    /// Marks the attempt as started.
+    pub fn mark_started(&mut self, id: AttemptId, wall: Time, steady: Duration) {
+        self.set_phase(id, AttemptPhase::Started { closed: false });
+        self.unreported.push_back((steady, wall, id));
     }
 
-    /// Another node carries it out.
-    pub fn elsewhere(&mut self, id: Id, node: NodeId) {
-        self.elsewhere.insert(id, node);
+    /// Records that `node` executes the attempt.
+    pub fn set_remote_executor(&mut self, id: AttemptId, node: NodeId) {
+        self.remote_executors.insert(id, node);
     }
 
-    /// Which other node carries an attempt out.
-    pub fn where_is(&self, id: Id) -> Option<NodeId> {
-        self.elsewhere.get(&id).copied()
+    /// Returns the remote executor of an attempt, if it has one.
+    pub fn remote_executor(&self, id: AttemptId) -> Option<NodeId> {
+        self.remote_executors.get(&id).copied()
     }
 
-    /// Its outcome was handed over, or its call was given up.
-    pub fn end(&mut self, id: Id, steady: Duration) {
-        self.elsewhere.remove(&id);
-        match self.get(id).map(|entry| entry.place) {
-            Some(Place::Begun { closed: true }) => self.remove(id),
-            Some(Place::Begun { closed: false }) => self.put(id, Place::Ended { since: steady }),
+    /// Records that the outcome was sent or the delivery was abandoned.
+    pub fn mark_finished(&mut self, id: AttemptId, steady: Duration) {
+        self.remote_executors.remove(&id);
+        match self.get(id).map(|entry| entry.phase) {
+            Some(AttemptPhase::Started { closed: true }) => self.remove(id),
+            Some(AttemptPhase::Started { closed: false }) => {
+                self.set_phase(id, AttemptPhase::Finished { since: steady })
+            }
             _ => {}
         }
     }
 
-    /// See [`crate::raft::Rim::withdraw`].
-    pub fn withdraw(&mut self, id: Id, steady: Duration) -> bool {
-        if let Some(Place::Begun { .. } | Place::Ended { .. }) = self.get(id).map(|e| e.place) {
+    /// See [`crate::raft::ExecutorHooks::withdraw`].
+    pub fn withdraw(&mut self, id: AttemptId, steady: Duration) -> bool {
+        if let Some(AttemptPhase::Started { .. } | AttemptPhase::Finished { .. }) =
+            self.get(id).map(|e| e.phase)
+        {
             return bugs::on(Bug::BegunWithdrawn);
         }
         if self.withdrawn.len() >= WITHDRAWN_MAX && !self.withdrawn.contains_key(&id) {
@@ -152,92 +159,97 @@ impl Attempts {
         }
         let withdrawal = self.withdrawn.entry(id).or_insert(Withdrawal {
             since: steady,
-            asked: 0,
+            count: 0,
         });
         withdrawal.since = steady;
-        withdrawal.asked += 1;
+        withdrawal.count += 1;
         true
     }
 
-    /// Whether an attempt waits, is under way, or was withdrawn or ended so recently that the log may
-    /// not have heard of it. Whoever had it withdrawn may be gone, and only the log can say that it
-    /// is to go on: by then a cancel may be on its way.
-    pub fn knows(&self, id: Id, steady: Duration) -> bool {
+    /// Returns whether the attempt is waiting or in flight, or was withdrawn or finished so
+    /// recently that the log may not reflect it yet.
+    ///
+    /// An older withdrawal counts as lost, so that the watchdog redispatches the attempt. The
+    /// requester may be gone, and the executor cannot resume the attempt itself, because a cancel
+    /// may still be on its way to the log.
+    pub fn is_tracked(&self, id: AttemptId, steady: Duration) -> bool {
         let fresh = |since: Duration| steady.saturating_sub(since) < OUTCOME_GRACE.std();
         let withdrawn = self.withdrawn.get(&id).is_some_and(|w| fresh(w.since));
-        let known = |entry: &Entry| match entry.place {
-            Place::Ended { since } => fresh(since),
-            Place::Parked => false,
+        let known = |entry: &TrackedAttempt| match entry.phase {
+            AttemptPhase::Finished { since } => fresh(since),
+            AttemptPhase::Parked => false,
             _ => true,
         };
         withdrawn || self.entries.get(&id).is_some_and(known)
     }
 
-    /// Takes one withdrawal back; the attempt stays withdrawn while another is not.
-    pub fn restore(&mut self, id: Id) {
+    /// Undoes one withdrawal. The attempt stays withdrawn while others remain.
+    pub fn restore(&mut self, id: AttemptId) {
         if let Some(withdrawal) = self.withdrawn.get_mut(&id) {
-            withdrawal.asked -= 1;
-            if withdrawal.asked == 0 || bugs::on(Bug::RestoredForAll) {
+            withdrawal.count -= 1;
+            if withdrawal.count == 0 || bugs::on(Bug::RestoredForAll) {
                 self.withdrawn.remove(&id);
             }
         }
     }
 
-    pub fn is_withdrawn(&self, id: Id) -> bool {
+    pub fn is_withdrawn(&self, id: AttemptId) -> bool {
         self.withdrawn.contains_key(&id)
     }
 
-    /// Those of the wanted attempts, named with the hash of their key, whose call is under way, or
-    /// whose outcome is on its way to the log: the next owner would begin those again. In order, as
-    /// they go into the log.
-    pub fn begun(&self, wanted: impl Fn(Id, u64) -> bool) -> Vec<Id> {
-        let begun = |entry: &Entry| {
-            let open = Place::Begun { closed: false };
-            entry.place == open || matches!(entry.place, Place::Ended { .. })
+    /// Returns the started attempts that the log has not closed and that match `filter` (id and key
+    /// hash). The shard's next owner would otherwise repeat them. Sorted, because the list is
+    /// written to the log.
+    pub fn started_unclosed(&self, filter: impl Fn(AttemptId, u64) -> bool) -> Vec<AttemptId> {
+        let is_started = |entry: &TrackedAttempt| {
+            let open = AttemptPhase::Started { closed: false };
+            entry.phase == open || matches!(entry.phase, AttemptPhase::Finished { .. })
         };
-        let of = self.entries.iter();
-        let of = of.filter(|(id, entry)| begun(entry) && wanted(**id, entry.hash));
-        let mut ids: Vec<Id> = of.map(|(id, _)| *id).collect();
+        let matching = self.entries.iter();
+        let matching = matching.filter(|(id, entry)| is_started(entry) && filter(**id, entry.hash));
+        let mut ids: Vec<AttemptId> = matching.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids
     }
 
-    /// Attempts under way that have been open for `age`, each reported once; at most `max`.
-    pub fn grown(
+    /// Returns up to `max` attempts that have been in flight for at least `age`. Each is returned
+    /// only once.
+    pub fn take_long_running(
         &mut self,
         steady: Duration,
         age: Duration,
         max: usize,
     ) -> Vec<(Seq, Fence, Time)> {
-        let mut grown = Vec::new();
-        while let Some(&(begun, wall, id)) = self.young.front() {
+        let mut long_running = Vec::new();
+        while let Some(&(started_at, wall, id)) = self.unreported.front() {
             let open = matches!(
-                self.get(id).map(|entry| entry.place),
-                Some(Place::Begun { closed: false })
+                self.get(id).map(|entry| entry.phase),
+                Some(AttemptPhase::Started { closed: false })
             );
-            if open && (steady.saturating_sub(begun) < age || grown.len() == max) {
+            if open && (steady.saturating_sub(started_at) < age || long_running.len() == max) {
                 break;
             }
-            self.young.pop_front();
+            self.unreported.pop_front();
             if open {
-                grown.push((id.0, id.1, wall));
+                long_running.push((id.0, id.1, wall));
             }
         }
-        grown
+        long_running
     }
 
-    /// Whether some attempt may still have to be reported as open for a while.
-    pub fn has_young(&self) -> bool {
-        !self.young.is_empty()
+    /// Returns whether any started attempt may still need to be reported.
+    pub fn has_unreported(&self) -> bool {
+        !self.unreported.is_empty()
     }
 
-    /// Ended attempts and withdrawals that nobody has closed since `before`; normally none.
-    pub fn forgotten(&self, before: Duration, max: usize) -> Vec<Id> {
+    /// Returns up to `max` finished attempts and withdrawals that predate `before` and were never
+    /// closed. Normally there are none.
+    pub fn stale(&self, before: Duration, max: usize) -> Vec<AttemptId> {
         let ended = self
             .entries
             .iter()
-            .filter_map(|(id, entry)| match entry.place {
-                Place::Ended { since } if since < before => Some(*id),
+            .filter_map(|(id, entry)| match entry.phase {
+                AttemptPhase::Finished { since } if since < before => Some(*id),
                 _ => None,
             });
         let withdrawn = self.withdrawn.iter().filter(|(_, w)| w.since < before);
@@ -253,7 +265,7 @@ mod tests {
     use super::*;
     use crate::model::Epoch;
 
-    const ID: Id = (
+    const ID: AttemptId = (
         Seq(1),
         Fence {
             epoch: Epoch(1),
@@ -261,8 +273,8 @@ mod tests {
         },
     );
 
-    fn open((seq, fence): Id) -> Open {
-        Open {
+    fn open((seq, fence): AttemptId) -> OpenAttempt {
+        OpenAttempt {
             at: Time(5),
             seq,
             fence,
@@ -271,80 +283,87 @@ mod tests {
     }
 
     #[test]
-    fn what_began_is_remembered_until_closed() {
-        let mut attempts = Attempts::default();
+    fn started_attempt_is_tracked_until_closed() {
+        let mut attempts = AttemptTable::default();
         assert!(attempts.add(open(ID)));
-        attempts.begin(ID, Time(5), Duration::ZERO);
-        attempts.end(ID, Duration::ZERO);
-        assert!(!attempts.withdraw(ID, Duration::ZERO), "it began");
-        assert!(!attempts.add(open(ID)), "reading it again starts nothing");
+        attempts.mark_started(ID, Time(5), Duration::ZERO);
+        attempts.mark_finished(ID, Duration::ZERO);
+        assert!(!attempts.withdraw(ID, Duration::ZERO), "already started");
+        assert!(!attempts.add(open(ID)), "a reload must not restart it");
         attempts.close(ID);
         assert!(attempts.get(ID).is_none());
     }
 
     #[test]
-    fn it_stays_withdrawn_until_everybody_has_taken_that_back() {
-        let mut attempts = Attempts::default();
+    fn stays_withdrawn_until_all_withdrawals_are_undone() {
+        let mut attempts = AttemptTable::default();
         attempts.add(open(ID));
         assert!(attempts.withdraw(ID, Duration::ZERO));
         assert!(attempts.withdraw(ID, Duration::ZERO));
         attempts.restore(ID);
-        assert!(attempts.is_withdrawn(ID), "the other one may have moved it");
+        assert!(attempts.is_withdrawn(ID), "one withdrawal remains");
         attempts.restore(ID);
         assert!(!attempts.is_withdrawn(ID));
     }
 
-    /// Found by the simulator, seed 190: whoever had asked for it was gone, and it waited for ever.
+    /// A withdrawal whose requester has died must not block the attempt forever.
     #[test]
-    fn a_withdrawal_that_nobody_follows_up_is_not_known_for_ever() {
-        let mut attempts = Attempts::default();
+    fn abandoned_withdrawal_expires() {
+        let mut attempts = AttemptTable::default();
         attempts.add(open(ID));
         assert!(attempts.withdraw(ID, Duration::ZERO));
         let late = OUTCOME_GRACE.std();
-        assert!(attempts.knows(ID, late), "its instant has not come");
-        attempts.put(ID, Place::Parked);
-        assert!(attempts.knows(ID, late / 2));
-        assert!(!attempts.knows(ID, late), "the log hands it out again");
+        assert!(attempts.is_tracked(ID, late), "not due yet");
+        attempts.set_phase(ID, AttemptPhase::Parked);
+        assert!(attempts.is_tracked(ID, late / 2));
+        assert!(!attempts.is_tracked(ID, late), "must be redispatched");
     }
 
     #[test]
-    fn a_call_outlives_its_closing() {
-        let mut attempts = Attempts::default();
+    fn closed_attempt_is_tracked_until_delivery_ends() {
+        let mut attempts = AttemptTable::default();
         attempts.add(open(ID));
-        attempts.begin(ID, Time(5), Duration::ZERO);
+        attempts.mark_started(ID, Time(5), Duration::ZERO);
         attempts.close(ID);
         assert!(!attempts.withdraw(ID, Duration::ZERO));
-        assert_eq!(attempts.begun(|_, _| true), [], "nobody begins it again");
-        attempts.end(ID, Duration::ZERO);
+        assert_eq!(
+            attempts.started_unclosed(|_, _| true),
+            [],
+            "closed, so never repeated"
+        );
+        attempts.mark_finished(ID, Duration::ZERO);
         assert!(attempts.get(ID).is_none());
     }
 
     #[test]
-    fn an_outcome_on_its_way_to_the_log_is_waited_for() {
-        let mut attempts = Attempts::default();
+    fn uncommitted_outcome_counts_as_started() {
+        let mut attempts = AttemptTable::default();
         attempts.add(open(ID));
-        attempts.begin(ID, Time(5), Duration::ZERO);
-        attempts.end(ID, Duration::ZERO);
-        assert_eq!(attempts.begun(|id, hash| (id, hash) == (ID, 7)), [ID]);
+        attempts.mark_started(ID, Time(5), Duration::ZERO);
+        attempts.mark_finished(ID, Duration::ZERO);
+        assert_eq!(
+            attempts.started_unclosed(|id, hash| (id, hash) == (ID, 7)),
+            [ID]
+        );
         attempts.close(ID);
-        assert_eq!(attempts.begun(|_, _| true), []);
+        assert_eq!(attempts.started_unclosed(|_, _| true), []);
     }
 
     #[test]
-    fn only_what_is_still_open_is_reported_and_once() {
-        let mut attempts = Attempts::default();
+    fn reports_running_attempts_once() {
+        let mut attempts = AttemptTable::default();
         let other = (Seq(2), ID.1);
         for id in [ID, other] {
             attempts.add(open(id));
-            attempts.begin(id, Time(5), Duration::ZERO);
+            attempts.mark_started(id, Time(5), Duration::ZERO);
         }
-        attempts.end(ID, Duration::ZERO);
+        attempts.mark_finished(ID, Duration::ZERO);
         let second = Duration::from_secs(1);
-        assert!(attempts.grown(second / 2, second, 9).is_empty());
+        assert!(attempts.take_long_running(second / 2, second, 9).is_empty());
         assert_eq!(
-            attempts.grown(second, second, 9),
+            attempts.take_long_running(second, second, 9),
             [(other.0, other.1, Time(5))]
         );
-        assert!(attempts.grown(second * 2, second, 9).is_empty());
+        assert!(attempts.take_long_running(second * 2, second, 9).is_empty());
     }
 }

@@ -1,115 +1,124 @@
-//! Which node carries an attempt out: a pure function of what is known of the nodes.
+//! Placement: chooses the node that executes an attempt, as a pure function of the cluster view.
 
 use crate::model::{NodeId, Placement};
-use crate::raft::{Picture, Seen};
+use crate::raft::{LiveNode, LiveNodes};
 
-/// Where an attempt goes.
+/// Where an attempt executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Choice {
-    Here,
-    There(NodeId),
-    /// Once on each of these.
-    Everywhere(Vec<NodeId>),
-    /// Nobody may or can at present.
-    Nowhere,
+pub enum NodeChoice {
+    Local,
+    Remote(NodeId),
+    /// Once on each of these nodes.
+    Broadcast(Vec<NodeId>),
+    /// No node is eligible or available at the moment.
+    Unavailable,
 }
 
-impl Choice {
-    /// Who carries it out, where that is not this node alone.
+impl NodeChoice {
+    /// Returns the remote or broadcast nodes. Empty for a local or unplaced attempt.
     pub fn nodes(&self) -> &[NodeId] {
         match self {
-            Choice::Here | Choice::Nowhere => &[],
-            Choice::There(node) => std::slice::from_ref(node),
-            Choice::Everywhere(nodes) => nodes,
+            NodeChoice::Local | NodeChoice::Unavailable => &[],
+            NodeChoice::Remote(node) => std::slice::from_ref(node),
+            NodeChoice::Broadcast(nodes) => nodes,
         }
     }
 }
 
-/// What a choice depends on beside the placement.
-pub struct View<'a, L, D> {
+/// The inputs of a placement decision, apart from the task itself.
+pub struct PlacementContext<'a, L, D> {
     pub me: NodeId,
-    pub picture: &'a Picture,
-    /// The share of its capacity that a node uses, as far as it can be told; `None`: it has just
-    /// refused something.
+    pub cluster: &'a LiveNodes,
+    /// Returns a node's estimated load from 0 to 1, or `None` if it accepts no attempts at the
+    /// moment.
     pub load: L,
-    /// A node with this load has enough to do.
+    /// Load at which a node counts as overloaded.
     pub threshold: f64,
-    /// Rises with each choice by turn.
-    pub turn: u64,
-    /// A number below the given one, by chance.
-    pub draw: D,
+    /// Counter that increases with each round-robin choice.
+    pub round_robin: u64,
+    /// Returns a random number below its argument.
+    pub random: D,
 }
 
-impl<L: Fn(&Seen) -> Option<f64>, D: Fn(usize) -> usize> View<'_, L, D> {
-    /// Where a task with this hash of its key goes; only to nodes with the handler, if it names one.
-    pub fn choose(&self, placement: &Placement, hash: u64, handler: Option<&str>) -> Choice {
-        let has = |seen: &&Seen| handler.is_none_or(|name| seen.handlers.contains(name));
-        let live: Vec<&Seen> = self.picture.live.iter().filter(has).collect();
-        let able = live.iter().filter(|seen| (self.load)(seen).is_some());
-        let able: Vec<&Seen> = able.copied().collect();
-        let node = |seen: Option<&&Seen>| seen.map(|seen| seen.node);
+impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_, L, D> {
+    /// Chooses the node for a task whose key hashes to `hash`. If `handler` is set, only nodes with
+    /// that handler are eligible.
+    pub fn choose(&self, placement: &Placement, hash: u64, handler: Option<&str>) -> NodeChoice {
+        let has_handler =
+            |peer: &&LiveNode| handler.is_none_or(|name| peer.handlers.contains(name));
+        let live: Vec<&LiveNode> = self.cluster.live.iter().filter(has_handler).collect();
+        let available = live.iter().filter(|peer| (self.load)(peer).is_some());
+        let available: Vec<&LiveNode> = available.copied().collect();
+        let node = |peer: Option<&&LiveNode>| peer.map(|peer| peer.node);
         match placement {
-            // The owner lacks what it takes: whoever has least to do of those that do not.
+            // The owner lacks the handler, so pick the least loaded node that has it.
             Placement::Owner if handler.is_some() && !live.iter().any(|s| s.node == self.me) => {
-                self.here_or(self.idlest(&able).map(|(node, _)| node))
+                self.to_choice(self.least_loaded(&available).map(|(node, _)| node))
             }
-            Placement::Owner => self.relieved(&able),
-            Placement::Broadcast if live.is_empty() => Choice::Nowhere,
-            Placement::Broadcast => Choice::Everywhere(live.iter().map(|seen| seen.node).collect()),
+            Placement::Owner => self.owner_or_offload(&available),
+            Placement::Broadcast if live.is_empty() => NodeChoice::Unavailable,
+            Placement::Broadcast => {
+                NodeChoice::Broadcast(live.iter().map(|peer| peer.node).collect())
+            }
             Placement::Leader => {
-                let leads = |node: &NodeId| live.iter().any(|seen| seen.node == *node);
-                let leader = self.picture.leader;
-                self.here_or(leader.filter(|node| handler.is_none() || leads(node)))
+                let leads = |node: &NodeId| live.iter().any(|peer| peer.node == *node);
+                let leader = self.cluster.leader;
+                self.to_choice(leader.filter(|node| handler.is_none() || leads(node)))
             }
             Placement::RoundRobin => {
-                let next = self.turn.checked_rem(able.len() as u64).unwrap_or(0);
-                self.here_or(node(able.get(next as usize)))
+                let next = self
+                    .round_robin
+                    .checked_rem(available.len() as u64)
+                    .unwrap_or(0);
+                self.to_choice(node(available.get(next as usize)))
             }
-            Placement::Random if able.is_empty() => Choice::Nowhere,
-            Placement::Random => self.here_or(node(able.get((self.draw)(able.len())))),
-            // The highest of a hash per node: a node that comes or goes moves its share only.
+            Placement::Random if available.is_empty() => NodeChoice::Unavailable,
+            Placement::Random => {
+                self.to_choice(node(available.get((self.random)(available.len()))))
+            }
+            // Rendezvous hashing: adding or removing a node moves only that node's share.
             Placement::Hash => {
-                let weight = |seen: &&&Seen| {
-                    xxhash_rust::xxh3::xxh3_64_with_seed(&seen.node.to_le_bytes(), hash)
+                let weight = |peer: &&&LiveNode| {
+                    xxhash_rust::xxh3::xxh3_64_with_seed(&peer.node.to_le_bytes(), hash)
                 };
-                self.here_or(live.iter().max_by_key(weight).map(|seen| seen.node))
+                self.to_choice(live.iter().max_by_key(weight).map(|peer| peer.node))
             }
             Placement::Label { name, value } => {
-                let labelled = |seen: &&Seen| seen.labels.get(name) == Some(value);
-                let able: Vec<&Seen> = able.into_iter().filter(labelled).collect();
-                self.here_or(self.idlest(&able).map(|(node, _)| node))
+                let labelled = |peer: &&LiveNode| peer.labels.get(name) == Some(value);
+                let available: Vec<&LiveNode> = available.into_iter().filter(labelled).collect();
+                self.to_choice(self.least_loaded(&available).map(|(node, _)| node))
             }
         }
     }
 
-    fn here_or(&self, node: Option<NodeId>) -> Choice {
+    fn to_choice(&self, node: Option<NodeId>) -> NodeChoice {
         match node {
-            None => Choice::Nowhere,
-            Some(node) if node == self.me => Choice::Here,
-            Some(node) => Choice::There(node),
+            None => NodeChoice::Unavailable,
+            Some(node) if node == self.me => NodeChoice::Local,
+            Some(node) => NodeChoice::Remote(node),
         }
     }
 
-    /// The least loaded; this node before others that are as idle.
-    fn idlest(&self, nodes: &[&Seen]) -> Option<(NodeId, f64)> {
+    /// Returns the least loaded node, preferring this one on a tie.
+    fn least_loaded(&self, nodes: &[&LiveNode]) -> Option<(NodeId, f64)> {
         let loaded = nodes
             .iter()
-            .filter_map(|seen| Some((seen.node, (self.load)(seen)?)));
+            .filter_map(|peer| Some((peer.node, (self.load)(peer)?)));
         loaded.min_by(|(a, one), (b, other)| {
             let order = one.total_cmp(other);
             order.then_with(|| (*a != self.me).cmp(&(*b != self.me)))
         })
     }
 
-    /// The owner itself, unless it has too much to do and another one has not.
-    fn relieved(&self, able: &[&Seen]) -> Choice {
-        let mine = able.iter().find(|seen| seen.node == self.me);
-        let mine = mine.and_then(|seen| (self.load)(seen)).unwrap_or(0.0);
-        match self.idlest(able) {
+    /// Chooses the owner, unless it is overloaded and another node is not.
+    fn owner_or_offload(&self, available: &[&LiveNode]) -> NodeChoice {
+        let mine = available.iter().find(|peer| peer.node == self.me);
+        let mine = mine.and_then(|peer| (self.load)(peer)).unwrap_or(0.0);
+        match self.least_loaded(available) {
             Some((node, load)) if mine >= self.threshold && load < self.threshold.min(mine) => {
-                self.here_or(Some(node))
+                self.to_choice(Some(node))
             }
-            _ => Choice::Here,
+            _ => NodeChoice::Local,
         }
     }
 }
@@ -120,9 +129,9 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::{BTreeMap, BTreeSet};
 
-    fn seen(node: NodeId, load: f64, labels: &[(&str, &str)]) -> Seen {
+    fn live_node(node: NodeId, load: f64, labels: &[(&str, &str)]) -> LiveNode {
         let label = |(name, value): &(&str, &str)| (name.to_string(), value.to_string());
-        Seen {
+        LiveNode {
             node,
             load,
             labels: labels.iter().map(label).collect(),
@@ -130,69 +139,81 @@ mod tests {
         }
     }
 
-    /// As node 1 sees it, with these nodes refusing.
-    fn choose(picture: &Picture, placement: &str, hash: u64, turn: u64, no: &[NodeId]) -> Choice {
-        choose_for(picture, placement, hash, turn, no, None)
+    /// Chooses from node 1's point of view, with the nodes in `unavailable` accepting nothing.
+    fn choose(
+        cluster: &LiveNodes,
+        placement: &str,
+        hash: u64,
+        round_robin: u64,
+        unavailable: &[NodeId],
+    ) -> NodeChoice {
+        choose_for(cluster, placement, hash, round_robin, unavailable, None)
     }
 
     fn choose_for(
-        picture: &Picture,
+        cluster: &LiveNodes,
         placement: &str,
         hash: u64,
-        turn: u64,
-        no: &[NodeId],
+        round_robin: u64,
+        unavailable: &[NodeId],
         handler: Option<&str>,
-    ) -> Choice {
-        let view = View {
+    ) -> NodeChoice {
+        let view = PlacementContext {
             me: 1,
-            picture,
-            load: |seen: &Seen| (!no.contains(&seen.node)).then_some(seen.load),
+            cluster,
+            load: |peer: &LiveNode| (!unavailable.contains(&peer.node)).then_some(peer.load),
             threshold: 0.8,
-            turn,
-            draw: |below: usize| below - 1,
+            round_robin,
+            random: |below: usize| below - 1,
         };
         view.choose(&placement.parse().unwrap(), hash, handler)
     }
 
-    fn three(loads: [f64; 3]) -> Picture {
+    fn three_nodes(loads: [f64; 3]) -> LiveNodes {
         let [a, b, c] = loads;
-        Picture {
+        LiveNodes {
             leader: Some(2),
             live: vec![
-                seen(1, a, &[]),
-                seen(2, b, &[("gpu", "yes")]),
-                seen(3, c, &[("gpu", "yes")]),
+                live_node(1, a, &[]),
+                live_node(2, b, &[("gpu", "yes")]),
+                live_node(3, c, &[("gpu", "yes")]),
             ],
         }
     }
 
     #[test]
-    fn an_owner_gives_away_only_what_is_too_much_for_it_and_not_for_another() {
-        let owner = |loads, no: &[NodeId]| choose(&three(loads), "owner", 7, 0, no);
-        assert_eq!(owner([0.79, 0.0, 0.0], &[]), Choice::Here);
-        assert_eq!(owner([0.8, 0.3, 0.2], &[]), Choice::There(3));
-        assert_eq!(owner([0.8, 0.3, 0.2], &[3]), Choice::There(2));
-        assert_eq!(owner([0.9, 0.8, 0.85], &[]), Choice::Here);
-        assert_eq!(owner([0.9, 0.3, 0.2], &[2, 3]), Choice::Here);
+    fn owner_offloads_only_to_less_loaded_node() {
+        let owner =
+            |loads, unavailable: &[NodeId]| choose(&three_nodes(loads), "owner", 7, 0, unavailable);
+        assert_eq!(owner([0.79, 0.0, 0.0], &[]), NodeChoice::Local);
+        assert_eq!(owner([0.8, 0.3, 0.2], &[]), NodeChoice::Remote(3));
+        assert_eq!(owner([0.8, 0.3, 0.2], &[3]), NodeChoice::Remote(2));
+        assert_eq!(owner([0.9, 0.8, 0.85], &[]), NodeChoice::Local);
+        assert_eq!(owner([0.9, 0.3, 0.2], &[2, 3]), NodeChoice::Local);
     }
 
     #[test]
-    fn a_handler_is_called_only_where_it_is() {
-        let mut picture = three([0.0, 0.5, 0.2]);
-        for seen in &mut picture.live[1..] {
-            seen.handlers = std::sync::Arc::new(["a.b".to_owned()].into());
+    fn handler_attempts_go_to_nodes_with_handler() {
+        let mut cluster = three_nodes([0.0, 0.5, 0.2]);
+        for peer in &mut cluster.live[1..] {
+            peer.handlers = std::sync::Arc::new(["a.b".to_owned()].into());
         }
-        let at =
-            |placement: &str, no: &[NodeId]| choose_for(&picture, placement, 7, 0, no, Some("a.b"));
-        assert_eq!(at("owner", &[]), Choice::There(3), "the idlest that has it");
-        assert_eq!(at("owner", &[3]), Choice::There(2));
-        assert_eq!(at("owner", &[2, 3]), Choice::Nowhere);
-        assert_eq!(at("broadcast", &[]), Choice::Everywhere(vec![2, 3]));
-        assert_eq!(at("leader", &[]), Choice::There(2));
-        assert_eq!(at("round_robin", &[]), Choice::There(2));
-        assert_eq!(at("label:gpu=yes", &[]), Choice::There(3));
-        assert!(matches!(at("hash", &[]), Choice::There(2 | 3)));
-        let own = |placement| choose_for(&picture, placement, 7, 0, &[], Some("x.y"));
+        let at = |placement: &str, unavailable: &[NodeId]| {
+            choose_for(&cluster, placement, 7, 0, unavailable, Some("a.b"))
+        };
+        assert_eq!(
+            at("owner", &[]),
+            NodeChoice::Remote(3),
+            "least loaded node with the handler"
+        );
+        assert_eq!(at("owner", &[3]), NodeChoice::Remote(2));
+        assert_eq!(at("owner", &[2, 3]), NodeChoice::Unavailable);
+        assert_eq!(at("broadcast", &[]), NodeChoice::Broadcast(vec![2, 3]));
+        assert_eq!(at("leader", &[]), NodeChoice::Remote(2));
+        assert_eq!(at("round_robin", &[]), NodeChoice::Remote(2));
+        assert_eq!(at("label:gpu=yes", &[]), NodeChoice::Remote(3));
+        assert!(matches!(at("hash", &[]), NodeChoice::Remote(2 | 3)));
+        let own = |placement| choose_for(&cluster, placement, 7, 0, &[], Some("x.y"));
         for placement in [
             "owner",
             "broadcast",
@@ -203,60 +224,67 @@ mod tests {
         ] {
             assert_eq!(
                 own(placement),
-                Choice::Nowhere,
+                NodeChoice::Unavailable,
                 "{placement}: nobody has it"
             );
         }
     }
 
     #[test]
-    fn the_others_go_where_they_say() {
-        let idle = three([0.0; 3]);
-        let ask = |placement: &str, turn| choose(&idle, placement, 7, turn, &[]);
-        let turns: Vec<Choice> = (0..4).map(|turn| ask("round_robin", turn)).collect();
-        let (two, three_) = (Choice::There(2), Choice::There(3));
+    fn follows_explicit_placements() {
+        let idle = three_nodes([0.0; 3]);
+        let pick = |placement: &str, round_robin| choose(&idle, placement, 7, round_robin, &[]);
+        let turns: Vec<NodeChoice> = (0..4)
+            .map(|round_robin| pick("round_robin", round_robin))
+            .collect();
+        let (two, three_) = (NodeChoice::Remote(2), NodeChoice::Remote(3));
         assert_eq!(
             turns,
-            [Choice::Here, two.clone(), three_.clone(), Choice::Here]
+            [
+                NodeChoice::Local,
+                two.clone(),
+                three_.clone(),
+                NodeChoice::Local
+            ]
         );
-        assert_eq!(ask("random", 0), three_, "the last that can be drawn");
-        assert_eq!(ask("leader", 0), two);
-        assert_eq!(ask("broadcast", 0), Choice::Everywhere(vec![1, 2, 3]));
-        assert_eq!(ask("label:gpu=yes", 0), two);
-        assert_eq!(ask("label:gpu=no", 0), Choice::Nowhere);
-        let busy = three([0.0, 0.9, 0.5]);
+        assert_eq!(pick("random", 0), three_, "the last that can be drawn");
+        assert_eq!(pick("leader", 0), two);
+        assert_eq!(pick("broadcast", 0), NodeChoice::Broadcast(vec![1, 2, 3]));
+        assert_eq!(pick("label:gpu=yes", 0), two);
+        assert_eq!(pick("label:gpu=no", 0), NodeChoice::Unavailable);
+        let busy = three_nodes([0.0, 0.9, 0.5]);
         assert_eq!(choose(&busy, "label:gpu=yes", 7, 0, &[]), three_);
         assert_eq!(
             choose(&busy, "label:gpu=yes", 7, 0, &[2, 3]),
-            Choice::Nowhere
+            NodeChoice::Unavailable
         );
-        let none = Picture::default();
+        let none = LiveNodes::default();
         for placement in ["leader", "random", "round_robin", "hash", "label:a=b"] {
             assert_eq!(
                 choose(&none, placement, 7, 5, &[]),
-                Choice::Nowhere,
+                NodeChoice::Unavailable,
                 "{placement}"
             );
         }
     }
 
     proptest! {
-        #![proptest_config(crate::thorough::cases(200))]
+        #![proptest_config(crate::test_config::cases(200))]
 
-        /// One node more, or one less, moves nothing but what that node has; and all have some.
+        /// Removing a node moves only that node's tasks, and every node gets a share.
         #[test]
-        fn a_hash_moves_only_what_it_must(gone in 1u64..=5) {
-            let picture = |nodes: &BTreeSet<NodeId>| Picture {
+        fn hash_placement_moves_minimal_share(gone in 1u64..=5) {
+            let cluster = |nodes: &BTreeSet<NodeId>| LiveNodes {
                 leader: None,
-                live: nodes.iter().map(|node| seen(*node, 0.0, &[])).collect(),
+                live: nodes.iter().map(|node| live_node(*node, 0.0, &[])).collect(),
             };
             let all: BTreeSet<NodeId> = (1..=5).collect();
             let mut fewer = all.clone();
             fewer.remove(&gone);
             let place = |nodes: &BTreeSet<NodeId>, hash| {
-                match choose(&picture(nodes), "hash", hash, 0, &[]) {
-                    Choice::Here => 1,
-                    Choice::There(node) => node,
+                match choose(&cluster(nodes), "hash", hash, 0, &[]) {
+                    NodeChoice::Local => 1,
+                    NodeChoice::Remote(node) => node,
                     other => panic!("{other:?}"),
                 }
             };

@@ -1,54 +1,55 @@
-//! The keys of all applications, ready for use.
+//! A cache of every application's decrypted signing keys.
 //!
-//! An attempt is looked up in the state right before its call, and the version of its application's memo
-//! is compared then, under the same lock. So a call is signed by the keys that were there when its task was
-//! submitted, or by later ones, and nothing is parsed or decrypted for it.
+//! Each attempt is looked up in the state just before delivery, and the version of its
+//! application's key memo is checked under the same lock. A request is therefore signed with keys
+//! at least as new as those at submission, and needs no parsing or decryption unless they have
+//! changed.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::keys::{Key, memo_of, read};
-use super::seal::Seal;
+use super::keys::{Key, memo_of, parse_keys};
+use super::master_keys::MasterKeys;
 use super::secret::Secret;
 use crate::model::Time;
 use crate::state::Memo;
 
-/// See the module.
+/// The cached signing keys of all applications, and the master keys that decrypt them.
 #[derive(Default)]
 pub struct Keyring {
-    seal: RwLock<Arc<Seal>>,
-    apps: RwLock<HashMap<Arc<str>, Known>>,
-    /// Some application has keys; otherwise a call asks for no more than that.
-    any: AtomicBool,
+    master_keys: RwLock<Arc<MasterKeys>>,
+    apps: RwLock<HashMap<Arc<str>, CachedKeys>>,
+    /// Whether any application has keys. If not, signing costs only this atomic load.
+    has_keys: AtomicBool,
 }
 
-/// The keys of an application.
-struct Known {
+/// The cached keys of one application.
+struct CachedKeys {
     version: u64,
-    /// With the instant at which each ends; or why they cannot be used.
-    keys: Result<Arc<[Ready]>, String>,
+    /// Each secret with its expiry time, or the reason why the keys are unusable.
+    keys: Result<Arc<[DecryptedKey]>, String>,
 }
 
-type Ready = (Secret, Option<Time>);
+type DecryptedKey = (Secret, Option<Time>);
 
 impl Keyring {
-    /// Takes other master keys from now on.
+    /// Replaces the master keys.
     pub fn renew(&self, masters: &str) {
-        *write(&self.seal) = Arc::new(Seal::new(masters));
-        // What could not be read may be readable now. Until it is looked up again, calls go by what is
-        // known, so that none is sent unsigned.
-        for known in write(&self.apps).values_mut() {
-            known.version = 0;
+        *write_lock(&self.master_keys) = Arc::new(MasterKeys::new(masters));
+        // Force a reload, because keys that could not be decrypted may work now. Keep the entries
+        // until then, so that no request is sent unsigned.
+        for cached in write_lock(&self.apps).values_mut() {
+            cached.version = 0;
         }
     }
 
-    pub fn seal(&self) -> Arc<Seal> {
-        held(&self.seal).clone()
+    pub fn seal(&self) -> Arc<MasterKeys> {
+        read_lock(&self.master_keys).clone()
     }
 
-    /// Compares what it knows of these applications with their memos, and reads those that have changed.
+    /// Reloads the keys of those of `apps` whose memo has changed.
     pub fn learn<'a, 'b>(
         &self,
         apps: impl Iterator<Item = &'a Arc<str>>,
@@ -56,23 +57,23 @@ impl Keyring {
     ) {
         let mut last: Option<&Arc<str>> = None;
         for app in apps {
-            // Attempts that are due together are often those of one application.
+            // Attempts that are due together often belong to the same application.
             if last.replace(app) == Some(app) {
                 continue;
             }
             match memo(&memo_of(app)) {
-                None if !self.any.load(Relaxed) => {}
-                None => self.forget(app),
+                None if !self.has_keys.load(Relaxed) => {}
+                None => self.remove(app),
                 Some(memo) if self.version(app) == Some(memo.version) => {}
-                Some(memo) => self.keep(app, memo),
+                Some(memo) => self.load(app, memo),
             }
         }
     }
 
-    /// The signatures of a request; `None`: its application has no keys.
+    /// Returns the signatures of a request, or `None` if the application has no active keys.
     ///
     /// # Errors
-    /// This node cannot read the keys: it must not make the call.
+    /// Fails if this node cannot decrypt or parse the keys. The request must not be sent then.
     pub fn sign(
         &self,
         app: &str,
@@ -80,16 +81,16 @@ impl Keyring {
         (id, timestamp): (&str, &str),
         body: &[u8],
     ) -> Result<Option<String>, String> {
-        if !self.any.load(Relaxed) {
+        if !self.has_keys.load(Relaxed) {
             return Ok(None);
         }
-        let keys = match held(&self.apps).get(app) {
+        let keys = match read_lock(&self.apps).get(app) {
             None => return Ok(None),
-            Some(known) => known.keys.clone()?,
+            Some(cached) => cached.keys.clone()?,
         };
         let signing = keys
             .iter()
-            .filter(|(_, ends)| ends.is_none_or(|end| end > now));
+            .filter(|(_, expires)| expires.is_none_or(|end| end > now));
         let signatures: Vec<String> = signing
             .map(|(secret, _)| secret.sign(id, timestamp, body))
             .collect();
@@ -97,19 +98,19 @@ impl Keyring {
     }
 
     fn version(&self, app: &str) -> Option<u64> {
-        held(&self.apps).get(app).map(|known| known.version)
+        read_lock(&self.apps).get(app).map(|cached| cached.version)
     }
 
-    fn forget(&self, app: &str) {
-        let mut apps = write(&self.apps);
+    fn remove(&self, app: &str) {
+        let mut apps = write_lock(&self.apps);
         apps.remove(app);
-        self.any.store(!apps.is_empty(), Relaxed);
+        self.has_keys.store(!apps.is_empty(), Relaxed);
     }
 
-    fn keep(&self, app: &Arc<str>, memo: &Memo) {
-        let seal = self.seal();
-        let ready = |key: Key| {
-            let secret = key.secret(app, &seal).ok_or_else(|| {
+    fn load(&self, app: &Arc<str>, memo: &Memo) {
+        let master_keys = self.seal();
+        let decrypt = |key: Key| {
+            let secret = key.secret(app, &master_keys).ok_or_else(|| {
                 format!(
                     "callbacks.master_key does not open the signing key {} of {app}; it must be \
                      the same on all nodes",
@@ -118,26 +119,26 @@ impl Keyring {
             })?;
             Ok((secret, key.ends))
         };
-        let keys = read(&memo.text)
+        let keys = parse_keys(&memo.text)
             .map_err(|error| format!("the signing keys of {app} cannot be read: {error}"))
-            .and_then(|keys| keys.into_iter().map(ready).collect());
+            .and_then(|keys| keys.into_iter().map(decrypt).collect());
         let version = memo.version;
-        write(&self.apps).insert(app.clone(), Known { version, keys });
-        self.any.store(true, Relaxed);
+        write_lock(&self.apps).insert(app.clone(), CachedKeys { version, keys });
+        self.has_keys.store(true, Relaxed);
     }
 }
 
 impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Keyring of {} applications", held(&self.apps).len())
+        write!(f, "Keyring of {} applications", read_lock(&self.apps).len())
     }
 }
 
-fn held<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+fn read_lock<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     lock.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+fn write_lock<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     lock.write().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -149,14 +150,14 @@ mod tests {
     const MASTER: &str = "0123456789abcdef0123456789abcdef";
 
     fn memo(version: u64, keys: &[Key]) -> Memo {
-        let text = keys::write(keys).unwrap().into();
+        let text = keys::serialize_keys(keys).unwrap().into();
         Memo { version, text }
     }
 
-    fn key(secret: &Secret, seal: &Seal, ends: Option<Time>) -> Key {
-        let made = (Time(1), "token".to_owned());
-        let mut key = Key::new(secret, ("shop", seal), made).unwrap();
-        key.ends = ends;
+    fn key(secret: &Secret, master_keys: &MasterKeys, expires: Option<Time>) -> Key {
+        let created = (Time(1), "token".to_owned());
+        let mut key = Key::new(secret, ("shop", master_keys), created).unwrap();
+        key.ends = expires;
         key
     }
 
@@ -166,12 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_sign_until_they_end_or_are_gone() {
-        let (keyring, seal) = (Keyring::default(), Seal::default());
+    fn keys_sign_until_expired_or_deleted() {
+        let (keyring, master_keys) = (Keyring::default(), MasterKeys::default());
         let [one, two] = [(); 2].map(|()| Secret::new().unwrap());
         let both = memo(
             7,
-            &[key(&one, &seal, Some(Time(100))), key(&two, &seal, None)],
+            &[
+                key(&one, &master_keys, Some(Time(100))),
+                key(&two, &master_keys, None),
+            ],
         );
         let apps: [Arc<str>; 3] = ["shop", "shop", "bank"].map(Arc::from);
         keyring.learn(apps.iter(), |name| (name == "keys.shop").then_some(&both));
@@ -179,22 +183,22 @@ mod tests {
         assert_eq!(signatures(&keyring, "shop", 100), Ok(1));
         assert_eq!(signatures(&keyring, "bank", 99), Ok(0));
         let line = keyring.sign("shop", Time(100), ("id", "1"), b"body");
-        assert!(two.has_signed(&line.unwrap().unwrap(), "id", "1", b"body"));
+        assert!(two.verify(&line.unwrap().unwrap(), "id", "1", b"body"));
         keyring.learn(apps.iter(), |_| None);
         assert_eq!(signatures(&keyring, "shop", 99), Ok(0));
     }
 
     #[test]
-    fn nothing_goes_out_unsigned_for_want_of_a_master_key() {
-        let (keyring, seal) = (Keyring::default(), Seal::new(MASTER));
-        let kept = memo(7, &[key(&Secret::new().unwrap(), &seal, None)]);
+    fn missing_master_key_fails_signing() {
+        let (keyring, master_keys) = (Keyring::default(), MasterKeys::new(MASTER));
+        let stored = memo(7, &[key(&Secret::new().unwrap(), &master_keys, None)]);
         let apps: [Arc<str>; 1] = ["shop".into()];
-        let learn = || keyring.learn(apps.iter(), |_| Some(&kept));
-        learn();
-        let why = signatures(&keyring, "shop", 1).unwrap_err();
-        assert!(why.contains("callbacks.master_key"), "{why}");
+        let refresh = || keyring.learn(apps.iter(), |_| Some(&stored));
+        refresh();
+        let error = signatures(&keyring, "shop", 1).unwrap_err();
+        assert!(error.contains("callbacks.master_key"), "{error}");
         keyring.renew(MASTER);
-        learn();
+        refresh();
         assert_eq!(signatures(&keyring, "shop", 1), Ok(1));
     }
 }

@@ -1,88 +1,91 @@
-//! The keys of an application, as its memo has them.
+//! An application's signing keys, as stored in its metadata entry (memo).
 
 use serde::{Deserialize, Serialize};
 
-use super::seal::Seal;
+use super::master_keys::MasterKeys;
 use super::secret::Secret;
 use crate::model::Time;
 
-/// Keys of an application: each makes a signature, and the header grows with it.
+/// Maximum number of keys per application. Each adds a signature to the header.
 pub const KEYS_MAX: usize = 4;
-/// What the names of their memos begin with.
-const MEMOS: &str = "keys.";
+/// Prefix of the names of the memos that hold signing keys.
+const MEMO_PREFIX: &str = "keys.";
 
-/// A key. Its secret is encrypted, if the settings have a master key.
+/// A stored signing key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Key {
-    /// See [`Secret::name`].
+    /// The key's id; see [`Secret::fingerprint`].
     pub id: String,
+    /// The secret as stored: encrypted if a master key is configured.
     kept: String,
+    /// Creation time.
     pub made: Time,
-    /// Who made it.
+    /// Who created the key.
     pub by: String,
-    /// It does not sign from then on.
+    /// Expiry time, from which the key no longer signs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Time>,
 }
 
 impl Key {
-    /// A key with this secret.
+    /// Creates a key, encrypting its secret if there is a master key.
     ///
     /// # Errors
-    /// The machine has no random numbers.
+    /// Fails if the system's random number generator is unavailable.
     pub fn new(
         secret: &Secret,
-        (app, seal): (&str, &Seal),
+        (app, master_keys): (&str, &MasterKeys),
         (made, by): (Time, String),
     ) -> Result<Key, getrandom::Error> {
         Ok(Key {
-            id: secret.name(),
-            kept: seal.close(app, secret.text())?,
+            id: secret.fingerprint(),
+            kept: master_keys.encrypt(app, secret.text())?,
             made,
             by,
             ends: None,
         })
     }
 
-    /// Whether it signs at this instant.
-    pub fn signs(&self, now: Time) -> bool {
+    /// Returns whether the key has not expired at `now`.
+    pub fn is_active(&self, now: Time) -> bool {
         self.ends.is_none_or(|end| end > now)
     }
 
-    /// `None`: this node does not have its master key.
-    pub fn secret(&self, app: &str, seal: &Seal) -> Option<Secret> {
-        Secret::parse(&seal.open(app, &self.kept)?).ok()
+    /// Decrypts the secret. Returns `None` if this node lacks the master key.
+    pub fn secret(&self, app: &str, master_keys: &MasterKeys) -> Option<Secret> {
+        Secret::parse(&master_keys.decrypt(app, &self.kept)?).ok()
     }
 
-    pub fn is_encrypted(&self, app: &str, seal: &Seal) -> bool {
-        seal.is_closed(app, &self.kept)
+    pub fn is_encrypted(&self, app: &str, master_keys: &MasterKeys) -> bool {
+        master_keys.is_encrypted_with_current(app, &self.kept)
     }
 
-    /// The same, encrypted by the master key that is in use; as it is, if it cannot be read here.
+    /// Re-encrypts the key with the current master key. Returns it unchanged if this node cannot
+    /// decrypt it.
     ///
     /// # Errors
-    /// The machine has no random numbers.
-    pub fn resealed(self, app: &str, seal: &Seal) -> Result<Key, getrandom::Error> {
-        let Some(secret) = seal.open(app, &self.kept) else {
+    /// Fails if the system's random number generator is unavailable.
+    pub fn reencrypt(self, app: &str, master_keys: &MasterKeys) -> Result<Key, getrandom::Error> {
+        let Some(secret) = master_keys.decrypt(app, &self.kept) else {
             return Ok(self);
         };
-        let kept = seal.close(app, &secret)?;
+        let kept = master_keys.encrypt(app, &secret)?;
         Ok(Key { kept, ..self })
     }
 }
 
-/// The name of an application's memo.
+/// Returns the name of the memo that holds an application's keys.
 pub fn memo_of(app: &str) -> String {
-    format!("{MEMOS}{app}")
+    format!("{MEMO_PREFIX}{app}")
 }
 
-/// The keys in a memo.
-pub fn read(memo: &str) -> Result<Vec<Key>, serde_json::Error> {
+/// Parses the text of a key memo.
+pub fn parse_keys(memo: &str) -> Result<Vec<Key>, serde_json::Error> {
     serde_json::from_str(memo)
 }
 
-/// A memo with these keys; `None`: there are none, and it is not needed.
-pub fn write(keys: &[Key]) -> Option<String> {
+/// Serialises keys as memo text. Returns `None` if there are no keys, so that no memo is needed.
+pub fn serialize_keys(keys: &[Key]) -> Option<String> {
     let text = (!keys.is_empty()).then(|| serde_json::to_string(keys));
     text.and_then(Result::ok)
 }

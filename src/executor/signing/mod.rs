@@ -1,19 +1,20 @@
-//! Signed callbacks, by Standard Webhooks 1.0.0 (`v1`).
+//! Webhook signatures, following Standard Webhooks 1.0.0 (`v1`).
 //!
-//! An application has up to four keys, so that one can take the place of another while calls go on: all
-//! that have not ended sign. They are a memo of the cluster, one for each application.
+//! An application has up to four signing keys, so that keys can be rotated without interruption:
+//! every unexpired key signs each request. An application's keys are stored in one replicated
+//! metadata entry (memo).
 //!
-//! ```text
-//! secret.rs   signs and compares        seal.rs      encrypts secrets that lie on disks
-//! keys.rs     what the memo says        keyring.rs   has the keys ready for each call
-//! ```
+//! * `secret.rs`: HMAC signing and verification.
+//! * `master_keys.rs`: encryption of secrets at rest.
+//! * `keys.rs`: the stored format of the keys.
+//! * `keyring.rs`: the cache of decrypted keys used by deliveries.
 
 mod keyring;
 mod keys;
-mod seal;
+mod master_keys;
 mod secret;
 
 pub use keyring::Keyring;
-pub use keys::{KEYS_MAX, Key, memo_of, read, write};
-pub use seal::{MASTER_CHARS_MIN, Seal};
+pub use keys::{KEYS_MAX, Key, memo_of, parse_keys, serialize_keys};
+pub use master_keys::{MASTER_CHARS_MIN, MasterKeys};
 pub use secret::Secret;

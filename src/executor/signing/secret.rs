@@ -1,4 +1,4 @@
-//! A secret that sender and receiver share, and signatures by it.
+//! The shared secret of a signing key, and HMAC signing and verification with it.
 //!
 //! ```text
 //! webhook-signature: v1,base64(HMAC-SHA256(secret, "<webhook-id>.<webhook-timestamp>.<body as sent>"))
@@ -13,16 +13,16 @@ use subtle::ConstantTimeEq as _;
 
 use crate::model::SIGNING_SECRET as MARK;
 
-/// Its length, as the specification says.
-const BYTES: RangeInclusive<usize> = 24..=64;
-/// That of a new one: as long as the hash.
-const NEW_BYTES: usize = 32;
-/// What a signature of this kind begins with.
-const VERSION: &str = "v1,";
-/// Characters of the name that a key gets from its secret.
-const NAME_CHARS: usize = 12;
+/// Allowed secret length in bytes, per the Standard Webhooks specification.
+const SECRET_BYTES: RangeInclusive<usize> = 24..=64;
+/// Length of a generated secret: the size of a SHA-256 hash.
+const GENERATED_BYTES: usize = 32;
+/// Prefix of a version 1 signature.
+const SIGNATURE_PREFIX: &str = "v1,";
+/// Length of a key's fingerprint, in hex digits.
+const FINGERPRINT_CHARS: usize = 12;
 
-/// See the module.
+/// A webhook signing secret, shared with the receiver.
 #[derive(Clone)]
 pub struct Secret {
     text: String,
@@ -30,79 +30,79 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Reads `whsec_` and base64; the first part may be missing, as it does elsewhere.
+    /// Parses `whsec_<base64>`. The prefix is optional, as in other implementations.
     ///
     /// # Errors
-    /// Says what a secret looks like, and nothing of this one.
+    /// The error describes the expected format and never includes the input.
     pub fn parse(text: &str) -> Result<Secret, String> {
-        let (text, example) = (text.trim(), "`horolog app key make` makes one");
+        let (text, hint) = (text.trim(), "generate one with `horolog app key create`");
         let base64 = text.strip_prefix(MARK).unwrap_or(text);
         let bytes = STANDARD
             .decode(base64)
-            .map_err(|_| format!("a secret is `{MARK}` and base64 with padding; {example}"))?;
-        let (least, most) = (BYTES.start(), BYTES.end());
-        match BYTES.contains(&bytes.len()) {
-            true => Ok(Secret::of(&bytes)),
+            .map_err(|_| format!("a secret must be `{MARK}` followed by padded base64; {hint}"))?;
+        let (min, max) = (SECRET_BYTES.start(), SECRET_BYTES.end());
+        match SECRET_BYTES.contains(&bytes.len()) {
+            true => Ok(Secret::from_bytes(&bytes)),
             false => Err(format!(
-                "a secret has {least} to {most} bytes before they are written as base64, and this \
-                 one has {}; {example}",
+                "a secret must have {min} to {max} bytes before base64 encoding, but this one \
+                 has {}; {hint}",
                 bytes.len()
             )),
         }
     }
 
-    /// A new one.
+    /// Generates a random secret.
     ///
     /// # Errors
-    /// The machine has no random numbers.
+    /// Fails if the system's random number generator is unavailable.
     pub fn new() -> Result<Secret, getrandom::Error> {
-        let mut bytes = [0; NEW_BYTES];
+        let mut bytes = [0; GENERATED_BYTES];
         getrandom::fill(&mut bytes)?;
-        Ok(Secret::of(&bytes))
+        Ok(Secret::from_bytes(&bytes))
     }
 
-    fn of(bytes: &[u8]) -> Secret {
+    fn from_bytes(bytes: &[u8]) -> Secret {
         Secret {
             text: format!("{MARK}{}", STANDARD.encode(bytes)),
             key: hmac::Key::new(hmac::HMAC_SHA256, bytes),
         }
     }
 
-    /// As receivers are given it.
+    /// Returns the secret in the `whsec_` form that is given to receivers.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// What a key with this secret is called: whoever has the secret can tell which key it is, and
-    /// nobody learns the secret from it.
-    pub fn name(&self) -> String {
+    /// Returns a truncated hash of the secret, which identifies the key without revealing it.
+    pub fn fingerprint(&self) -> String {
         let hash = blake3::hash(self.text.as_bytes()).to_hex();
-        hash[..NAME_CHARS].to_owned()
+        hash[..FINGERPRINT_CHARS].to_owned()
     }
 
-    /// The signature of a request.
+    /// Returns the signature of a request.
     pub fn sign(&self, id: &str, timestamp: &str, body: &[u8]) -> String {
         let mut context = hmac::Context::with_key(&self.key);
         for part in [id, ".", timestamp, "."] {
             context.update(part.as_bytes());
         }
         context.update(body);
-        let mut signature = VERSION.to_owned();
+        let mut signature = SIGNATURE_PREFIX.to_owned();
         STANDARD.encode_string(context.sign(), &mut signature);
         signature
     }
 
-    /// Whether one of these signatures, separated by white space, is by this secret.
-    pub fn has_signed(&self, signatures: &str, id: &str, timestamp: &str, body: &[u8]) -> bool {
-        let own = self.sign(id, timestamp, body);
+    /// Returns whether any of the whitespace-separated signatures was made with this secret.
+    /// Compares in constant time.
+    pub fn verify(&self, signatures: &str, id: &str, timestamp: &str, body: &[u8]) -> bool {
+        let expected = self.sign(id, timestamp, body);
         let mut given = signatures.split_ascii_whitespace();
-        given.any(|one| one.as_bytes().ct_eq(own.as_bytes()).into())
+        given.any(|one| one.as_bytes().ct_eq(expected.as_bytes()).into())
     }
 }
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Secret({})", self.name())
+        write!(f, "Secret({})", self.fingerprint())
     }
 }
 
@@ -110,9 +110,9 @@ impl fmt::Debug for Secret {
 mod tests {
     use super::*;
 
-    /// The first two are those of the reference libraries.
+    /// The first two vectors come from the reference libraries.
     #[test]
-    fn signatures_are_those_of_standard_webhooks() {
+    fn matches_standard_webhooks_vectors() {
         let (known, task) = (
             "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
             "task_00112233445566ff_1",
@@ -150,27 +150,30 @@ mod tests {
             let secret = Secret::parse(secret).unwrap();
             assert_eq!(secret.sign(id, at, body.as_bytes()), signature);
             let two = format!("v1,c29tZXRoaW5nIGVsc2U= {signature}");
-            assert!(secret.has_signed(&two, id, at, body.as_bytes()));
+            assert!(secret.verify(&two, id, at, body.as_bytes()));
             for (id, at, body) in [("x", at, body), (id, "1", body), (id, at, "x")] {
-                assert!(!secret.has_signed(&two, id, at, body.as_bytes()));
+                assert!(!secret.verify(&two, id, at, body.as_bytes()));
             }
         }
     }
 
     #[test]
-    fn a_secret_is_written_as_others_write_it() {
+    fn parses_standard_secret_format() {
         let bare = Secret::parse(" MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
         assert_eq!(bare.text(), "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
-        for (bad, why) in [
+        for (bad, expected) in [
             ("whsec_c2hvcnQ=", "has 5"),
             ("whsec_?", "base64"),
             ("", "has 0"),
         ] {
             let error = Secret::parse(bad).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         let new = Secret::new().unwrap();
-        assert_eq!(Secret::parse(new.text()).unwrap().name(), new.name());
+        assert_eq!(
+            Secret::parse(new.text()).unwrap().fingerprint(),
+            new.fingerprint()
+        );
         assert!(!format!("{new:?}").contains(new.text()));
     }
 }

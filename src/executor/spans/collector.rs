@@ -17,47 +17,48 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{Counts, Span};
-use crate::executor::client::{Connector, Guard, Trust};
+use super::{AttemptSpan, Counts};
+use crate::executor::http_client::{Connector, Guard, TrustStore};
 use crate::model::NodeId;
 
-/// Spans of one request, far below the 20 MiB that a collector takes.
+/// Maximum number of spans per request, which stays far below a collector's 20 MiB limit.
 const BATCH_MAX: usize = 1_024;
-/// Spans gather for so long.
-const GATHER: Duration = Duration::from_secs(1);
-/// How long a collector may take to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// The answer tells how many spans it did not take.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// Seconds between tries; then the spans are dropped, since more are coming.
-const AGAIN_AFTER: [u64; 3] = [1, 4, 16];
-/// The longest `Retry-After` that is honoured.
+/// How long to wait for a batch to fill.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
+/// Timeout of one export request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Size limit for the response, which only reports the number of rejected spans.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+/// Retry delays in seconds. After the last retry the batch is dropped, because more spans keep
+/// arriving.
+const RETRY_DELAYS: [u64; 3] = [1, 4, 16];
+/// Cap on `Retry-After`, in seconds.
 const RETRY_AFTER_MAX: u64 = 60;
 
-// Enumerations are numbers in OTLP.
+// OTLP encodes enums as numbers.
 const INTERNAL: u8 = 1;
 const CLIENT: u8 = 3;
 const ERROR: u8 = 2;
 
-/// Where spans go.
+/// A client for an OTLP/HTTP collector.
 pub struct Collector {
     traces: Uri,
     headers: HeaderMap,
     client: Client<Connector, Full<Bytes>>,
 }
 
-/// Why a request was of no use.
-struct Refused {
-    why: String,
-    /// It may be sent again, after so long if the collector says so.
-    again: Option<Option<Duration>>,
+/// A failed export request.
+struct ExportError {
+    reason: String,
+    /// `Some` if the request may be retried. The inner value is the collector's `Retry-After`.
+    retry: Option<Option<Duration>>,
 }
 
 impl Collector {
-    /// A collector by its URL, to which the path of traces is added, with headers for each request.
+    /// Creates a client that posts to `{url}/v1/traces` with the given headers.
     ///
     /// # Errors
-    /// Says what is wrong with URL or headers.
+    /// Fails if the URL or a header is invalid.
     pub fn new(
         url: &str,
         headers: &BTreeMap<String, String>,
@@ -68,7 +69,9 @@ impl Collector {
             .parse()
             .map_err(|error| format!("{url:?}: {error}"))?;
         if !matches!(traces.scheme_str(), Some("http" | "https")) || traces.host().is_none() {
-            return Err(format!("{url:?}: write http://HOST:4318 or https://HOST"));
+            return Err(format!(
+                "{url:?}: expected http://HOST:4318 or https://HOST"
+            ));
         }
         let header = |(name, value): (&String, &String)| {
             let name = HeaderName::from_bytes(name.as_bytes());
@@ -76,10 +79,10 @@ impl Collector {
             name.ok().zip(value.ok())
         };
         let headers: Option<HeaderMap> = headers.iter().map(header).collect();
-        let trust = Trust::new("callbacks.ca_file", ca_file);
+        let trust = TrustStore::new("callbacks.ca_file", ca_file);
         Ok(Collector {
             traces,
-            headers: headers.ok_or("a header has a name or a value that cannot be sent")?,
+            headers: headers.ok_or("invalid header name or value")?,
             client: Client::builder(TokioExecutor::new()).build(Connector::new(
                 Guard::none(),
                 trust.into(),
@@ -88,10 +91,11 @@ impl Collector {
         })
     }
 
-    /// Sends what comes until nothing comes any more, or `stop` is called and the rest is sent.
-    pub(super) async fn send(
+    /// Exports spans in batches until the channel closes, or until `stop` is cancelled and the
+    /// queue is drained.
+    pub(super) async fn run(
         self,
-        mut inbox: mpsc::Receiver<Span>,
+        mut inbox: mpsc::Receiver<AttemptSpan>,
         node: NodeId,
         counts: Arc<Counts>,
         stop: CancellationToken,
@@ -99,7 +103,7 @@ impl Collector {
         let mut spans = Vec::new();
         loop {
             let first = tokio::select! {
-                came = inbox.recv_many(&mut spans, BATCH_MAX) => came,
+                received = inbox.recv_many(&mut spans, BATCH_MAX) => received,
                 () = stop.cancelled(), if !inbox.is_closed() => {
                     inbox.close();
                     continue;
@@ -114,91 +118,98 @@ impl Collector {
                 {}
             };
             tokio::select! {
-                _ = timeout(GATHER, fill) => {}
+                _ = timeout(BATCH_DELAY, fill) => {}
                 () = stop.cancelled() => {}
             }
             let total = spans.len() as u64;
-            let body = Bytes::from(request(node, &spans).to_string());
+            let body = Bytes::from(export_request(node, &spans).to_string());
             spans.clear();
-            let refused = match self.deliver(body, &stop).await {
-                Ok(refused) => refused.min(total),
-                Err(why) => {
-                    tracing::warn!("spans are dropped: {}: {why}", self.traces);
+            let rejected = match self.post_with_retries(body, &stop).await {
+                Ok(rejected) => rejected.min(total),
+                Err(reason) => {
+                    tracing::warn!("dropping spans: {}: {reason}", self.traces);
                     total
                 }
             };
-            counts.sent.fetch_add(total - refused, Relaxed);
-            counts.dropped.fetch_add(refused, Relaxed);
+            counts.sent.fetch_add(total - rejected, Relaxed);
+            counts.dropped.fetch_add(rejected, Relaxed);
         }
     }
 
-    /// Sends a request, again if that may help; returns how many spans were not taken.
-    async fn deliver(&self, body: Bytes, stop: &CancellationToken) -> Result<u64, String> {
-        let mut waits = AGAIN_AFTER.into_iter().map(Duration::from_secs);
+    /// Posts a batch, with retries, and returns the number of spans that the collector rejected.
+    async fn post_with_retries(
+        &self,
+        body: Bytes,
+        stop: &CancellationToken,
+    ) -> Result<u64, String> {
+        let mut waits = RETRY_DELAYS.into_iter().map(Duration::from_secs);
         loop {
-            let tried = timeout(ANSWER_WITHIN, self.post(body.clone())).await;
-            let slow = || Refused {
-                why: format!("no answer within {ANSWER_WITHIN:?}"),
-                again: Some(None),
+            let tried = timeout(REQUEST_TIMEOUT, self.post(body.clone())).await;
+            let timed_out = || ExportError {
+                reason: format!("no response within {REQUEST_TIMEOUT:?}"),
+                retry: Some(None),
             };
-            let Refused { why, again } = match tried.unwrap_or_else(|_| Err(slow())) {
-                Ok(refused) => return Ok(refused),
-                Err(refused) => refused,
+            let ExportError { reason, retry } = match tried.unwrap_or_else(|_| Err(timed_out())) {
+                Ok(rejected) => return Ok(rejected),
+                Err(error) => error,
             };
-            let wait = again.and_then(|asked| Some(waits.next()?.max(asked.unwrap_or_default())));
+            let wait = retry
+                .and_then(|retry_after| Some(waits.next()?.max(retry_after.unwrap_or_default())));
             let Some(wait) = wait.filter(|_| !stop.is_cancelled()) else {
-                return Err(why);
+                return Err(reason);
             };
-            // Whoever waits here delays only spans, and those have a bound.
+            // Waiting here delays only spans, and their queue is bounded.
             let _ = timeout(wait, stop.cancelled()).await;
         }
     }
 
-    async fn post(&self, body: Bytes) -> Result<u64, Refused> {
+    async fn post(&self, body: Bytes) -> Result<u64, ExportError> {
         let mut request = Request::post(self.traces.clone()).body(Full::new(body));
         if let Ok(request) = &mut request {
             request.headers_mut().extend(self.headers.clone());
             let json = HeaderValue::from_static("application/json");
             request.headers_mut().insert(CONTENT_TYPE, json);
         }
-        let lost = |error: &dyn std::error::Error, again| Refused {
-            why: error
+        let export_error = |error: &dyn std::error::Error, retry| ExportError {
+            reason: error
                 .source()
-                .map_or(error.to_string(), |why| why.to_string()),
-            again,
+                .map_or(error.to_string(), |reason| reason.to_string()),
+            retry,
         };
-        let request = request.map_err(|error| lost(&error, None))?;
-        let answered = self.client.request(request).await;
-        let answer = answered.map_err(|error| lost(&error, Some(None)))?;
-        let status = answer.status();
+        let request = request.map_err(|error| export_error(&error, None))?;
+        let result = self.client.request(request).await;
+        let response = result.map_err(|error| export_error(&error, Some(None)))?;
+        let status = response.status();
         if !status.is_success() {
-            let asked = answer.headers().get(RETRY_AFTER);
-            let asked = asked.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-            let asked = asked.map(|seconds| Duration::from_secs(seconds.min(RETRY_AFTER_MAX)));
-            return Err(Refused {
-                why: format!("it answered {status}"),
-                again: [429, 502, 503, 504]
+            let retry_after = response.headers().get(RETRY_AFTER);
+            let retry_after =
+                retry_after.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+            let retry_after =
+                retry_after.map(|seconds| Duration::from_secs(seconds.min(RETRY_AFTER_MAX)));
+            return Err(ExportError {
+                reason: format!("the collector responded with {status}"),
+                retry: [429, 502, 503, 504]
                     .contains(&status.as_u16())
-                    .then_some(asked),
+                    .then_some(retry_after),
             });
         }
-        let answer = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
-        let answer = answer
+        let response = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
+        let response = response
             .await
-            .map(|answer| answer.to_bytes())
+            .map(|response| response.to_bytes())
             .unwrap_or_default();
-        let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
-        // 64-bit numbers are strings there, or numbers.
-        let refused = &answer["partialSuccess"]["rejectedSpans"];
-        let number = refused.as_str().and_then(|text| text.parse().ok());
-        Ok(number.or(refused.as_u64()).unwrap_or_default())
+        let response: Value = serde_json::from_slice(&response).unwrap_or_default();
+        // OTLP/JSON may encode a 64-bit integer as a string or as a number.
+        let rejected = &response["partialSuccess"]["rejectedSpans"];
+        let number = rejected.as_str().and_then(|text| text.parse().ok());
+        Ok(number.or(rejected.as_u64()).unwrap_or_default())
     }
 }
 
-/// An `ExportTraceServiceRequest`.
-fn request(node: NodeId, spans: &[Span]) -> Value {
+/// Builds an `ExportTraceServiceRequest`.
+fn export_request(node: NodeId, spans: &[AttemptSpan]) -> Value {
     let text = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
-    let spans: Vec<Value> = spans.iter().map(Span::told).collect();
+    let spans: Vec<Value> = spans.iter().map(AttemptSpan::to_json).collect();
     json!({ "resourceSpans": [{
         "resource": { "attributes": [
             text("service.name", "horolog"),
@@ -209,9 +220,9 @@ fn request(node: NodeId, spans: &[Span]) -> Value {
     }] })
 }
 
-impl Span {
-    /// With the names that OpenTelemetry has for what a client does.
-    fn told(&self) -> Value {
+impl AttemptSpan {
+    /// Encodes the span as OTLP JSON, using the semantic conventions for HTTP clients.
+    fn to_json(&self) -> Value {
         let text =
             |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
         let number = |key: &str, value: u64| {
@@ -234,9 +245,9 @@ impl Span {
         if self.status != 0 {
             attributes.push(number("http.response.status_code", self.status.into()));
         }
-        let mut told = json!({
-            "traceId": format!("{:032x}", self.own.trace),
-            "spanId": format!("{:016x}", self.own.span),
+        let mut span = json!({
+            "traceId": format!("{:032x}", self.context.trace),
+            "spanId": format!("{:016x}", self.context.span),
             "name": self.method.as_ref().unwrap_or(&self.target),
             "kind": if self.method.is_some() { CLIENT } else { INTERNAL },
             "startTimeUnixNano": format!("{}000", self.start_us),
@@ -244,11 +255,11 @@ impl Span {
             "attributes": attributes,
         });
         if let Some(parent) = self.parent {
-            told["parentSpanId"] = json!(format!("{parent:016x}"));
+            span["parentSpanId"] = json!(format!("{parent:016x}"));
         }
         if let Some(error) = &self.error {
-            told["status"] = json!({ "code": ERROR, "message": error });
+            span["status"] = json!({ "code": ERROR, "message": error });
         }
-        told
+        span
     }
 }

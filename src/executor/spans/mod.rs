@@ -1,9 +1,9 @@
-//! Attempts as spans of OpenTelemetry, for a collector (a feature of the build: `otlp`).
+//! OpenTelemetry spans for attempts (cargo feature `otlp`).
 //!
-//! An attempt is a child of the span in which its task was submitted, and its call carries it on, so that
-//! what the receiver does is a child of the attempt. A task that came without a trace has one of its own,
-//! which all its attempts share. Whatever the collector does, no call waits for it: spans that find no
-//! room are dropped and counted.
+//! An attempt's span is a child of the span that submitted the task, and is propagated to the
+//! receiver in `traceparent`. A task submitted without a trace gets its own, shared by all its
+//! attempts. Deliveries never wait for the collector: when the export queue is full, spans are
+//! dropped and counted.
 
 mod collector;
 
@@ -15,47 +15,48 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::deliver::Delivered;
-use super::look_up::target_of;
-use super::taken;
+use super::attempt_lookup::target_of;
+use super::delivery::DeliveryResult;
+use super::take_handle;
 use crate::model::{Key, NodeId, Spec, TRACEPARENT, Target, TraceParent};
 use crate::state::Dispatch;
 use crate::supervisor::guarded;
 
 pub use collector::Collector;
 
-/// Spans that wait for the collector: at some 500 bytes each a few MiB.
-const WAITING_MAX: usize = 8_192;
-/// What still waits when the node stops is sent within this time, or dropped.
-const STOP_WITHIN: Duration = Duration::from_secs(2);
+/// Capacity of the export queue: a few MiB at about 500 bytes per span.
+const QUEUE_CAPACITY: usize = 8_192;
+/// Time allowed at shutdown for flushing queued spans. The rest are dropped.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Makes spans and hands them over to the collector.
+/// Creates attempt spans and queues them for export.
 pub struct Spans {
-    queue: mpsc::Sender<Span>,
-    /// Of the tasks without a trace so many get one.
-    share: f64,
+    queue: mpsc::Sender<AttemptSpan>,
+    /// Sampling ratio for tasks submitted without a trace.
+    sample_ratio: f64,
     counts: Arc<Counts>,
     stop: CancellationToken,
-    sending: Mutex<Option<JoinHandle<()>>>,
+    export_task: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What became of spans.
+/// Export counters.
 #[derive(Debug, Default)]
 struct Counts {
     sent: AtomicU64,
     dropped: AtomicU64,
 }
 
-/// An attempt that has come to its end, or is under way as long as `end_us` is 0.
-pub struct Span {
-    own: TraceParent,
+/// The span of one attempt. `end_us` is 0 while the attempt is running.
+pub struct AttemptSpan {
+    context: TraceParent,
     /// The span in which the task was submitted.
     parent: Option<u64>,
     key: Key,
     attempt: u32,
-    /// `POST`; none for a handler.
+    /// The HTTP method, or `None` for a handler.
     method: Option<String>,
-    /// `scheme://host:port/path` or `handler:bean.method`. Queries may carry secrets.
+    /// `scheme://host:port/path` or `handler:bean.method`. Omits the query, which may contain
+    /// secrets.
     target: String,
     start_us: u64,
     end_us: u64,
@@ -64,21 +65,24 @@ pub struct Span {
 }
 
 impl Spans {
-    /// Sends to this collector from now on.
-    pub fn start(collector: Collector, node: NodeId, share: f64) -> Arc<Spans> {
-        let (queue, inbox) = mpsc::channel(WAITING_MAX);
+    /// Starts exporting spans to `collector`.
+    pub fn start(collector: Collector, node: NodeId, sample_ratio: f64) -> Arc<Spans> {
+        let (queue, inbox) = mpsc::channel(QUEUE_CAPACITY);
         let (stop, counts) = (CancellationToken::new(), Arc::<Counts>::default());
-        let sending = collector.send(inbox, node, counts.clone(), stop.clone());
+        let export_task = collector.run(inbox, node, counts.clone(), stop.clone());
         Arc::new(Spans {
             queue,
-            share,
+            sample_ratio,
             counts,
             stop,
-            sending: Mutex::new(Some(tokio::spawn(guarded("the span exporter", sending)))),
+            export_task: Mutex::new(Some(tokio::spawn(guarded(
+                "the span exporter",
+                export_task,
+            )))),
         })
     }
 
-    /// Spans that the collector took, and those that were dropped.
+    /// Returns the numbers of exported and dropped spans.
     pub fn counted(&self) -> [(&'static str, u64); 2] {
         let Counts { sent, dropped } = &*self.counts;
         [
@@ -87,22 +91,23 @@ impl Spans {
         ]
     }
 
-    /// Sends what waits, for a moment.
+    /// Flushes the queued spans, with a short timeout.
     pub(super) async fn stop(&self) {
         self.stop.cancel();
-        if let Some(sending) = taken(&self.sending) {
-            // What is left then goes with the process.
-            let _ = tokio::time::timeout(STOP_WITHIN, sending).await;
+        if let Some(export_task) = take_handle(&self.export_task) {
+            // Spans still queued after the timeout are lost.
+            let _ = tokio::time::timeout(FLUSH_TIMEOUT, export_task).await;
         }
     }
 
-    /// Begins the span of an attempt, and has its call carry it on. `None`: the trace is not recorded.
-    pub(super) fn begin(
+    /// Starts an attempt's span and injects `traceparent` into its request. Returns no span if the
+    /// trace is not sampled.
+    pub(super) fn start_span(
         &self,
         mut spec: Spec,
         attempt: &Dispatch,
         at: (NodeId, u64),
-    ) -> (Spec, Option<Span>) {
+    ) -> (Spec, Option<AttemptSpan>) {
         let headers = match &mut spec.target {
             Target::Http(http) => Some(&mut http.headers),
             _ => None,
@@ -115,21 +120,21 @@ impl Spans {
         });
         let (name, parent) = match given {
             None => (TRACEPARENT.to_owned(), None),
-            // What is not recorded, or what a task says itself and cannot be read, stays as it is.
+            // Pass an unsampled or malformed `traceparent` through unchanged.
             Some((_, None)) => return (spec, None),
             Some(given) => given,
         };
-        let own = self.child_of(parent, attempt, at);
+        let context = self.trace_context(parent, attempt, at);
         if let Some(headers) = headers {
-            headers.insert(name, own.to_string());
+            headers.insert(name, context.to_string());
         }
-        let span = own.sampled.then(|| Span {
-            own,
+        let span = context.sampled.then(|| AttemptSpan {
+            context,
             parent: parent.map(|parent| parent.span),
             key: attempt.key.clone(),
             attempt: attempt.fence.attempt,
             method: spec.target.http().map(|http| http.method().to_owned()),
-            target: called(&spec.target),
+            target: target_name(&spec.target),
             start_us: at.1,
             end_us: 0,
             status: 0,
@@ -138,9 +143,9 @@ impl Spans {
         (spec, span)
     }
 
-    /// What an attempt is called that begins at this node and time. Without a parent all attempts of a
-    /// task share a trace that follows from its name.
-    fn child_of(
+    /// Derives the trace context of an attempt from its node and start time. Without a parent, the
+    /// trace id is derived from the task, so that all its attempts share it.
+    fn trace_context(
         &self,
         parent: Option<TraceParent>,
         attempt: &Dispatch,
@@ -150,26 +155,26 @@ impl Spans {
         let trace = parent.map_or_else(
             || {
                 let due = attempt.due.0.to_be_bytes();
-                id(&[key.app.as_bytes(), key.id.as_bytes(), &seq, &due])
+                derive_id(&[key.app.as_bytes(), key.id.as_bytes(), &seq, &due])
             },
             |parent| parent.trace,
         );
         let fence = attempt.fence.number().to_be_bytes();
         let (node, start) = (node.to_be_bytes(), start_us.to_be_bytes());
-        let span = id(&[&trace.to_be_bytes(), &seq, &fence, &node, &start]) as u64;
+        let span = derive_id(&[&trace.to_be_bytes(), &seq, &fence, &node, &start]) as u64;
         TraceParent {
             trace,
             span: span.max(1),
-            sampled: parent.is_some() || (trace as u64 as f64) < self.share * 2f64.powi(64),
+            sampled: parent.is_some() || (trace as u64 as f64) < self.sample_ratio * 2f64.powi(64),
         }
     }
 
-    /// The attempt has ended so.
-    pub(super) fn end(&self, span: Span, delivered: &Delivered, end_us: u64) {
+    /// Ends a span with the delivery's result and queues it for export.
+    pub(super) fn end_span(&self, span: AttemptSpan, delivered: &DeliveryResult, end_us: u64) {
         let failure = delivered.failure.as_ref();
-        let refused = !(200..300).contains(&delivered.status);
-        let status = || refused.then(|| format!("HTTP {}", delivered.status));
-        let span = Span {
+        let is_error = !(200..300).contains(&delivered.status);
+        let status = || is_error.then(|| format!("HTTP {}", delivered.status));
+        let span = AttemptSpan {
             // The wall clock may have gone back.
             end_us: end_us.max(span.start_us),
             status: delivered.status,
@@ -188,8 +193,8 @@ impl std::fmt::Debug for Spans {
     }
 }
 
-/// An id that follows from these; never zero, which means that there is none.
-fn id(parts: &[&[u8]]) -> u128 {
+/// Hashes `parts` into an id. Never returns zero, which is not a valid id.
+fn derive_id(parts: &[&[u8]]) -> u128 {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
         hasher.update(part).update(&[0]);
@@ -199,7 +204,7 @@ fn id(parts: &[&[u8]]) -> u128 {
     u128::from_be_bytes(id).max(1)
 }
 
-fn called(target: &Target) -> String {
+fn target_name(target: &Target) -> String {
     let path = target.http().and_then(|http| {
         let uri: http::Uri = http.called_url().parse().ok()?;
         Some(uri.path().to_owned())

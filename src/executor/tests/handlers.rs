@@ -1,17 +1,17 @@
-//! What is carried out by a handler of this program.
+//! Tests of in-process handlers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::rig::*;
+use super::fixture::*;
 use crate::executor::*;
 use crate::model::*;
 
-type Seen = Arc<Mutex<Vec<Invocation>>>;
+type Invocations = Arc<Mutex<Vec<Invocation>>>;
 
-/// Handlers that end in each way; `demo.note` keeps what it was called with.
-fn handlers() -> (Handlers, Seen) {
-    let seen = Seen::default();
+/// Returns handlers that cover every kind of result. `demo.note` records its invocations.
+fn handlers() -> (Handlers, Invocations) {
+    let seen = Invocations::default();
     let note = seen.clone();
     let add = |handlers: Result<Handlers, RegisterError>| handlers.unwrap();
     let handlers = add(Handlers::default().handler("demo.note", move |call| {
@@ -23,8 +23,8 @@ fn handlers() -> (Handlers, Seen) {
         }
     }));
     let handlers = add(handlers.handler("demo.again", |_| async {
-        let refused: Result<(), _> = Err(std::io::Error::other("the printer is out of paper"));
-        Ok(refused?)
+        let error: Result<(), _> = Err(std::io::Error::other("the printer is out of paper"));
+        Ok(error?)
     }));
     let handlers = add(handlers.handler("demo.never", |_| async {
         Err::<(), _>(HandlerError::Final("there is no such order".into()))
@@ -45,13 +45,13 @@ fn handlers() -> (Handlers, Seen) {
     (handlers, seen)
 }
 
-fn rig() -> (Rig, Seen) {
+fn fixture() -> (ExecutorFixture, Invocations) {
     let (handlers, seen) = handlers();
     let settings = Settings {
         handlers,
         ..settings()
     };
-    (Rig::new(settings), seen)
+    (ExecutorFixture::new(settings), seen)
 }
 
 pub fn invokes(invoke: &str) -> Spec {
@@ -59,7 +59,7 @@ pub fn invokes(invoke: &str) -> Spec {
         target: Target::Handler(Handled {
             invoke: invoke.into(),
             params: Some(r#"{"n":1}"#.into()),
-            // A panic may take its time to be told.
+            // Only the hanging handler gets a short timeout, because reporting a panic can be slow.
             timeout: invoke.contains("hangs").then_some(Span::millis(300)),
             run_of: Some(RunOf {
                 schedule: "shop.tick".into(),
@@ -72,17 +72,19 @@ pub fn invokes(invoke: &str) -> Spec {
     }
 }
 
-fn call(rig: &Rig, seq: u64, invoke: &str) {
-    let change = rig.log.trigger(seq, fence(1, 2), START, &invokes(invoke));
-    rig.executor.changed(&[change]);
+fn call(fixture: &ExecutorFixture, seq: u64, invoke: &str) {
+    let change = fixture
+        .state
+        .trigger(seq, fence(1, 2), START, &invokes(invoke));
+    fixture.executor.on_changes(&[change]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handler_is_called_with_types_and_with_what_it_is_for() {
-    let (mut rig, seen) = rig();
-    call(&rig, 7, r#"demo.note("ä", 'b', true, 2L, 3D, 4)"#);
-    let Event::Done(event) = rig.outcome().await else {
-        panic!("it was done")
+async fn handler_receives_typed_arguments_and_context() {
+    let (mut fixture, seen) = fixture();
+    call(&fixture, 7, r#"demo.note("ä", 'b', true, 2L, 3D, 4)"#);
+    let Event::Done(event) = fixture.outcome().await else {
+        panic!("expected Done")
     };
     let answer = event.end.answer.unwrap();
     assert_eq!((event.end.status, answer.len()), (200, 1 << 10));
@@ -98,41 +100,41 @@ async fn a_handler_is_called_with_types_and_with_what_it_is_for() {
     assert_eq!((call.due, call.node), (START, NODE));
     assert_eq!(call.run_of.as_ref().unwrap().planned, START);
     assert_eq!(call.params.as_deref(), Some(r#"{"n":1}"#));
-    let Err(HandlerError::Final(why)) = call.argument::<i32>(3) else {
-        panic!("a long is no int")
+    let Err(HandlerError::Final(error)) = call.argument::<i32>(3) else {
+        panic!("a long must not convert to i32")
     };
     assert_eq!(
-        why,
+        error,
         "demo.note: argument 4 is 2L, not a number of 32 bits such as 4"
     );
-    let Err(HandlerError::Final(why)) = call.argument::<bool>(6) else {
-        panic!("there are six")
+    let Err(HandlerError::Final(error)) = call.argument::<bool>(6) else {
+        panic!("there are only six arguments")
     };
-    assert_eq!(why, "demo.note: argument 7 is missing, 6 were given");
+    assert_eq!(error, "demo.note: argument 7 is missing, 6 were given");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_end_of_a_handler_is_one_of_its_attempt_and_nothing_else() {
-    let (mut rig, seen) = rig();
-    let again = Verdict::Retry {
+async fn handler_failure_affects_only_its_attempt() {
+    let (mut fixture, seen) = fixture();
+    let retry = Verdict::Retry {
         not_before: Span::ZERO,
     };
-    for (seq, invoke, verdict, words) in [
-        (1, "demo.again", again, "the printer is out of paper"),
+    for (seq, invoke, verdict, expected) in [
+        (1, "demo.again", retry, "the printer is out of paper"),
         (2, "demo.never", Verdict::Final, "there is no such order"),
         (
             3,
             "demo.panics(5)",
-            again,
+            retry,
             "the handler panicked: order 5 is upside down",
         ),
         (
             4,
             "demo.refuses",
-            again,
+            retry,
             "the handler panicked: not even begun",
         ),
-        (5, "demo.hangs", again, "timed out after 300ms"),
+        (5, "demo.hangs", retry, "timed out after 300ms"),
         (
             6,
             "demo.panics('x')",
@@ -140,23 +142,23 @@ async fn every_end_of_a_handler_is_one_of_its_attempt_and_nothing_else() {
             "demo.panics: argument 1 is \"x\", not",
         ),
     ] {
-        call(&rig, seq, invoke);
-        let Event::Failed(event) = rig.outcome().await else {
-            panic!("{invoke} has failed")
+        call(&fixture, seq, invoke);
+        let Event::Failed(event) = fixture.outcome().await else {
+            panic!("expected {invoke} to fail")
         };
-        let why = event.end.error.unwrap();
+        let error = event.end.error.unwrap();
         assert_eq!((event.seq, event.verdict), (Seq(seq), verdict), "{invoke}");
-        assert!(why.contains(words), "{invoke}: {why}");
+        assert!(error.contains(expected), "{invoke}: {error}");
     }
-    call(&rig, 9, "demo.note('on')");
-    assert!(matches!(rig.outcome().await, Event::Done(e) if e.seq == Seq(9)));
+    call(&fixture, 9, "demo.note('on')");
+    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(9)));
     assert_eq!(seen.lock().unwrap().len(), 1);
-    until(|| rig.executor.in_flight() == 0).await;
+    until(|| fixture.executor.in_flight() == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_handler_it_waits_and_is_given_up_when_its_age_is_over() {
-    let (mut rig, _) = rig();
+async fn missing_handler_waits_until_max_age() {
+    let (mut fixture, _) = fixture();
     let aged = Spec {
         retry: Some(Retry {
             max_age: Some(Span::seconds(30)),
@@ -164,26 +166,26 @@ async fn without_the_handler_it_waits_and_is_given_up_when_its_age_is_over() {
         }),
         ..invokes("other.work(1)")
     };
-    let change = rig.log.trigger(1, fence(1, 1), START, &aged);
-    rig.executor.changed(&[change]);
-    rig.wall(START.plus(Span::seconds(29)));
-    call(&rig, 2, "demo.note('x')");
-    assert!(matches!(rig.outcome().await, Event::Done(e) if e.seq == Seq(2)));
-    rig.wall(START.plus(Span::seconds(30)));
-    let Event::Failed(event) = rig.outcome().await else {
-        panic!("it was given up")
+    let change = fixture.state.trigger(1, fence(1, 1), START, &aged);
+    fixture.executor.on_changes(&[change]);
+    fixture.set_wall(START.plus(Span::seconds(29)));
+    call(&fixture, 2, "demo.note('x')");
+    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(2)));
+    fixture.set_wall(START.plus(Span::seconds(30)));
+    let Event::Failed(event) = fixture.outcome().await else {
+        panic!("expected Failed")
     };
-    let why = event.end.error.unwrap();
+    let error = event.end.error.unwrap();
     assert_eq!(event.seq, Seq(1));
     assert!(
-        why.contains("no node with the handler other.work was there"),
-        "{why}"
+        error.contains("no node with the handler other.work was there"),
+        "{error}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_outlives_the_node_is_dropped() {
-    let (rig, _) = rig();
+async fn shutdown_aborts_running_handler() {
+    let (fixture, _) = fixture();
     let spec = Spec {
         target: Target::Handler(Handled {
             invoke: "demo.hangs".into(),
@@ -191,26 +193,26 @@ async fn a_call_that_outlives_the_node_is_dropped() {
         }),
         ..spec("http://a/")
     };
-    let change = rig.log.trigger(1, fence(1, 1), START, &spec);
-    rig.executor.changed(&[change]);
-    until(|| rig.executor.in_flight() == 1).await;
-    let stopped = rig.executor.stop(Duration::from_millis(10));
+    let change = fixture.state.trigger(1, fence(1, 1), START, &spec);
+    fixture.executor.on_changes(&[change]);
+    until(|| fixture.executor.in_flight() == 1).await;
+    let stopped = fixture.executor.stop(Duration::from_millis(10));
     tokio::time::timeout(deadline(), stopped)
         .await
-        .expect("a stop");
+        .expect("stop timed out");
 }
 
 #[test]
-fn names_that_no_target_could_say_are_refused() {
+fn rejects_invalid_registrations() {
     let add = |handlers: Handlers, name: &str| handlers.handler(name, |_| async { Ok(()) });
-    for (name, part) in [
-        ("run", "write bean.method"),
+    for (name, expected) in [
+        ("run", "expected bean.method"),
         ("a.b(1)", "without arguments"),
         (" a.b", "without arguments"),
-        (&format!("a.{}", "b".repeat(127)), "at most 128"),
+        (&format!("a.{}", "b".repeat(127)), "the limit is 128"),
     ] {
-        let refused = add(Handlers::default(), name).unwrap_err().to_string();
-        assert!(refused.contains(part), "{name}: {refused}");
+        let error = add(Handlers::default(), name).unwrap_err().to_string();
+        assert!(error.contains(expected), "{name}: {error}");
     }
     let mut handlers = add(Handlers::default(), "a.b").unwrap();
     let twice = add(handlers.clone(), "a.b").unwrap_err();

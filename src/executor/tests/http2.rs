@@ -1,4 +1,5 @@
-//! HTTP/2 connections that are given up, refuse, or fall silent: a server that writes its frames itself.
+//! Tests of HTTP/2 refused streams, GOAWAY and dead connections, against a server that writes raw
+//! frames.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,30 +10,30 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use super::secure::{acceptor, call, trusting};
+use super::tls::{acceptor, call, trusting_client};
 use crate::executor::*;
 use crate::model::Span;
 
 const PREFACE: usize = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len();
-// Frame types, flags and a code of RFC 9113.
+// Frame types, flags and an error code from RFC 9113.
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
-const END_OF_BOTH: u8 = 0x5;
+const END_HEADERS_AND_STREAM: u8 = 0x5;
 const REFUSED_STREAM: u32 = 7;
 /// `:status: 200` in the static table of RFC 7541.
 const STATUS_200: u8 = 0x88;
 
-/// What becomes of a request.
+/// How the server treats a request.
 #[derive(Clone, Copy)]
-enum Fate {
-    Answered,
-    Refused,
-    /// The server goes, and has not looked at it.
-    LeftBehind,
-    /// Neither this one nor a ping hears anything any more.
-    Silence,
+enum ServerBehaviour {
+    Respond,
+    RefuseStream,
+    /// Sends a GOAWAY that marks the request as unprocessed.
+    GoAway,
+    /// Stops responding to requests and pings.
+    Hang,
 }
 
 struct Server {
@@ -42,8 +43,8 @@ struct Server {
 }
 
 impl Server {
-    /// `fate` is told which request it is, over all connections.
-    async fn start(fate: fn(usize) -> Fate) -> Server {
+    /// Starts a server. `behaviour` receives the request's number, counted across all connections.
+    async fn start(behaviour: fn(usize) -> ServerBehaviour) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = Server {
             address: listener.local_addr().unwrap(),
@@ -57,17 +58,17 @@ impl Server {
                 connections.fetch_add(1, SeqCst);
                 tokio::spawn(async move {
                     let stream = acceptor(&["h2"]).accept(stream).await.unwrap();
-                    // An error is the end of the connection.
-                    let _ = serve(stream, &requests, fate).await;
+                    // An error just means that the connection closed.
+                    let _ = serve(stream, &requests, behaviour).await;
                 });
             }
         });
         server
     }
 
-    fn call(&self, timeout: Span) -> Call {
+    fn call(&self, timeout: Span) -> DeliveryRequest {
         let url = format!("https://localhost:{}/", self.address.port());
-        Call {
+        DeliveryRequest {
             timeout,
             ..call(&url)
         }
@@ -81,7 +82,7 @@ impl Server {
 async fn serve(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     requests: &AtomicUsize,
-    fate: fn(usize) -> Fate,
+    behaviour: fn(usize) -> ServerBehaviour,
 ) -> std::io::Result<()> {
     stream.read_exact(&mut [0; PREFACE]).await?;
     stream.write_all(&frame(SETTINGS, 0, 0, &[])).await?;
@@ -94,16 +95,18 @@ async fn serve(
         if head[3] != HEADERS {
             continue;
         }
-        let said = match fate(requests.fetch_add(1, SeqCst)) {
-            Fate::Answered => frame(HEADERS, END_OF_BOTH, id, &[STATUS_200]),
-            Fate::Refused => frame(RST_STREAM, 0, id, &REFUSED_STREAM.to_be_bytes()),
-            Fate::LeftBehind => {
+        let reply = match behaviour(requests.fetch_add(1, SeqCst)) {
+            ServerBehaviour::Respond => frame(HEADERS, END_HEADERS_AND_STREAM, id, &[STATUS_200]),
+            ServerBehaviour::RefuseStream => {
+                frame(RST_STREAM, 0, id, &REFUSED_STREAM.to_be_bytes())
+            }
+            ServerBehaviour::GoAway => {
                 let (last, no_error) = ((id - 1).to_be_bytes(), [0; 4]);
                 frame(GOAWAY, 0, 0, &[last, no_error].concat())
             }
-            Fate::Silence => std::future::pending().await,
+            ServerBehaviour::Hang => std::future::pending().await,
         };
-        stream.write_all(&said).await?;
+        stream.write_all(&reply).await?;
     }
 }
 
@@ -114,14 +117,14 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn what_was_not_processed_is_sent_again_on_another_connection() {
+async fn resends_unprocessed_request_on_new_connection() {
     let server = Server::start(|n| match n {
-        1 => Fate::Refused,
-        2 => Fate::LeftBehind,
-        _ => Fate::Answered,
+        1 => ServerBehaviour::RefuseStream,
+        2 => ServerBehaviour::GoAway,
+        _ => ServerBehaviour::Respond,
     })
     .await;
-    let delivery = trusting();
+    let delivery = trusting_client();
     for _ in 0..2 {
         let delivered = delivery.deliver(server.call(Span::seconds(10))).await;
         assert_eq!((delivered.status, delivered.failure), (200, None));
@@ -130,9 +133,11 @@ async fn what_was_not_processed_is_sent_again_on_another_connection() {
 }
 
 #[tokio::test]
-async fn one_that_is_always_refused_ends() {
-    let server = Server::start(|_| Fate::Refused).await;
-    let delivered = trusting().deliver(server.call(Span::seconds(10))).await;
+async fn resends_are_bounded() {
+    let server = Server::start(|_| ServerBehaviour::RefuseStream).await;
+    let delivered = trusting_client()
+        .deliver(server.call(Span::seconds(10)))
+        .await;
     let failure = delivered.failure.unwrap();
     assert_eq!(failure.kind, FailureKind::Broken, "{failure:?}");
     assert!(failure.text.contains("refused"), "{failure:?}");
@@ -140,13 +145,13 @@ async fn one_that_is_always_refused_ends() {
 }
 
 #[tokio::test]
-async fn a_connection_on_which_a_call_timed_out_is_left() {
+async fn connection_is_not_reused_after_timeout() {
     let server = Server::start(|n| match n {
-        1 => Fate::Silence,
-        _ => Fate::Answered,
+        1 => ServerBehaviour::Hang,
+        _ => ServerBehaviour::Respond,
     })
     .await;
-    let delivery = trusting();
+    let delivery = trusting_client();
     for (timeout, status) in [(10_000, 200), (60, 0), (10_000, 200)] {
         let delivered = delivery.deliver(server.call(Span::millis(timeout))).await;
         assert_eq!(delivered.status, status, "{delivered:?}");
@@ -155,20 +160,20 @@ async fn a_connection_on_which_a_call_timed_out_is_left() {
 }
 
 #[tokio::test]
-async fn silence_is_noticed_long_before_a_long_time_out() {
+async fn keep_alive_detects_dead_connection() {
     let server = Server::start(|n| match n {
-        0 => Fate::Answered,
-        _ => Fate::Silence,
+        0 => ServerBehaviour::Respond,
+        _ => ServerBehaviour::Hang,
     })
     .await;
-    let delivery = trusting();
+    let delivery = trusting_client();
     let first = delivery.deliver(server.call(Span::seconds(10))).await;
     assert_eq!(first.status, 200);
-    // From here on time passes as soon as everybody waits.
+    // From here on, time auto-advances whenever all tasks are idle.
     tokio::time::pause();
-    let begun = Instant::now();
+    let started = Instant::now();
     let delivered = delivery.deliver(server.call(Span::hours(1))).await;
     let failure = delivered.failure.unwrap();
     assert_eq!(failure.kind, FailureKind::Broken, "{failure:?}");
-    assert!(begun.elapsed() < Duration::from_secs(60), "{failure:?}");
+    assert!(started.elapsed() < Duration::from_secs(60), "{failure:?}");
 }

@@ -1,4 +1,4 @@
-//! How late attempts begin by the machine's clock. Figures, not a verdict, on shared cores; run
+//! Measures start latency on the real clock. Asserts no bound, because cores may be shared. Run
 //! with `--ignored --nocapture`.
 
 use std::sync::{Arc, Mutex};
@@ -7,32 +7,33 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
-use super::rig::*;
+use super::fixture::*;
 use crate::executor::*;
 use crate::model::*;
 
-struct Ledger {
-    clock: Arc<Real>,
+struct LatencyRecorder {
+    clock: Arc<RealClock>,
     late_us: Arc<Mutex<Vec<u64>>>,
 }
 
-impl Delivery for Ledger {
-    fn deliver(&self, call: Call) -> BoxFuture<'static, Delivered> {
+impl Delivery for LatencyRecorder {
+    fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
         let late = self.clock.wall_us() as i64 - (call.due.0 * 1000) as i64;
         self.late_us
             .lock()
             .unwrap()
             .push(u64::try_from(late).expect("never early"));
-        Box::pin(async { Delivered::status(200) })
+        Box::pin(async { DeliveryResult::status(200) })
     }
 }
 
-/// `rate` starts a second for `seconds`, each told 50 ms ahead.
+/// Starts `rate` attempts per second for `seconds`, each triggered 50 ms ahead. Returns the sorted
+/// delays in µs.
 async fn measure(rate: u64, seconds: u64) -> Vec<u64> {
-    let clock = Arc::new(Real(Instant::now()));
-    let log = Arc::new(Log::default());
+    let clock = Arc::new(RealClock(Instant::now()));
+    let log = Arc::new(FakeState::default());
     let late_us = Arc::new(Mutex::new(Vec::new()));
-    let ledger = Ledger {
+    let recorder = LatencyRecorder {
         clock: clock.clone(),
         late_us: late_us.clone(),
     };
@@ -41,35 +42,35 @@ async fn measure(rate: u64, seconds: u64) -> Vec<u64> {
         settings(),
         clock.clone(),
         log.source(),
-        Arc::new(ledger),
+        Arc::new(recorder),
         sender,
     );
     executor.renew_lease(Duration::from_secs(3_600));
     let count = rate * seconds;
     let (feeder, fed) = (executor.clone(), log.clone());
-    let begin = clock.wall().plus(Span(100));
+    let start = clock.wall().plus(Span(100));
     let feed = tokio::spawn(async move {
         let mut seq = 0;
         while seq < count {
             let now = clock.wall();
             let mut changes = Vec::new();
-            while seq < count && begin.plus(Span(seq * 1000 / rate)) < now.plus(Span(50)) {
-                let at = begin.plus(Span(seq * 1000 / rate));
+            while seq < count && start.plus(Span(seq * 1000 / rate)) < now.plus(Span(50)) {
+                let at = start.plus(Span(seq * 1000 / rate));
                 changes.push(fed.trigger(seq, fence(1, 1), at, &spec("http://a/")));
                 seq += 1;
             }
-            feeder.changed(&changes);
+            feeder.on_changes(&changes);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
     for _ in 0..count {
         let Some(Event::Done(done)) = outcomes.recv().await else {
-            panic!("no end")
+            panic!("expected Done")
         };
-        executor.changed(&[log.close(done.seq, done.fence)]);
+        executor.on_changes(&[log.close(done.seq, done.fence)]);
     }
     feed.await.unwrap();
-    executor.stop(THREADS).await;
+    executor.stop(STOP_GRACE).await;
     let mut late = late_us.lock().unwrap().clone();
     late.sort_unstable();
     late
@@ -77,7 +78,7 @@ async fn measure(rate: u64, seconds: u64) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "measures"]
-async fn lateness_of_starts() {
+async fn measure_start_latency() {
     for (rate, seconds) in [(100, 5), (2_000, 5), (20_000, 3)] {
         let late = measure(rate, seconds).await;
         let at = |q: f64| late[((late.len() - 1) as f64 * q) as usize];

@@ -1,4 +1,4 @@
-//! Calls through a proxy: a small one of this test, which connects everybody with the same server.
+//! Tests of deliveries through a minimal proxy that tunnels every CONNECT to one test server.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -7,12 +7,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::rig::settings;
-use super::secure::{call, trusted_server};
+use super::fixture::settings;
+use super::tls::{call, trusted_server};
 use crate::executor::*;
 
-/// An address that is public, and nobody's (RFC 5737): only a proxy can mean anything by it.
-const ELSEWHERE: &str = "203.0.113.7";
+/// A documentation address (RFC 5737). The guard treats it as public, but only the test proxy
+/// serves it.
+const PUBLIC_ADDRESS: &str = "203.0.113.7";
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 type Heads = Arc<Mutex<Vec<String>>>;
@@ -22,8 +23,8 @@ async fn head(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<String> {
     let mut bytes = Vec::new();
     loop {
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        let whole = text.contains("\r\n\r\n");
-        if whole && (text.starts_with("CONNECT ") || text.ends_with("hello")) {
+        let complete = text.contains("\r\n\r\n");
+        if complete && (text.starts_with("CONNECT ") || text.ends_with("hello")) {
             return Some(text);
         }
         if stream.read_buf(&mut bytes).await.ok()? == 0 {
@@ -32,7 +33,8 @@ async fn head(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<String> {
     }
 }
 
-/// Answers plain requests itself, and connects others with `server`; without one it refuses all.
+/// Starts a proxy that responds to plain requests itself and tunnels the others to `server`.
+/// Without a server it responds 407 to everything.
 async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Heads) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, heads) = (listener.local_addr().unwrap(), Heads::default());
@@ -54,7 +56,7 @@ async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Heads) {
                     }
                     let mut server = TcpStream::connect(server).await.unwrap();
                     stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
-                    // Either side may end it.
+                    // Either side may close the tunnel.
                     let _ = copy_bidirectional(&mut stream, &mut server).await;
                     return;
                 }
@@ -64,7 +66,7 @@ async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Heads) {
     (address, heads)
 }
 
-fn through(proxy: SocketAddr, resolves: bool) -> Settings {
+fn settings_with_proxy(proxy: SocketAddr, resolves: bool) -> Settings {
     let url = format!("http://me:s3cret@{proxy}");
     Settings {
         proxy: Some(Proxy::parse(&url, &[], resolves).unwrap()),
@@ -72,8 +74,8 @@ fn through(proxy: SocketAddr, resolves: bool) -> Settings {
     }
 }
 
-/// Answers over TLS.
-async fn secure(acceptor: TlsAcceptor) -> (SocketAddr, Heads) {
+/// Starts a TLS server that responds 200.
+async fn tls_server(acceptor: TlsAcceptor) -> (SocketAddr, Heads) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, heads) = (listener.local_addr().unwrap(), Heads::default());
     let seen = heads.clone();
@@ -90,20 +92,20 @@ async fn secure(acceptor: TlsAcceptor) -> (SocketAddr, Heads) {
 }
 
 #[tokio::test]
-async fn plain_urls_are_asked_for_and_secure_ones_connected() {
+async fn forwards_http_and_tunnels_https() {
     let name = "hooks.example.org";
     let (acceptor, ca) = trusted_server(name);
-    let (server, received) = secure(acceptor).await;
-    let (proxy, asked) = proxy(Some(server)).await;
+    let (server, received) = tls_server(acceptor).await;
+    let (proxy, proxied) = proxy(Some(server)).await;
     let delivery = HttpDelivery::new(&Settings {
         ca_file: Some(ca.path().into()),
-        ..through(proxy, true)
+        ..settings_with_proxy(proxy, true)
     });
     let credentials = "Basic bWU6czNjcmV0";
     for (url, line) in [
         (
-            format!("http://{ELSEWHERE}:81/a"),
-            format!("POST http://{ELSEWHERE}:81/a HTTP/1.1"),
+            format!("http://{PUBLIC_ADDRESS}:81/a"),
+            format!("POST http://{PUBLIC_ADDRESS}:81/a HTTP/1.1"),
         ),
         (
             format!("https://{name}/b"),
@@ -112,17 +114,17 @@ async fn plain_urls_are_asked_for_and_secure_ones_connected() {
     ] {
         let delivered = delivery.deliver(call(&url)).await;
         assert_eq!((delivered.status, delivered.failure), (200, None), "{url}");
-        let head = asked.lock().unwrap().pop().unwrap();
+        let head = proxied.lock().unwrap().pop().unwrap();
         assert!(head.starts_with(&line), "{head}");
         assert!(head.contains(credentials), "{head}");
     }
     let head = received.lock().unwrap().pop().unwrap();
     assert!(head.starts_with("POST /b HTTP/1.1\r\n"), "{head}");
     assert!(!head.contains(credentials), "{head}");
-    // This machine is called directly, and hears nothing of the proxy.
+    // Loopback targets bypass the proxy and receive no proxy credentials.
     let direct = delivery.deliver(call(&format!("http://{proxy}/c"))).await;
     assert_eq!(direct.status, 200);
-    let head = asked.lock().unwrap().pop().unwrap();
+    let head = proxied.lock().unwrap().pop().unwrap();
     assert!(
         head.starts_with("POST /c ") && !head.contains(credentials),
         "{head}"
@@ -130,12 +132,12 @@ async fn plain_urls_are_asked_for_and_secure_ones_connected() {
 }
 
 #[tokio::test]
-async fn the_guard_stands_before_the_proxy() {
-    let (proxy, asked) = proxy(None).await;
+async fn guard_applies_before_proxy() {
+    let (proxy, proxied) = proxy(None).await;
     for resolves in [false, true] {
         let delivery = HttpDelivery::new(&Settings {
             guard: Guard::default(),
-            ..through(proxy, resolves)
+            ..settings_with_proxy(proxy, resolves)
         });
         for url in [
             "http://10.0.0.1/",
@@ -146,18 +148,19 @@ async fn the_guard_stands_before_the_proxy() {
             assert_eq!(failure.kind, FailureKind::Denied, "{url}: {failure:?}");
         }
     }
-    assert!(asked.lock().unwrap().is_empty());
+    assert!(proxied.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_proxy_that_refuses_is_told_from_the_receiver() {
+async fn proxy_407_is_a_connect_failure() {
     let (proxy, _) = proxy(None).await;
-    let delivery = HttpDelivery::new(&through(proxy, false));
+    let delivery = HttpDelivery::new(&settings_with_proxy(proxy, false));
     for scheme in ["http", "https"] {
-        let url = format!("{scheme}://{ELSEWHERE}/");
+        let url = format!("{scheme}://{PUBLIC_ADDRESS}/");
         let failure = delivery.deliver(call(&url)).await.failure.unwrap();
         assert_eq!(failure.kind, FailureKind::Connect, "{failure:?}");
-        let says = failure.text.contains("callbacks.proxy") && !failure.text.contains("s3cret");
-        assert!(says, "{failure:?}");
+        let is_expected =
+            failure.text.contains("callbacks.proxy") && !failure.text.contains("s3cret");
+        assert!(is_expected, "{failure:?}");
     }
 }

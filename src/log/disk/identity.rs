@@ -1,14 +1,13 @@
-//! Whose directory this is.
+//! The identity file and the lock of a data directory.
 //!
-//! A log that was wiped must not vote again under its old id, and a log that was copied to
-//! another node must not be taken for that node's own. So each directory holds a small file with
-//! the cluster, the node, and an incarnation drawn at random when the directory was made; the
-//! members of a cluster know each other's incarnation and refuse another. Random numbers and
-//! clocks are the caller's: this floor has neither.
+//! A node whose log was wiped must not vote again under its old id, and a log copied from another
+//! node must not be mistaken for this node's own. Each directory therefore has a small file with
+//! the cluster id, the node id and a random incarnation that is chosen when the directory is
+//! created. Members know each other's incarnations and reject any other. The caller supplies the
+//! random values, because this layer has no RNG or clock.
 //!
 //! Format 1, little-endian: `"hlgi"`, format u8, cluster u128, node u64, incarnation u128, boot
-//! u64, CRC-32C of all before it. The file is replaced as a whole, so that it is always the old
-//! one or the new one.
+//! u64, CRC-32C of the preceding bytes. The file is replaced atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -17,75 +16,84 @@ use std::path::{Path, PathBuf};
 use bytes::{Buf, BufMut};
 use rustix::fs::{FlockOperation, flock};
 
-use super::files;
-use crate::log::fault::LogFault;
+use super::atomic_files;
+use crate::log::error::LogFault;
 
-/// The identity's file inside the data directory.
-const FILE: &str = "identity";
-/// The file whose lock stands for the directory.
-const LOCK: &str = "LOCK";
-/// Names of which one is there as soon as a directory holds a log.
-const LOGS: [&str; 3] = [files::APPEND_FILE, files::REDB_FILE, files::SLED_FOLDER];
+const IDENTITY_FILE: &str = "identity";
+/// The file that is locked for exclusive access to the directory.
+const LOCK_FILE: &str = "LOCK";
+/// The log's possible file names. A directory with a log contains one of them.
+const LOG_FILES: [&str; 3] = [
+    atomic_files::APPEND_FILE,
+    atomic_files::REDB_FILE,
+    atomic_files::SLED_FOLDER,
+];
 
 const MAGIC: [u8; 4] = *b"hlgi";
 const FORMAT: u8 = 1;
-const BYTES: usize = 4 + 1 + 16 + 8 + 16 + 8 + 4;
+const ENCODED_BYTES: usize = 4 + 1 + 16 + 8 + 16 + 8 + 4;
 
-/// Who a data directory belongs to.
+/// The cluster and node that a data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster; 0 as long as none was formed or joined.
+    /// The cluster id, or 0 until the node has formed or joined a cluster.
     pub cluster: u128,
     pub node: u64,
-    /// Drawn once, when the directory was made.
+    /// A random value chosen when the directory was created.
     pub incarnation: u128,
-    /// How often a process was started on the directory.
+    /// The number of times that a node has started on this directory.
     pub boot: u64,
 }
 
 impl Identity {
-    /// The identity of a directory; `None` when the directory is new.
+    /// Loads the identity of `dir`. Returns `None` if the directory is new.
     ///
     /// # Errors
-    /// [`LogFault::NoIdentity`] when there is a log but no readable identity.
+    /// [`LogFault::NoIdentity`] if there is a log but no readable identity.
     pub fn load(dir: &Path) -> Result<Option<Identity>, LogFault> {
-        let lost = |why: &str| LogFault::NoIdentity {
+        let no_identity = |reason: &str| LogFault::NoIdentity {
             dir: dir.to_owned(),
-            why: why.to_owned(),
+            reason: reason.to_owned(),
         };
-        match fs::read(dir.join(FILE)) {
-            Ok(bytes) => Identity::decode(&bytes).map(Some).map_err(lost),
+        match fs::read(dir.join(IDENTITY_FILE)) {
+            Ok(bytes) => Identity::decode(&bytes).map(Some).map_err(no_identity),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                match LOGS.iter().any(|log| dir.join(log).exists()) {
-                    true => Err(lost("the file is not there")),
+                match LOG_FILES.iter().any(|log| dir.join(log).exists()) {
+                    true => Err(no_identity("the file does not exist")),
                     false => Ok(None),
                 }
             }
-            Err(source) => Err(files::failed("reading", &dir.join(FILE), source)),
+            Err(source) => Err(atomic_files::io_fault(
+                "reading",
+                &dir.join(IDENTITY_FILE),
+                source,
+            )),
         }
     }
 
-    /// Replaces the directory's identity; durable when this returns.
+    /// Atomically and durably replaces the directory's identity.
     pub fn store(&self, dir: &Path) -> Result<(), LogFault> {
-        files::make_folder(dir)?;
-        files::write_whole(&dir.join(FILE), &self.encode())
+        atomic_files::create_folder(dir)?;
+        atomic_files::write_atomically(&dir.join(IDENTITY_FILE), &self.encode())
     }
 
+    /// Checks that the directory belongs to `node`.
+    ///
     /// # Errors
-    /// [`LogFault::Foreign`] when the directory belongs to another node than the one asked for.
-    pub fn belongs_to(&self, node: u64, dir: &Path) -> Result<(), LogFault> {
+    /// [`LogFault::WrongNode`] if it belongs to another node.
+    pub fn check_owner(&self, node: u64, dir: &Path) -> Result<(), LogFault> {
         match self.node == node {
             true => Ok(()),
-            false => Err(LogFault::Foreign {
+            false => Err(LogFault::WrongNode {
                 dir: dir.to_owned(),
                 found: self.node,
-                asked: node,
+                requested: node,
             }),
         }
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(BYTES);
+        let mut out = Vec::with_capacity(ENCODED_BYTES);
         out.put_slice(&MAGIC);
         out.put_u8(FORMAT);
         out.put_u128_le(self.cluster);
@@ -97,15 +105,15 @@ impl Identity {
     }
 
     fn decode(bytes: &[u8]) -> Result<Identity, &'static str> {
-        if bytes.len() != BYTES {
+        if bytes.len() != ENCODED_BYTES {
             return Err("it has the wrong length");
         }
-        let (body, mut crc) = bytes.split_at(BYTES - 4);
+        let (body, mut crc) = bytes.split_at(ENCODED_BYTES - 4);
         if crc32c::crc32c(body) != crc.get_u32_le() {
             return Err("its checksum does not match");
         }
         if body[..4] != MAGIC || body[4] != FORMAT {
-            return Err("this version does not know its format");
+            return Err("its format is unknown to this version");
         }
         let mut rest = &body[5..];
         Ok(Identity {
@@ -117,37 +125,40 @@ impl Identity {
     }
 }
 
-/// Keeps a data directory for this process, until it is dropped or the process ends in any way.
+/// An exclusive lock on a data directory. Released on drop, or by the kernel when the process
+/// exits.
 #[derive(Debug)]
 pub struct DirLock {
     file: File,
 }
 
 impl DirLock {
+    /// Locks `dir`, creating it if necessary.
+    ///
     /// # Errors
-    /// [`LogFault::InUse`] when somebody else holds the directory.
+    /// [`LogFault::InUse`] if the directory is already locked.
     pub fn acquire(dir: &Path) -> Result<DirLock, LogFault> {
-        files::make_folder(dir)?;
-        let path: PathBuf = dir.join(LOCK);
+        atomic_files::create_folder(dir)?;
+        let path: PathBuf = dir.join(LOCK_FILE);
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
             .open(&path)
-            .map_err(|source| files::failed("opening", &path, source))?;
+            .map_err(|source| atomic_files::io_fault("opening", &path, source))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(DirLock { file }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(LogFault::InUse {
                 dir: dir.to_owned(),
             }),
-            Err(errno) => Err(files::failed("locking", &path, errno.into())),
+            Err(errno) => Err(atomic_files::io_fault("locking", &path, errno.into())),
         }
     }
 }
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        // Closing the file would do it too, but a child process may still hold a copy of it.
+        // Unlock explicitly: closing is not enough if a child process has inherited the descriptor.
         let _ = flock(&self.file, FlockOperation::Unlock);
     }
 }
@@ -156,7 +167,7 @@ impl Drop for DirLock {
 mod tests {
     use super::*;
 
-    const WHO: Identity = Identity {
+    const IDENTITY: Identity = Identity {
         cluster: 0xC1,
         node: 3,
         incarnation: 0x1234 << 100,
@@ -164,38 +175,41 @@ mod tests {
     };
 
     #[test]
-    fn a_new_directory_has_none() {
+    fn new_directory_has_no_identity() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(Identity::load(dir.path()).unwrap(), None);
         assert_eq!(Identity::load(&dir.path().join("not there")).unwrap(), None);
     }
 
     #[test]
-    fn comes_back_as_stored_and_leaves_nothing_beside_it() {
+    fn store_round_trips_without_leftover_files() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("data");
-        WHO.store(&dir).unwrap();
-        let later = Identity { boot: 10, ..WHO };
+        IDENTITY.store(&dir).unwrap();
+        let later = Identity {
+            boot: 10,
+            ..IDENTITY
+        };
         later.store(&dir).unwrap();
         assert_eq!(Identity::load(&dir).unwrap(), Some(later));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_half_written_successor_is_ignored() {
+    fn ignores_partial_temp_file() {
         let dir = tempfile::tempdir().unwrap();
-        WHO.store(dir.path()).unwrap();
+        IDENTITY.store(dir.path()).unwrap();
         fs::write(dir.path().join("identity.new"), b"hlg").unwrap();
-        assert_eq!(Identity::load(dir.path()).unwrap(), Some(WHO));
+        assert_eq!(Identity::load(dir.path()).unwrap(), Some(IDENTITY));
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_refused() {
-        let bytes = WHO.encode();
+    fn rejects_bit_flips_and_truncation() {
+        let bytes = IDENTITY.encode();
         for bit in 0..bytes.len() * 8 {
-            let mut bent = bytes.clone();
-            bent[bit / 8] ^= 1 << (bit % 8);
-            assert!(Identity::decode(&bent).is_err(), "bit {bit}");
+            let mut corrupt = bytes.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(Identity::decode(&corrupt).is_err(), "bit {bit}");
         }
         for length in 0..bytes.len() {
             assert!(
@@ -206,8 +220,8 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_identity_is_refused_with_the_way_out() {
-        for log in LOGS {
+    fn rejects_log_without_identity_with_recovery_advice() {
+        for log in LOG_FILES {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join(log), b"").unwrap();
             let fault = Identity::load(dir.path()).unwrap_err();
@@ -220,10 +234,10 @@ mod tests {
     }
 
     #[test]
-    fn another_nodes_directory_is_refused() {
+    fn rejects_directory_of_another_node() {
         let dir = Path::new("data");
-        assert!(WHO.belongs_to(3, dir).is_ok());
-        let fault = WHO.belongs_to(4, dir).unwrap_err();
+        assert!(IDENTITY.check_owner(3, dir).is_ok());
+        let fault = IDENTITY.check_owner(4, dir).unwrap_err();
         assert!(
             fault
                 .to_string()
@@ -233,9 +247,9 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_is_held_by_one_at_a_time() {
+    fn directory_lock_is_exclusive() {
         let dir = tempfile::tempdir().unwrap();
-        let held = DirLock::acquire(dir.path()).unwrap();
+        let lock = DirLock::acquire(dir.path()).unwrap();
         let fault = DirLock::acquire(dir.path()).unwrap_err();
         assert!(
             fault
@@ -243,7 +257,7 @@ mod tests {
                 .contains("another process uses this directory"),
             "{fault}"
         );
-        drop(held);
+        drop(lock);
         DirLock::acquire(dir.path()).unwrap();
     }
 }

@@ -1,19 +1,19 @@
-//! The disk under the log, and under the state's store: files that a crash leaves whole, blocks that
-//! are watched, and what else lies in a data directory.
+//! Low-level file I/O for the log and the state store: crash-safe file operations, block checksums,
+//! the ring file and the data directory's metadata files.
 
-mod blocks;
-mod caught;
-pub(super) mod files;
+pub(super) mod atomic_files;
+mod block_checksums;
+mod disk_full_buffer;
+mod high_water_mark;
 mod identity;
-mod overflow;
-mod ring;
+mod panic_guard;
+mod ring_file;
 pub mod sim_disk;
-mod witness;
 
-pub use blocks::{Blocks, Watched};
-pub use caught::{Held, caught, quiet_hook};
+pub use block_checksums::{BlockChecker, ChecksummedFile};
+pub use disk_full_buffer::BLOCK_BYTES;
+pub(crate) use disk_full_buffer::fail_when_disk_is_full;
+pub(super) use high_water_mark::HighWaterMark;
 pub use identity::{DirLock, Identity};
-pub use overflow::BLOCK_BYTES;
-pub(crate) use overflow::fail_when_disk_is_full;
-pub(super) use ring::Ring;
-pub(super) use witness::Witness;
+pub use panic_guard::{GuardedDatabase, catch_engine_panic, install_engine_panic_hook};
+pub(super) use ring_file::Ring;

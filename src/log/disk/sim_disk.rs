@@ -1,30 +1,30 @@
-//! A disk that loses power.
+//! A simulated disk with power loss and fault injection, for tests and the simulator.
 //!
-//! It stands under redb in tests and simulations. Writes since the last sync are kept apart from
-//! what is durable; [`SimDisk::cut`] gives the disk as it may be found after a power cut: each
-//! unsynced write, taken in 512-byte sectors and in any order, is kept, lost or torn. It can cut
-//! its own power at a chosen operation, fill up, fail, or lie about its syncs. Everything follows
-//! from seeds.
+//! It is a storage backend for redb and the ring file. Writes since the last sync are tracked
+//! separately from durable data. [`SimDisk::after_power_loss`] returns a state that the disk could
+//! have after power loss: unsynced writes are reordered, and each is kept, lost or torn at 512-byte
+//! sector boundaries. The disk can also lose power at a chosen operation, fill up, fail or ignore
+//! syncs. All behaviour is deterministic for a given seed.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::StorageBackend;
 
-/// What a drive writes whole or not at all.
-const SECTOR: usize = 512;
+/// The unit of atomic writes, in bytes.
+const SECTOR_BYTES: usize = 512;
 
-/// SplitMix64, after Steele, Lea and Flood (2014): a whole stream from one number, with no state
-/// shared between streams.
+/// A small deterministic RNG: SplitMix64, by Steele, Lea and Flood (2014). Instances share no
+/// state.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct SplitMix64(u64);
 
-impl Dice {
-    pub fn new(seed: u64) -> Dice {
-        Dice(seed)
+impl SplitMix64 {
+    pub fn new(seed: u64) -> SplitMix64 {
+        SplitMix64(seed)
     }
 
-    pub fn roll(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -32,46 +32,47 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is not zero. The bias is far below what a test could see.
+    /// Returns a number in `0..bound`, which must not be empty. The modulo bias is negligible for
+    /// tests.
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.roll() % bound
+        self.next_u64() % bound
     }
 }
 
-/// A change the disk has accepted and not synced.
+/// An operation that the disk has accepted but not synced.
 #[derive(Clone, Debug)]
-enum Unsynced {
+enum UnsyncedOp {
     Write { offset: usize, bytes: Vec<u8> },
     Length(usize),
 }
 
-/// How the disk misbehaves.
+/// The injected faults.
 #[derive(Clone, Debug, Default)]
-struct Faults {
+struct DiskFaults {
     sync_is_noop: bool,
-    /// Operations left until the power goes.
+    /// The number of operations left until the power fails.
     operations_left: Option<u64>,
-    /// An operation found the power off.
+    /// Whether an operation has failed because the power is off.
     off: bool,
-    /// Bytes it still takes, and the error after them.
+    /// The number of bytes that the disk still accepts, and the error to return after that.
     bytes_left: Option<(u64, io::ErrorKind)>,
 }
 
 #[derive(Clone, Default)]
-struct Image {
-    /// What a power cut cannot take away.
+struct DiskImage {
+    /// The contents that survive power loss.
     durable: Vec<u8>,
-    /// What a reader sees.
-    seen: Vec<u8>,
-    unsynced: Vec<Unsynced>,
-    faults: Faults,
+    /// The contents that reads return, including unsynced writes.
+    visible: Vec<u8>,
+    unsynced: Vec<UnsyncedOp>,
+    faults: DiskFaults,
     digest: u64,
 }
 
-/// A simulated disk. Clones are handles to the same one.
+/// A simulated disk. Clones refer to the same disk.
 #[derive(Clone, Default)]
 pub struct SimDisk {
-    image: Arc<Mutex<Image>>,
+    image: Arc<Mutex<DiskImage>>,
 }
 
 impl std::fmt::Debug for SimDisk {
@@ -80,36 +81,37 @@ impl std::fmt::Debug for SimDisk {
         write!(
             f,
             "SimDisk({} bytes, {} unsynced)",
-            image.seen.len(),
+            image.visible.len(),
             image.unsynced.len()
         )
     }
 }
 
 impl SimDisk {
-    /// An empty, honest disk.
+    /// Creates an empty disk without faults.
     pub fn new() -> SimDisk {
         SimDisk::default()
     }
 
-    /// From now on a sync returns at once and does nothing, as some drives do. A test that cannot
-    /// tell this disk from an honest one tests nothing.
-    pub fn sync_is_noop(&self) {
+    /// Makes syncs succeed without persisting anything, as some drives do. Used to check that
+    /// durability tests can detect data loss.
+    pub fn ignore_syncs(&self) {
         self.image().faults.sync_is_noop = true;
     }
 
-    /// Cuts the power after `operations` more writes, syncs and changes of length: they and all
-    /// later ones fail, and nothing changes any more.
+    /// Cuts the power after `operations` more writes, syncs and resizes. All later ones fail and
+    /// change nothing.
     pub fn power_off_after(&self, operations: u64) {
         self.image().faults.operations_left = Some(operations);
     }
 
-    /// Whether the power went.
+    /// Returns whether the power has failed.
     pub fn is_off(&self) -> bool {
         self.image().faults.off
     }
 
-    /// Takes `bytes` more and then fails every write and growth, as a full or failing disk does.
+    /// Accepts `bytes` more bytes, then fails writes and growth with `kind`, like a full or failing
+    /// disk.
     pub fn fail_after(&self, bytes: u64, kind: io::ErrorKind) {
         self.image().faults.bytes_left = Some((bytes, kind));
     }
@@ -120,41 +122,45 @@ impl SimDisk {
         self.image().unsynced.clear();
     }
 
-    /// Takes all faults away.
+    /// Clears all injected faults.
     pub fn heal(&self) {
-        self.image().faults = Faults::default();
+        self.image().faults = DiskFaults::default();
     }
 
-    /// The disk as it is found after a power cut now, one of the many ways the seed chooses from.
-    pub fn cut(&self, seed: u64) -> SimDisk {
+    /// Returns a copy of the disk as it could be after power loss now. `seed` selects which
+    /// unsynced writes survive.
+    pub fn after_power_loss(&self, seed: u64) -> SimDisk {
         let image = self.image();
-        let mut dice = Dice::new(seed);
+        let mut rng = SplitMix64::new(seed);
         let mut unsynced = image.unsynced.clone();
-        shuffle(&mut unsynced, &mut dice);
-        let mut found = image.durable.clone();
+        shuffle(&mut unsynced, &mut rng);
+        let mut contents = image.durable.clone();
         for change in unsynced {
             match change {
-                Unsynced::Length(length) if dice.below(2) == 0 => resize(&mut found, length),
-                Unsynced::Length(_) => {}
-                Unsynced::Write { offset, bytes } => survive(&mut found, offset, &bytes, &mut dice),
+                UnsyncedOp::Length(length) if rng.below(2) == 0 => resize(&mut contents, length),
+                UnsyncedOp::Length(_) => {}
+                UnsyncedOp::Write { offset, bytes } => {
+                    apply_surviving_sectors(&mut contents, offset, &bytes, &mut rng)
+                }
             }
         }
-        let after = Image {
-            seen: found.clone(),
-            durable: found,
-            ..Image::default()
+        let after = DiskImage {
+            visible: contents.clone(),
+            durable: contents,
+            ..DiskImage::default()
         };
         SimDisk {
             image: Arc::new(Mutex::new(after)),
         }
     }
 
-    /// The same disk with the same power, as the next process finds it: what becomes of this
-    /// handle's process no longer reaches it.
-    pub fn handed_on(&self) -> SimDisk {
+    /// Returns a copy of the disk as a restarted process would find it, without power loss.
+    /// Unsynced writes stay unsynced, faults are cleared, and the old handle no longer affects the
+    /// copy.
+    pub fn after_process_crash(&self) -> SimDisk {
         let image = self.image();
-        let after = Image {
-            faults: Faults::default(),
+        let after = DiskImage {
+            faults: DiskFaults::default(),
             ..image.clone()
         };
         SimDisk {
@@ -162,38 +168,39 @@ impl SimDisk {
         }
     }
 
-    /// A number that follows from every write, sync and change of length so far, in their order.
+    /// Returns a hash of the sequence of all writes, syncs and resizes so far.
     pub fn digest(&self) -> u64 {
         self.image().digest
     }
 
-    /// What a reader sees, for tests that damage it.
+    /// Returns the current contents, for tests that corrupt them.
     pub fn bytes(&self) -> Vec<u8> {
-        self.image().seen.clone()
+        self.image().visible.clone()
     }
 
-    /// A disk that holds these bytes.
-    pub fn holding(bytes: Vec<u8>) -> SimDisk {
-        let image = Image {
-            seen: bytes.clone(),
+    /// Creates a disk with these durable contents.
+    pub fn from_bytes(bytes: Vec<u8>) -> SimDisk {
+        let image = DiskImage {
+            visible: bytes.clone(),
             durable: bytes,
-            ..Image::default()
+            ..DiskImage::default()
         };
         SimDisk {
             image: Arc::new(Mutex::new(image)),
         }
     }
 
-    fn image(&self) -> MutexGuard<'_, Image> {
+    fn image(&self) -> MutexGuard<'_, DiskImage> {
         self.image
             .lock()
             .unwrap_or_else(|poison| poison.into_inner())
     }
 }
 
-impl Image {
-    /// Counts an operation against the faults; `bytes` is what it adds.
-    fn operate(&mut self, bytes: usize, seal: u64) -> io::Result<()> {
+impl DiskImage {
+    /// Applies the injected faults to an operation that adds `bytes` bytes, and mixes `fingerprint`
+    /// into the digest.
+    fn begin_operation(&mut self, bytes: usize, fingerprint: u64) -> io::Result<()> {
         if let Some(left) = &mut self.faults.operations_left {
             if *left == 0 {
                 self.faults.off = true;
@@ -201,10 +208,13 @@ impl Image {
             }
             *left -= 1;
         }
-        self.digest = Dice::new(self.digest ^ seal).roll();
+        self.digest = SplitMix64::new(self.digest ^ fingerprint).next_u64();
         if let Some((left, kind)) = &mut self.faults.bytes_left {
             if (bytes as u64) > *left {
-                return Err(io::Error::new(*kind, "the simulated disk takes no more"));
+                return Err(io::Error::new(
+                    *kind,
+                    "the simulated disk rejects further writes",
+                ));
             }
             *left -= bytes as u64;
         }
@@ -214,16 +224,16 @@ impl Image {
 
 impl StorageBackend for SimDisk {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.image().seen.len() as u64)
+        Ok(self.image().visible.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let image = self.image();
         let from = usize::try_from(offset).map_err(io::Error::other)?;
-        let there = from
+        let range = from
             .checked_add(out.len())
-            .and_then(|end| image.seen.get(from..end));
-        match there {
+            .and_then(|end| image.visible.get(from..end));
+        match range {
             Some(bytes) => {
                 out.copy_from_slice(bytes);
                 Ok(())
@@ -235,24 +245,24 @@ impl StorageBackend for SimDisk {
     fn set_len(&self, length: u64) -> io::Result<()> {
         let mut image = self.image();
         let length = usize::try_from(length).map_err(io::Error::other)?;
-        let growth = length.saturating_sub(image.seen.len());
-        image.operate(growth, length as u64)?;
-        resize(&mut image.seen, length);
-        image.unsynced.push(Unsynced::Length(length));
+        let growth = length.saturating_sub(image.visible.len());
+        image.begin_operation(growth, length as u64)?;
+        resize(&mut image.visible, length);
+        image.unsynced.push(UnsyncedOp::Length(length));
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let mut image = self.image();
-        image.operate(0, 0)?;
+        image.begin_operation(0, 0)?;
         if !image.faults.sync_is_noop {
-            let Image {
+            let DiskImage {
                 durable, unsynced, ..
             } = &mut *image;
             for change in unsynced.drain(..) {
                 match change {
-                    Unsynced::Length(length) => resize(durable, length),
-                    Unsynced::Write { offset, bytes } => put(durable, offset, &bytes),
+                    UnsyncedOp::Length(length) => resize(durable, length),
+                    UnsyncedOp::Write { offset, bytes } => write_at(durable, offset, &bytes),
                 }
             }
         }
@@ -262,10 +272,10 @@ impl StorageBackend for SimDisk {
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut image = self.image();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let seal = u64::from(crc32c::crc32c(bytes)) << 32 ^ offset as u64;
-        image.operate(bytes.len(), seal)?;
-        put(&mut image.seen, offset, bytes);
-        image.unsynced.push(Unsynced::Write {
+        let fingerprint = u64::from(crc32c::crc32c(bytes)) << 32 ^ offset as u64;
+        image.begin_operation(bytes.len(), fingerprint)?;
+        write_at(&mut image.visible, offset, bytes);
+        image.unsynced.push(UnsyncedOp::Write {
             offset,
             bytes: bytes.to_vec(),
         });
@@ -273,39 +283,45 @@ impl StorageBackend for SimDisk {
     }
 }
 
-/// Fisher and Yates.
-fn shuffle<T>(items: &mut [T], dice: &mut Dice) {
+/// Shuffles `items` with the Fisher–Yates algorithm.
+fn shuffle<T>(items: &mut [T], rng: &mut SplitMix64) {
     for at in (1..items.len()).rev() {
-        items.swap(at, dice.below(at as u64 + 1) as usize);
+        items.swap(at, rng.below(at as u64 + 1) as usize);
     }
 }
 
-/// What is left of one unsynced write: all, nothing, or some of its sectors.
-fn survive(found: &mut Vec<u8>, offset: usize, bytes: &[u8], dice: &mut Dice) {
-    let fate = dice.below(3);
+/// Applies all, none or a random subset of the sectors of an unsynced write.
+fn apply_surviving_sectors(
+    contents: &mut Vec<u8>,
+    offset: usize,
+    bytes: &[u8],
+    rng: &mut SplitMix64,
+) {
+    let outcome = rng.below(3);
     let mut at = 0;
     while at < bytes.len() {
-        let to = (at + SECTOR - (offset + at) % SECTOR).min(bytes.len());
-        let kept = match fate {
+        let to = (at + SECTOR_BYTES - (offset + at) % SECTOR_BYTES).min(bytes.len());
+        let kept = match outcome {
             0 => true,
             1 => false,
-            _ => dice.below(2) == 0,
+            _ => rng.below(2) == 0,
         };
         if kept {
-            put(found, offset + at, &bytes[at..to]);
+            write_at(contents, offset + at, &bytes[at..to]);
         }
         at = to;
     }
 }
 
-/// `Vec::resize` sets each byte by itself in a debug build: most of the time of the power cuts.
+/// Resizes with zero fill. `Vec::resize` writes byte by byte in debug builds, which would dominate
+/// the run time of power-loss tests.
 fn resize(bytes: &mut Vec<u8>, length: usize) {
     let growth = length.saturating_sub(bytes.len());
     bytes.truncate(length);
     bytes.extend_from_slice(&vec![0; growth]);
 }
 
-fn put(bytes: &mut Vec<u8>, offset: usize, new: &[u8]) {
+fn write_at(bytes: &mut Vec<u8>, offset: usize, new: &[u8]) {
     let end = offset + new.len();
     if bytes.len() < end {
         resize(bytes, end);
@@ -324,12 +340,12 @@ mod tests {
     }
 
     #[test]
-    fn synced_writes_survive_every_cut() {
+    fn synced_writes_survive_power_loss() {
         let disk = SimDisk::new();
         disk.write(100, &[7; 2000]).unwrap();
         disk.sync_data().unwrap();
         for seed in 0..100 {
-            assert_eq!(read(&disk.cut(seed), 100, 2000), [7; 2000]);
+            assert_eq!(read(&disk.after_power_loss(seed), 100, 2000), [7; 2000]);
         }
     }
 
@@ -339,13 +355,13 @@ mod tests {
         disk.write(0, &[1; 2048]).unwrap();
         disk.sync_data().unwrap();
         disk.write(0, &[2; 2048]).unwrap();
-        let found: Vec<_> = (0..100)
-            .map(|seed| read(&disk.cut(seed), 0, 2048))
+        let contents: Vec<_> = (0..100)
+            .map(|seed| read(&disk.after_power_loss(seed), 0, 2048))
             .collect();
-        assert!(found.contains(&vec![1; 2048]));
-        assert!(found.contains(&vec![2; 2048]));
-        assert!(found.iter().any(|bytes| bytes[0] != bytes[2047]));
-        for sector in found.iter().flat_map(|bytes| bytes.chunks(SECTOR)) {
+        assert!(contents.contains(&vec![1; 2048]));
+        assert!(contents.contains(&vec![2; 2048]));
+        assert!(contents.iter().any(|bytes| bytes[0] != bytes[2047]));
+        for sector in contents.iter().flat_map(|bytes| bytes.chunks(SECTOR_BYTES)) {
             assert!(
                 sector.iter().all(|byte| *byte == sector[0]),
                 "a sector is never torn"
@@ -354,17 +370,23 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_disk() {
+    fn power_loss_is_deterministic_per_seed() {
         let disk = SimDisk::new();
         for at in 0..50 {
             disk.write(at * 700, &[at as u8; 900]).unwrap();
         }
-        assert_eq!(disk.cut(5).bytes(), disk.cut(5).bytes());
-        assert_ne!(disk.cut(5).bytes(), disk.cut(6).bytes());
+        assert_eq!(
+            disk.after_power_loss(5).bytes(),
+            disk.after_power_loss(5).bytes()
+        );
+        assert_ne!(
+            disk.after_power_loss(5).bytes(),
+            disk.after_power_loss(6).bytes()
+        );
     }
 
     #[test]
-    fn a_full_disk_says_so_until_there_is_room() {
+    fn full_disk_fails_writes_until_healed() {
         let disk = SimDisk::new();
         disk.fail_after(1000, io::ErrorKind::StorageFull);
         disk.write(0, &[1; 600]).unwrap();

@@ -1,10 +1,12 @@
-//! The default engine: a file to which each frame is appended, with one write and one sync.
+//! The `append` engine, which is the default: each frame is appended to a ring file with one write
+//! and one sync.
 //!
-//! Where each entry lies is kept in memory, and found again by walking over the file when it is opened;
-//! its checksums are checked on that walk. A frame is its head and its operations in order:
+//! An in-memory index holds the location of each entry. Opening the log rebuilds it by scanning the
+//! file, which also verifies all checksums. A frame consists of its head and its operations, in
+//! order:
 //!
 //! ```text
-//! frame      length of the head u32 | head | operations
+//! frame      head length u32 | head | operations
 //! operation  1 u8 | length u32 | entry        or 2 u8 | from u64 | to u64
 //! ```
 
@@ -19,66 +21,68 @@ use bytes::{Buf, BufMut, Bytes};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
-use super::{Engine, Frame, Op};
+use super::{Engine, Frame, RowOp};
 use crate::bugs::{self, Bug};
-use crate::log::disk::files::{self, APPEND_FILE};
-use crate::log::disk::{Blocks, Ring, Watched};
-use crate::log::fault::LogFault;
+use crate::log::disk::atomic_files::{self, APPEND_FILE};
+use crate::log::disk::{BlockChecker, ChecksummedFile, Ring};
+use crate::log::error::LogFault;
 
-/// The name under which the file is made.
-const UNFINISHED: &str = "log.append.new";
+/// Temporary name of the file while it is being created.
+const TEMP_FILE: &str = "log.append.new";
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
-const PUT_HEAD: usize = 5;
+const PUT_HEADER_BYTES: usize = 5;
 const REMOVE_BYTES: usize = 17;
 
-/// Where an entry lies.
+/// The location of an entry in the ring file.
 #[derive(Clone, Copy, Debug)]
-struct Row {
+struct EntryLocation {
     index: u64,
-    /// The frame that it came with, and how far into that.
+    /// The stream position of the frame that contains the entry. `offset` is relative to that
+    /// frame.
     frame: u64,
     offset: u32,
     length: u32,
 }
 
-/// What the file holds.
+/// The in-memory index of the file's contents.
 #[derive(Debug, Default)]
-struct Rows {
-    /// By index.
-    rows: VecDeque<Row>,
+struct EntryIndex {
+    /// Sorted by log index.
+    rows: VecDeque<EntryLocation>,
     head: Option<Bytes>,
-    /// The last frame.
+    /// The stream position of the last frame.
     last: u64,
 }
 
-/// The log in such a file.
+/// A log engine backed by a ring file.
 pub struct AppendEngine {
     ring: Ring,
-    rows: Mutex<Rows>,
-    blocks: Option<Blocks>,
+    rows: Mutex<EntryIndex>,
+    blocks: Option<BlockChecker>,
 }
 
 impl AppendEngine {
-    /// Opens the log of a data directory, or begins one.
+    /// Opens or creates the log in a data directory.
     pub fn open(dir: &Path) -> Result<AppendEngine, LogFault> {
         let path = dir.join(APPEND_FILE);
         if !path.exists() {
-            let unfinished = dir.join(UNFINISHED);
-            files::remove_if_there(&unfinished)?;
-            let made = File::create(&unfinished).and_then(|file| {
+            let temp_path = dir.join(TEMP_FILE);
+            atomic_files::remove_if_exists(&temp_path)?;
+            let created = File::create(&temp_path).and_then(|file| {
                 file.set_len(super::super::disk::BLOCK_BYTES as u64)?;
                 file.sync_all()
             });
-            made.map_err(|source| files::failed("creating", &unfinished, source))?;
-            files::publish(&unfinished, &path)?;
+            created.map_err(|source| atomic_files::io_fault("creating", &temp_path, source))?;
+            atomic_files::rename_durably(&temp_path, &path)?;
         }
-        let opened = Watched::open_strict(&path).map_err(|error| match redb::Error::from(error) {
-            redb::Error::Io(source) => fault("opening the log's file", source),
-            other => LogFault::io("opening the log's file", io::Error::other(other)),
-        });
-        let (watched, blocks) = opened?;
-        match watched.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
+        let opened =
+            ChecksummedFile::open_strict(&path).map_err(|error| match redb::Error::from(error) {
+                redb::Error::Io(source) => classify_error("opening the log's file", source),
+                other => LogFault::io("opening the log's file", io::Error::other(other)),
+            });
+        let (backend, blocks) = opened?;
+        match backend.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
             Ok(true) | Err(BackendError::Unsupported) => {}
             Ok(false) => {
                 return Err(LogFault::InUse {
@@ -90,7 +94,7 @@ impl AppendEngine {
                 return Err(LogFault::io("locking the log's file", error));
             }
         }
-        AppendEngine::with(watched, Ring::SLOT_BYTES, Some(blocks))
+        AppendEngine::open_ring(backend, Ring::SLOT_BYTES, Some(blocks))
     }
 
     /// Opens a copy of a corrupt log for reading, and returns it with the highest index in the file.
@@ -116,17 +120,19 @@ impl AppendEngine {
         slot_bytes: u64,
         first: u64,
     ) -> io::Result<(AppendEngine, Option<u64>)> {
-        let (mut runs, mut end) = (Vec::<Rows>::new(), None);
-        let ring = Ring::salvage(Box::new(backend), slot_bytes, &mut |place, frame| {
-            if end != Some(place) {
-                runs.push(Rows::default());
+        let (mut runs, mut end) = (Vec::<EntryIndex>::new(), None);
+        let ring = Ring::salvage(Box::new(backend), slot_bytes, &mut |position, frame| {
+            if end != Some(position) {
+                runs.push(EntryIndex::default());
             }
-            let taken = runs.last_mut().and_then(|run| run.take(place, &frame));
-            end = taken.map(|()| place + Ring::HEAD + frame.len() as u64);
+            let replayed = runs
+                .last_mut()
+                .and_then(|run| run.replay_frame(position, &frame));
+            end = replayed.map(|()| position + Ring::HEADER_BYTES + frame.len() as u64);
         })?;
         let last = runs.iter().filter_map(|run| run.rows.back());
         let last = last.map(|row| row.index).max();
-        let has_first = |run: &Rows| run.rows.iter().any(|row| row.index == first);
+        let has_first = |run: &EntryIndex| run.rows.iter().any(|row| row.index == first);
         let engine = AppendEngine {
             ring,
             rows: Mutex::new(runs.into_iter().rfind(has_first).unwrap_or_default()),
@@ -135,32 +141,32 @@ impl AppendEngine {
         Ok((engine, last))
     }
 
-    /// Opens a log on any storage, as a simulation does.
+    /// Opens a log on a custom storage backend, such as a simulated disk.
     pub fn with_backend(backend: impl StorageBackend) -> Result<AppendEngine, LogFault> {
-        AppendEngine::with(backend, Ring::SLOT_BYTES, None)
+        AppendEngine::open_ring(backend, Ring::SLOT_BYTES, None)
     }
 
     /// Opens a log with one block of data per slot, so that short tests cross, reuse and drop slots.
     #[cfg(test)]
     pub(crate) fn with_small_slots(backend: impl StorageBackend) -> Result<AppendEngine, LogFault> {
-        AppendEngine::with(backend, 2 * crate::log::BLOCK_BYTES as u64, None)
+        AppendEngine::open_ring(backend, 2 * crate::log::BLOCK_BYTES as u64, None)
     }
 
-    fn with(
+    fn open_ring(
         backend: impl StorageBackend,
         slot_bytes: u64,
-        blocks: Option<Blocks>,
+        blocks: Option<BlockChecker>,
     ) -> Result<AppendEngine, LogFault> {
-        let mut rows = Rows::default();
-        let mut take = |place: u64, frame: Vec<u8>| {
-            let taken = rows.take(place, &frame);
-            taken.ok_or_else(|| {
-                let why = format!("the frame at {place} is none");
-                io::Error::new(io::ErrorKind::InvalidData, why)
+        let mut rows = EntryIndex::default();
+        let mut replay = |position: u64, frame: Vec<u8>| {
+            let replayed = rows.replay_frame(position, &frame);
+            replayed.ok_or_else(|| {
+                let reason = format!("the frame at position {position} is malformed");
+                io::Error::new(io::ErrorKind::InvalidData, reason)
             })
         };
-        let ring = Ring::open(Box::new(backend), slot_bytes, &mut take)
-            .map_err(|e| fault("opening the log's file", e))?;
+        let ring = Ring::open(Box::new(backend), slot_bytes, &mut replay)
+            .map_err(|e| classify_error("opening the log's file", e))?;
         Ok(AppendEngine {
             ring,
             rows: Mutex::new(rows),
@@ -168,23 +174,23 @@ impl AppendEngine {
         })
     }
 
-    fn rows(&self) -> MutexGuard<'_, Rows> {
+    fn rows(&self) -> MutexGuard<'_, EntryIndex> {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn fault(doing: &'static str, error: io::Error) -> LogFault {
+fn classify_error(operation: &'static str, error: io::Error) -> LogFault {
     match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
-            LogFault::damaged("the log's file", error.to_string())
+            LogFault::corrupt("the log's file", error.to_string())
         }
-        _ => LogFault::io(doing, error),
+        _ => LogFault::io(operation, error),
     }
 }
 
-impl Rows {
-    /// Takes in a frame that was read; `None`: it is none.
-    fn take(&mut self, place: u64, frame: &[u8]) -> Option<()> {
+impl EntryIndex {
+    /// Applies a frame read from the file to the index. Returns `None` if the frame is malformed.
+    fn replay_frame(&mut self, position: u64, frame: &[u8]) -> Option<()> {
         let mut rest = frame;
         let length = rest.try_get_u32_le().ok()? as usize;
         self.head = Some(Bytes::copy_from_slice(rest.get(..length)?));
@@ -195,9 +201,9 @@ impl Rows {
                     let length = rest.try_get_u32_le().ok()?;
                     let offset = (frame.len() - rest.len()) as u32;
                     let entry = rest.get(..length as usize)?;
-                    // As the header of an entry has it.
+                    // The log index is at bytes 22..30 of the entry header.
                     let index = u64::from_le_bytes(entry.get(22..30)?.try_into().ok()?);
-                    self.put(index, place, offset, length);
+                    self.put(index, position, offset, length);
                     rest.advance(length as usize);
                 }
                 REMOVE => {
@@ -207,35 +213,35 @@ impl Rows {
                 _ => return None,
             }
         }
-        self.last = place;
+        self.last = position;
         Some(())
     }
 
     fn put(&mut self, index: u64, frame: u64, offset: u32, length: u32) {
-        let row = Row {
+        let row = EntryLocation {
             index,
             frame,
             offset,
             length,
         };
-        let at = self.place(index);
+        let at = self.lower_bound(index);
         match self.rows.get_mut(at) {
-            Some(there) if there.index == index => *there = row,
+            Some(existing) if existing.index == index => *existing = row,
             _ => self.rows.insert(at, row),
         }
     }
 
     fn remove(&mut self, range: Range<u64>) {
-        let (from, to) = (self.place(range.start), self.place(range.end));
+        let (from, to) = (self.lower_bound(range.start), self.lower_bound(range.end));
         self.rows.drain(from..to.max(from));
     }
 
-    fn place(&self, index: u64) -> usize {
+    fn lower_bound(&self, index: u64) -> usize {
         self.rows.partition_point(|row| row.index < index)
     }
 
-    /// The first frame that is needed.
-    fn needed(&self) -> u64 {
+    /// Returns the stream position of the oldest frame that is still needed.
+    fn oldest_needed_frame(&self) -> u64 {
         let frames = self.rows.front().map(|row| row.frame);
         frames.map_or(self.last, |first| first.min(self.last))
     }
@@ -246,7 +252,7 @@ impl Engine for AppendEngine {
         "append"
     }
 
-    fn promise(&self) -> &'static str {
+    fn durability(&self) -> &'static str {
         "survives power cut: every acknowledged write was followed by fdatasync"
     }
 
@@ -254,7 +260,7 @@ impl Engine for AppendEngine {
         Ok(self.rows().head.clone())
     }
 
-    fn ends(&self) -> Result<Option<(u64, u64)>, LogFault> {
+    fn index_range(&self) -> Result<Option<(u64, u64)>, LogFault> {
         let rows = self.rows();
         let ends = rows.rows.front().zip(rows.rows.back());
         Ok(ends.map(|(first, last)| (first.index, last.index)))
@@ -264,52 +270,53 @@ impl Engine for AppendEngine {
         loop {
             let mut wanted = Vec::new();
             {
-                let (rows, mut room) = (self.rows(), max_bytes);
-                for row in rows.rows.range(rows.place(range.start)..) {
+                let (rows, mut budget) = (self.rows(), max_bytes);
+                for row in rows.rows.range(rows.lower_bound(range.start)..) {
                     let length = row.length as usize;
-                    if row.index >= range.end || !wanted.is_empty() && length > room {
+                    if row.index >= range.end || !wanted.is_empty() && length > budget {
                         break;
                     }
-                    room = room.saturating_sub(length);
+                    budget = budget.saturating_sub(length);
                     wanted.push(*row);
                 }
             }
-            let read = |row: &Row| {
+            let read = |row: &EntryLocation| {
                 let mut bytes = vec![0; row.length as usize];
-                let place = row.frame + Ring::HEAD + u64::from(row.offset);
-                self.ring.read(place, &mut bytes)?;
+                let position = row.frame + Ring::HEADER_BYTES + u64::from(row.offset);
+                self.ring.read(position, &mut bytes)?;
                 Ok((row.index, Bytes::from(bytes)))
             };
             let read: io::Result<Vec<_>> = wanted.iter().map(read).collect();
-            // What was removed meanwhile may have been written over.
+            // If the rows were removed concurrently, their bytes may have been overwritten, so read
+            // again.
             let first = wanted.first().map_or(u64::MAX, |row| row.frame);
-            if first >= self.rows().needed() || wanted.is_empty() {
-                return read.map_err(|error| fault("reading entries", error));
+            if first >= self.rows().oldest_needed_frame() || wanted.is_empty() {
+                return read.map_err(|error| classify_error("reading entries", error));
             }
         }
     }
 
     fn write(&self, frame: &Frame) -> io::Result<()> {
-        let bytes = |op: &Op| match op {
-            Op::Put(entry) => PUT_HEAD + entry.frame_len(),
-            Op::Remove(_) => REMOVE_BYTES,
+        let bytes = |op: &RowOp| match op {
+            RowOp::Put(entry) => PUT_HEADER_BYTES + entry.encoded_len(),
+            RowOp::Remove(_) => REMOVE_BYTES,
         };
         let length = 4 + frame.head.len() + frame.ops.iter().map(bytes).sum::<usize>();
-        let place = self
+        let position = self
             .ring
             .append(length, !bugs::on(Bug::AckBeforeSync), |mut out| {
                 out.put_u32_le(frame.head.len() as u32);
                 out.put_slice(&frame.head);
                 for op in &frame.ops {
                     match op {
-                        Op::Put(entry) => {
+                        RowOp::Put(entry) => {
                             out.put_u8(PUT);
-                            out.put_u32_le(entry.frame_len() as u32);
-                            let (room, rest) = out.split_at_mut(entry.frame_len());
-                            entry.write_frame(room);
+                            out.put_u32_le(entry.encoded_len() as u32);
+                            let (entry_bytes, rest) = out.split_at_mut(entry.encoded_len());
+                            entry.encode_into(entry_bytes);
                             out = rest;
                         }
-                        Op::Remove(range) => {
+                        RowOp::Remove(range) => {
                             out.put_u8(REMOVE);
                             out.put_u64_le(range.start);
                             out.put_u64_le(range.end);
@@ -322,21 +329,21 @@ impl Engine for AppendEngine {
             let mut offset = 4 + frame.head.len();
             for op in &frame.ops {
                 match op {
-                    Op::Put(entry) => {
-                        let (at, length) = (offset + PUT_HEAD, entry.frame_len());
-                        rows.put(entry.at.index, place, at as u32, length as u32);
+                    RowOp::Put(entry) => {
+                        let (at, length) = (offset + PUT_HEADER_BYTES, entry.encoded_len());
+                        rows.put(entry.at.index, position, at as u32, length as u32);
                     }
-                    Op::Remove(range) => rows.remove(range.clone()),
+                    RowOp::Remove(range) => rows.remove(range.clone()),
                 }
                 offset += bytes(op);
             }
-            (rows.head, rows.last) = (Some(frame.head.clone()), place);
-            rows.needed()
+            (rows.head, rows.last) = (Some(frame.head.clone()), position);
+            rows.oldest_needed_frame()
         };
         self.ring.release(needed)
     }
 
-    fn sweeps_at_once(&self) -> u64 {
+    fn sweep_batch_size(&self) -> u64 {
         u64::MAX
     }
 
@@ -348,7 +355,7 @@ impl Engine for AppendEngine {
         Ok(self.ring.bytes_free())
     }
 
-    fn blocks(&self) -> Option<&Blocks> {
+    fn block_checker(&self) -> Option<&BlockChecker> {
         self.blocks.as_ref()
     }
 }

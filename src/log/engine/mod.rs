@@ -1,16 +1,16 @@
-//! What the log asks of an engine: ordered rows, a head, and one atomic durable write.
+//! The storage engine interface of the log: ordered rows, a head row and atomic, durable writes.
 //!
-//! It is a trait because there are three real ones, and because it is the seam where a test puts
-//! an engine that fails.
+//! There are three implementations: `append` (the default), `redb` and `sled`. Tests also use the
+//! trait to inject failures.
 
 use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::disk::Blocks;
-use super::fault::LogFault;
-use super::rows::Entry;
+use super::disk::BlockChecker;
+use super::error::LogFault;
+use super::format::Entry;
 
 mod append;
 mod redb;
@@ -22,66 +22,67 @@ pub use self::redb::{RedbEngine, page_bytes};
 #[cfg(feature = "sled")]
 pub use self::sled::SledEngine;
 
-/// Rows that a sweep takes out in one frame: few enough not to hold up the entries that travel in the
-/// same frame, many enough to keep ahead of any writer.
+/// Number of purged rows deleted per frame. Small enough not to delay the entries in the same
+/// frame, and large enough to keep up with any append rate.
 pub const SWEEP_ROWS: u64 = 1_024;
 
-/// One change of the rows.
+/// A row operation within a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Op {
-    /// Put this entry under its index.
+pub enum RowOp {
+    /// Stores an entry under its index.
     Put(Entry),
-    /// Take out every entry whose index lies in the range.
+    /// Deletes all entries whose index is in the range.
     Remove(Range<u64>),
 }
 
-/// Everything that one write makes durable, or nothing of it.
+/// The unit of an atomic, durable write: a batch of row operations and the new head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// In order: a later operation sees what an earlier one did.
-    pub ops: Vec<Op>,
-    /// The row that says what the log is after the operations.
+    /// The operations, applied in order.
+    pub ops: Vec<RowOp>,
+    /// The encoded head that describes the log after the operations.
     pub head: Bytes,
 }
 
-/// A store of rows. Reads may run beside a write and see the rows before or after it, never some
-/// of it.
+/// A storage engine for log rows. Reads may run concurrently with a write, and see either all of it
+/// or none of it.
 pub trait Engine: Send + Sync {
-    /// The name a setting calls it by.
+    /// Returns the engine's name, as used in the `log.engine` setting.
     fn name(&self) -> &'static str;
 
-    /// What an acknowledged write survives, in words for an operator.
-    fn promise(&self) -> &'static str;
+    /// Describes the engine's durability guarantee for operators.
+    fn durability(&self) -> &'static str;
 
-    /// The head last written; `None` in a new store.
+    /// Returns the last head written, or `None` for a new store.
     fn head(&self) -> Result<Option<Bytes>, LogFault>;
 
-    /// The lowest and the highest index stored.
-    fn ends(&self) -> Result<Option<(u64, u64)>, LogFault>;
+    /// Returns the lowest and highest stored index.
+    fn index_range(&self) -> Result<Option<(u64, u64)>, LogFault>;
 
-    /// Rows of the range in order, as stored: at least the first, then as many as fit into
-    /// `max_bytes`. The caller checks what they contain.
+    /// Reads the raw rows of `range` in order: at least one, then as many as fit in `max_bytes`.
+    /// The caller verifies their contents.
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>, LogFault>;
 
-    /// Writes the frame atomically and returns once it is durable. After an error it is unknown
-    /// what the disk holds, and the engine is not used again.
+    /// Writes the frame atomically and returns once it is durable. After an error the contents of
+    /// the disk are unknown, and the engine must not be used again.
     fn write(&self, frame: &Frame) -> io::Result<()>;
 
-    /// So many rows it can take out at once without holding up what else is in the frame.
-    fn sweeps_at_once(&self) -> u64 {
+    /// Returns how many purged rows one frame can delete without delaying its other operations.
+    fn sweep_batch_size(&self) -> u64 {
         SWEEP_ROWS
     }
 
-    /// Bytes the store takes on disk.
+    /// Returns the size of the store on disk, in bytes.
     fn bytes_on_disk(&self) -> u64;
 
-    /// Bytes of these that hold nothing, and are written next. It reads everything there is.
+    /// Returns how many of the bytes on disk are unused and available for new writes. May scan the
+    /// whole store.
     fn bytes_free(&self) -> Result<u64, LogFault> {
         Ok(0)
     }
 
-    /// Its file, block by block, where that is watched.
-    fn blocks(&self) -> Option<&Blocks> {
+    /// Returns the block checker of the engine's file, if the engine keeps block checksums.
+    fn block_checker(&self) -> Option<&BlockChecker> {
         None
     }
 }

@@ -1,16 +1,16 @@
-//! The `redb` engine: one redb file, one commit and one fsync per frame.
+//! The `redb` engine: one redb file, with one commit and one fsync per frame.
 //!
-//! What shapes this file:
+//! The design follows from these properties of redb:
 //!
-//! * redb does not verify what it reads. Rows carry checksums of their own, and opening walks
-//!   the whole file once. After a crash redb walks it anyway, so a start costs the same whatever
-//!   came before, and damage is found before the node takes part in anything.
-//! * A crash while redb *creates* a file leaves one that cannot be opened. It is made under
-//!   another name, synced, renamed, and its folder synced.
-//! * A damaged page may make redb panic instead of returning an error. Panics are caught here
-//!   and reported as damage; the unwound transaction is gone and the file as it was.
-//! * After a failed commit redb refuses all work until it is opened again, which is just what
-//!   the log's poisoning wants.
+//! * redb does not verify what it reads. Rows therefore have their own checksums, and opening scans
+//!   the whole file once. redb does that after a crash anyway, so startup time does not depend on
+//!   how the node stopped, and corruption is found before the node joins the cluster.
+//! * A crash while redb *creates* a file leaves a file that cannot be opened. The file is therefore
+//!   created under a temporary name, synced and renamed, and its folder is synced.
+//! * A corrupt page can make redb panic instead of returning an error. Such panics are caught and
+//!   reported as corruption. The transaction is rolled back and the file is unchanged.
+//! * After a failed commit, redb rejects all operations until it is reopened. This matches the
+//!   log's fail-stop behaviour.
 
 use std::fs;
 use std::io;
@@ -25,50 +25,50 @@ use redb::{
     TableDefinition, TableStats,
 };
 
-use super::{Engine, Frame, Op};
+use super::{Engine, Frame, RowOp};
 use crate::bugs::{self, Bug};
-use crate::log::disk::files::{self, REDB_FILE};
-use crate::log::disk::{Blocks, Held, Watched, caught};
-use crate::log::fault::LogFault;
+use crate::log::disk::atomic_files::{self, REDB_FILE};
+use crate::log::disk::{BlockChecker, ChecksummedFile, GuardedDatabase, catch_engine_panic};
+use crate::log::error::LogFault;
 
-/// The name under which it is made.
-const UNFINISHED: &str = "log.redb.new";
+/// Temporary name of the file while it is being created.
+const TEMP_FILE: &str = "log.redb.new";
 
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("entries");
 const HEAD: TableDefinition<(), &[u8]> = TableDefinition::new("head");
 
-/// Pages redb may keep. The log's own tail serves what is read often; this is for the inner pages
-/// of the tree and for a follower that is far behind.
+/// Size of redb's page cache. The tail cache serves most reads, so this one only needs to cover
+/// inner B-tree pages and followers that are far behind.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// The log in a redb file.
+/// A log engine backed by a redb file.
 pub struct RedbEngine {
-    db: Held,
-    /// For the size on disk, and `None` on a simulated one.
+    db: GuardedDatabase,
+    /// Used to measure the size on disk. `None` on a simulated disk.
     file: Option<fs::File>,
-    blocks: Option<Blocks>,
+    blocks: Option<BlockChecker>,
 }
 
 impl RedbEngine {
-    /// Opens the log of a data directory, or begins one.
+    /// Opens or creates the log in a data directory.
     pub fn open(dir: &Path) -> Result<RedbEngine, LogFault> {
         let path = dir.join(REDB_FILE);
-        let unfinished = dir.join(UNFINISHED);
+        let temp_path = dir.join(TEMP_FILE);
         if !path.exists() {
-            files::remove_if_there(&unfinished)?;
+            atomic_files::remove_if_exists(&temp_path)?;
             guarded("creating the log's file", || {
-                let db = builder().create(&unfinished).map_err(redb::Error::from)?;
-                make_tables(&db)
+                let db = builder().create(&temp_path).map_err(redb::Error::from)?;
+                create_tables(&db)
             })?;
-            files::publish(&unfinished, &path)?;
+            atomic_files::rename_durably(&temp_path, &path)?;
         }
         let file = fs::File::open(&path)
             .map_err(|source| LogFault::io(format!("opening {}", path.display()), source))?;
-        let mut watch = None;
-        let db = verified(|builder| {
-            let (watched, blocks) = Watched::open(&path)?;
-            watch = Some(blocks);
-            builder.create_with_backend(watched)
+        let mut block_checker = None;
+        let db = open_verified(|builder| {
+            let (backend, blocks) = ChecksummedFile::open(&path)?;
+            block_checker = Some(blocks);
+            builder.create_with_backend(backend)
         });
         let db = db.map_err(|fault| match fault {
             LogFault::InUse { .. } => LogFault::InUse {
@@ -79,25 +79,25 @@ impl RedbEngine {
         Ok(RedbEngine {
             db,
             file: Some(file),
-            blocks: watch,
+            blocks: block_checker,
         })
     }
 
-    /// Opens a log on any storage, as a simulation does.
+    /// Opens a log on a custom storage backend, such as a simulated disk.
     pub fn with_backend(backend: impl StorageBackend) -> Result<RedbEngine, LogFault> {
         let new = backend
             .len()
             .map_err(|source| LogFault::io("measuring the log's storage", source))?
             == 0;
         let mut backend = Some(backend);
-        let db = verified(|builder| {
+        let db = open_verified(|builder| {
             let backend = backend
                 .take()
                 .ok_or(redb::DatabaseError::DatabaseAlreadyOpen)?;
             builder.create_with_backend(backend)
         })?;
         if new {
-            guarded("creating the log's tables", || make_tables(&db))?;
+            guarded("creating the log's tables", || create_tables(&db))?;
         }
         Ok(RedbEngine {
             db,
@@ -112,7 +112,7 @@ impl Engine for RedbEngine {
         "redb"
     }
 
-    fn promise(&self) -> &'static str {
+    fn durability(&self) -> &'static str {
         "survives power cut: every acknowledged write was committed with fsync"
     }
 
@@ -125,8 +125,8 @@ impl Engine for RedbEngine {
         })
     }
 
-    fn ends(&self) -> Result<Option<(u64, u64)>, LogFault> {
-        guarded("looking for the log's ends", || {
+    fn index_range(&self) -> Result<Option<(u64, u64)>, LogFault> {
+        guarded("reading the log's first and last index", || {
             let table = self.db.begin_read()?.open_table(ENTRIES)?;
             let first = table.first()?.map(|(key, _)| key.value());
             let last = table.last()?.map(|(key, _)| key.value());
@@ -138,14 +138,14 @@ impl Engine for RedbEngine {
         guarded("reading entries", || {
             let table = self.db.begin_read()?.open_table(ENTRIES)?;
             let mut rows = Vec::new();
-            let mut room = max_bytes;
+            let mut budget = max_bytes;
             for row in table.range(range.clone())? {
                 let (key, value) = row?;
                 let value = value.value();
-                if !rows.is_empty() && value.len() > room {
+                if !rows.is_empty() && value.len() > budget {
                     break;
                 }
-                room = room.saturating_sub(value.len());
+                budget = budget.saturating_sub(value.len());
                 rows.push((key.value(), Bytes::copy_from_slice(value)));
             }
             Ok(rows)
@@ -179,31 +179,34 @@ impl Engine for RedbEngine {
     }
 
     fn bytes_free(&self) -> Result<u64, LogFault> {
-        let taken = self.blocks.as_ref().map_or(0, Blocks::bytes_taken);
+        let allocated = self
+            .blocks
+            .as_ref()
+            .map_or(0, BlockChecker::allocated_bytes);
         let used = guarded("measuring the log", || {
             let table = self.db.begin_read()?.open_table(ENTRIES)?;
             Ok(page_bytes(&table.stats()?))
         });
-        Ok(taken.saturating_sub(used?))
+        Ok(allocated.saturating_sub(used?))
     }
 
-    fn blocks(&self) -> Option<&Blocks> {
+    fn block_checker(&self) -> Option<&BlockChecker> {
         self.blocks.as_ref()
     }
 }
 
-fn apply(entries: &mut redb::Table<'_, u64, &'static [u8]>, op: &Op) -> Result<(), redb::Error> {
+fn apply(entries: &mut redb::Table<'_, u64, &'static [u8]>, op: &RowOp) -> Result<(), redb::Error> {
     match op {
-        Op::Put(entry) => {
-            let mut room = entries.insert_reserve(entry.at.index, entry.frame_len())?;
-            entry.write_frame(room.as_mut());
+        RowOp::Put(entry) => {
+            let mut reserved = entries.insert_reserve(entry.at.index, entry.encoded_len())?;
+            entry.encode_into(reserved.as_mut());
         }
-        Op::Remove(range) => entries.retain_in(range.clone(), |_, _| false)?,
+        RowOp::Remove(range) => entries.retain_in(range.clone(), |_, _| false)?,
     }
     Ok(())
 }
 
-/// Bytes of all pages of a table.
+/// Returns the total size of a table's pages, in bytes.
 pub fn page_bytes(stats: &TableStats) -> u64 {
     stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes()
 }
@@ -214,7 +217,7 @@ fn builder() -> Builder {
     builder
 }
 
-fn make_tables(db: &Database) -> Result<(), redb::Error> {
+fn create_tables(db: &Database) -> Result<(), redb::Error> {
     let txn = db.begin_write()?;
     txn.open_table(ENTRIES)?;
     txn.open_table(HEAD)?;
@@ -222,17 +225,17 @@ fn make_tables(db: &Database) -> Result<(), redb::Error> {
     Ok(())
 }
 
-/// Opens a database and makes sure that its whole file was walked once, by redb's own repair
-/// after an unclean stop or by its check after a clean one.
-fn verified(
+/// Opens a database and ensures that the whole file is verified once: by redb's repair after an
+/// unclean shutdown, or by its integrity check after a clean one.
+fn open_verified(
     mut open: impl FnMut(&Builder) -> Result<Database, redb::DatabaseError>,
-) -> Result<Held, LogFault> {
+) -> Result<GuardedDatabase, LogFault> {
     let repaired = Arc::new(AtomicBool::new(false));
     let mut builder = builder();
     let seen = repaired.clone();
     builder.set_repair_callback(move |_| seen.store(true, Ordering::Relaxed));
     let opened = guarded("opening the log's file", || Ok(open(&builder)?))?;
-    let mut db = Held::new(opened);
+    let mut db = GuardedDatabase::new(opened);
     if repaired.load(Ordering::Relaxed) {
         return Ok(db);
     }
@@ -242,50 +245,50 @@ fn verified(
     match checked {
         Ok(true) => Ok(db),
         Ok(false) => {
-            db.leave();
-            let why = "its pages do not match their checksums";
-            Err(LogFault::damaged("the log's file", why))
+            db.leak();
+            let reason = "its pages do not match their checksums";
+            Err(LogFault::corrupt("the log's file", reason))
         }
         Err(fault) => {
-            db.leave();
+            db.leak();
             Err(fault)
         }
     }
 }
 
-/// Runs a piece of work on redb and tells its failures apart.
+/// Runs a redb operation, and converts its errors and panics into a `LogFault`.
 fn guarded<T>(
-    doing: &'static str,
+    operation: &'static str,
     work: impl FnOnce() -> Result<T, redb::Error>,
 ) -> Result<T, LogFault> {
-    let error = match caught(work) {
+    let error = match catch_engine_panic(work) {
         Ok(Ok(done)) => return Ok(done),
         Ok(Err(error)) => error,
-        Err(panic) => return Err(LogFault::damaged("the log's file", panic)),
+        Err(panic) => return Err(LogFault::corrupt("the log's file", panic)),
     };
     Err(match error {
-        // What redb says of a file that is too short or does not begin as one of its own.
+        // redb reports these for a file that is truncated or has the wrong magic bytes.
         redb::Error::Io(source)
             if matches!(
                 source.kind(),
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData
             ) =>
         {
-            LogFault::damaged("the log's file", source.to_string())
+            LogFault::corrupt("the log's file", source.to_string())
         }
-        redb::Error::Io(source) => LogFault::io(doing, source),
-        redb::Error::Corrupted(why) => LogFault::damaged("the log's file", why),
+        redb::Error::Io(source) => LogFault::io(operation, source),
+        redb::Error::Corrupted(reason) => LogFault::corrupt("the log's file", reason),
         redb::Error::DatabaseAlreadyOpen => LogFault::InUse {
             dir: Path::new(REDB_FILE).to_owned(),
         },
         redb::Error::TableDoesNotExist(_)
         | redb::Error::TableTypeMismatch { .. }
         | redb::Error::TypeDefinitionChanged { .. }
-        | redb::Error::UpgradeRequired(_) => LogFault::damaged("the log's file", error.to_string()),
+        | redb::Error::UpgradeRequired(_) => LogFault::corrupt("the log's file", error.to_string()),
         other => LogFault::Engine {
             engine: "redb",
-            doing,
-            why: other.to_string(),
+            operation,
+            reason: other.to_string(),
         },
     })
 }

@@ -1,16 +1,16 @@
-//! The `sled` engine: sled 0.34, behind the feature of that name.
+//! The `sled` engine: sled 0.34, behind the `sled` feature.
 //!
-//! What its write promises, and what it does not. sled's own `flush` asks the kernel to write the
-//! pages out (`sync_file_range`), but neither the file's metadata nor the drive's cache: alone it
-//! survives the end of the process, not a power cut. So after each flush the files are synced
-//! again through descriptors of our own: `db` always, and each blob written since, with its
-//! folder. An acknowledged frame has therefore been through fsync. What remains unproven is
-//! sled's recovery from a power cut *between* two acknowledgements, when some of its unsynced
-//! writes reached the disk and others did not: it offers no seam for a simulated disk. The promise
-//! says so.
+//! sled's own `flush` uses `sync_file_range`, which flushes neither file metadata nor the drive's
+//! cache. On its own it survives a process crash, but not power loss. After each flush, this engine
+//! therefore fsyncs sled's files through its own descriptors: always `db`, and also each new blob
+//! and the blob folder. Every acknowledged frame has thus been fsynced.
 //!
-//! sled also drops whatever follows the first damaged byte of its file, without a word. The log's
-//! witness notices that its end is missing.
+//! It is not proven that sled recovers from power loss *between* two acknowledgements, when only
+//! some of its unsynced writes have reached the disk. sled cannot run on a simulated disk, so this
+//! is untested, and the engine's durability text says so.
+//!
+//! sled also silently drops everything after the first corrupt byte of its file. The log's
+//! high-water mark detects the missing end.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -23,29 +23,30 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Engine, Frame, Op};
-use crate::log::disk::caught;
-use crate::log::disk::files::{self, SLED_FOLDER};
-use crate::log::fault::LogFault;
+use super::{Engine, Frame, RowOp};
+use crate::log::disk::atomic_files::{self, SLED_FOLDER};
+use crate::log::disk::catch_engine_panic;
+use crate::log::error::LogFault;
 
-/// One tree holds everything, since only a batch on one tree is atomic. Entries are eight bytes,
-/// big-endian, which sort as their index does; the head's key is shorter than any of them.
-const HEAD: &[u8] = b"";
+/// The key of the head row. All rows share one tree, because batches are only atomic within a tree.
+/// Entry keys are 8-byte big-endian indexes, so they sort by index and after this key.
+const HEAD_KEY: &[u8] = b"";
 
 const CACHE_BYTES: u64 = 32 << 20;
 
-/// How often and how long to wait for a lock that is about to go; one second in all.
-const LOCK_TRIES: u32 = 50;
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
+/// Number of attempts to acquire a lock that is being released. With `LOCK_RETRY_INTERVAL`, one
+/// second in total.
+const LOCK_ATTEMPTS: u32 = 50;
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The log in a sled folder.
+/// A log engine backed by a sled database.
 pub struct SledEngine {
     db: sled::Db,
-    files: Files,
+    files: SledFiles,
 }
 
 impl SledEngine {
-    /// Opens the log of a data directory, or begins one.
+    /// Opens or creates the log in a data directory.
     pub fn open(dir: &Path) -> Result<SledEngine, LogFault> {
         let folder = dir.join(SLED_FOLDER);
         let db = open_db(&folder).map_err(|fault| match is_locked(&fault) {
@@ -54,8 +55,8 @@ impl SledEngine {
             },
             false => fault,
         })?;
-        let files = Files::open(&folder)?;
-        files::sync_folder(dir)?;
+        let files = SledFiles::open(&folder)?;
+        atomic_files::sync_folder(dir)?;
         Ok(SledEngine { db, files })
     }
 }
@@ -65,19 +66,22 @@ impl Engine for SledEngine {
         "sled"
     }
 
-    fn promise(&self) -> &'static str {
+    fn durability(&self) -> &'static str {
         "survives the end of the process; every acknowledged write was also fsynced, but sled's \
          recovery from a power cut is not proven"
     }
 
     fn head(&self) -> Result<Option<Bytes>, LogFault> {
         guarded("reading the head", || {
-            Ok(self.db.get(HEAD)?.map(|row| Bytes::copy_from_slice(&row)))
+            Ok(self
+                .db
+                .get(HEAD_KEY)?
+                .map(|row| Bytes::copy_from_slice(&row)))
         })
     }
 
-    fn ends(&self) -> Result<Option<(u64, u64)>, LogFault> {
-        let ends = guarded("looking for the log's ends", || {
+    fn index_range(&self) -> Result<Option<(u64, u64)>, LogFault> {
+        let ends = guarded("reading the log's first and last index", || {
             let mut rows = self.db.range(key(0)..).keys();
             let first = rows.next().transpose()?;
             let last = rows.next_back().transpose()?.or_else(|| first.clone());
@@ -90,13 +94,13 @@ impl Engine for SledEngine {
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>, LogFault> {
         let rows = guarded("reading entries", || {
             let mut rows = Vec::new();
-            let mut room = max_bytes;
+            let mut budget = max_bytes;
             for row in self.db.range(key(range.start)..key(range.end)) {
                 let (key, value) = row?;
-                if !rows.is_empty() && value.len() > room {
+                if !rows.is_empty() && value.len() > budget {
                     break;
                 }
-                room = room.saturating_sub(value.len());
+                budget = budget.saturating_sub(value.len());
                 rows.push((key, Bytes::copy_from_slice(&value)));
             }
             Ok(rows)
@@ -111,9 +115,9 @@ impl Engine for SledEngine {
             let mut batch = sled::Batch::default();
             let mut put = BTreeSet::new();
             for op in &frame.ops {
-                self.add(&mut batch, &mut put, op)?;
+                self.add_to_batch(&mut batch, &mut put, op)?;
             }
-            batch.insert(HEAD, frame.head.as_ref());
+            batch.insert(HEAD_KEY, frame.head.as_ref());
             self.db.apply_batch(batch)?;
             self.db.flush().map(|_| ())
         });
@@ -127,20 +131,20 @@ impl Engine for SledEngine {
 }
 
 impl SledEngine {
-    /// Adds an operation to the batch. A removal has to name its keys: those stored, and those
-    /// `put` earlier in the same batch.
-    fn add(
+    /// Adds an operation to the batch. sled has no range delete, so a removal lists every stored
+    /// key in the range and every key that was `put` earlier in the same batch.
+    fn add_to_batch(
         &self,
         batch: &mut sled::Batch,
         put: &mut BTreeSet<u64>,
-        op: &Op,
+        op: &RowOp,
     ) -> Result<(), sled::Error> {
         match op {
-            Op::Put(entry) => {
+            RowOp::Put(entry) => {
                 put.insert(entry.at.index);
-                batch.insert(&key(entry.at.index), entry.frame().as_ref());
+                batch.insert(&key(entry.at.index), entry.encode().as_ref());
             }
-            Op::Remove(range) => {
+            RowOp::Remove(range) => {
                 for row in self.db.range(key(range.start)..key(range.end)).keys() {
                     batch.remove(row?);
                 }
@@ -153,55 +157,56 @@ impl SledEngine {
     }
 }
 
-/// Opens the folder. A sled that was dropped in this process lets go of its lock only when its own
-/// background threads have finished, so that a lock is given a moment to go away.
+/// Opens the database, retrying briefly if it is locked. A sled instance that this process has
+/// dropped only releases its lock when its background threads have finished.
 fn open_db(folder: &Path) -> Result<sled::Db, LogFault> {
     let config = sled::Config::new()
         .path(folder)
         .cache_capacity(CACHE_BYTES)
-        // The writer flushes each frame itself; nobody else should.
+        // Disable background flushes: the writer flushes each frame itself.
         .flush_every_ms(None);
     let open = || guarded("opening the log's folder", || config.open());
-    for _ in 0..LOCK_TRIES {
+    for _ in 0..LOCK_ATTEMPTS {
         match open() {
-            #[allow(clippy::disallowed_methods)] // sled gives no event for it.
-            Err(fault) if is_locked(&fault) => thread::sleep(LOCK_PAUSE),
+            #[allow(clippy::disallowed_methods)]
+            // sled offers no notification when it releases the lock.
+            Err(fault) if is_locked(&fault) => thread::sleep(LOCK_RETRY_INTERVAL),
             other => return other,
         }
     }
     open()
 }
 
-/// sled wraps the lock's error in a text of its own.
+/// Returns whether `fault` is sled's lock error, which can only be recognised by its text.
 fn is_locked(fault: &LogFault) -> bool {
     matches!(fault, LogFault::Io { source, .. } if source.to_string().contains("acquire lock"))
 }
 
-/// Descriptors of our own on what sled writes.
-struct Files {
+/// Separate descriptors for sled's files, used to fsync them.
+struct SledFiles {
     db: File,
     blobs: PathBuf,
     /// Blobs already synced. A blob is written once and never changed.
     synced: Mutex<BTreeSet<PathBuf>>,
 }
 
-impl Files {
-    fn open(folder: &Path) -> Result<Files, LogFault> {
+impl SledFiles {
+    fn open(folder: &Path) -> Result<SledFiles, LogFault> {
         let open = |name: &str| {
             let path = folder.join(name);
-            File::open(&path).map_err(|source| files::failed("opening", &path, source))
+            File::open(&path).map_err(|source| atomic_files::io_fault("opening", &path, source))
         };
-        let files = Files {
+        let files = SledFiles {
             db: open("db")?,
             blobs: folder.join("blobs"),
             synced: Mutex::new(BTreeSet::new()),
         };
-        // Written once, when the folder was made.
+        // sled writes `conf` only once, when it creates the folder.
         let conf = open("conf")?;
         conf.sync_all()
             .and_then(|()| files.sync())
-            .map_err(|source| files::failed("syncing", folder, source))?;
-        files::sync_folder(folder)?;
+            .map_err(|source| atomic_files::io_fault("syncing", folder, source))?;
+        atomic_files::sync_folder(folder)?;
         Ok(files)
     }
 
@@ -210,7 +215,7 @@ impl Files {
             .synced
             .lock()
             .unwrap_or_else(|poison| poison.into_inner());
-        let mut there = BTreeSet::new();
+        let mut present = BTreeSet::new();
         let mut new = false;
         for blob in fs::read_dir(&self.blobs)? {
             let path = blob?.path();
@@ -223,12 +228,12 @@ impl Files {
                     Err(error) => return Err(error),
                 }
             }
-            there.insert(path);
+            present.insert(path);
         }
         if new {
             File::open(&self.blobs)?.sync_all()?;
         }
-        *synced = there;
+        *synced = present;
         self.db.sync_all()
     }
 }
@@ -239,27 +244,28 @@ fn key(index: u64) -> [u8; 8] {
 
 fn index_of(key: &[u8]) -> Result<u64, LogFault> {
     let key = <[u8; 8]>::try_from(key)
-        .map_err(|_| LogFault::damaged("the log's folder", "a key that is no index"))?;
+        .map_err(|_| LogFault::corrupt("the log's folder", "a key is not a valid log index"))?;
     Ok(u64::from_be_bytes(key))
 }
 
-/// Runs a piece of work on sled, which may panic over damaged files, and tells its failures apart.
+/// Runs a sled operation, and converts its errors into a `LogFault`. Also catches panics, which
+/// corrupt files can cause.
 fn guarded<T>(
-    doing: &'static str,
+    operation: &'static str,
     work: impl FnOnce() -> Result<T, sled::Error>,
 ) -> Result<T, LogFault> {
-    match caught(work) {
+    match catch_engine_panic(work) {
         Ok(Ok(done)) => Ok(done),
-        Ok(Err(sled::Error::Io(source))) => Err(LogFault::io(doing, source)),
-        Ok(Err(sled::Error::Corruption { .. })) => Err(LogFault::damaged(
+        Ok(Err(sled::Error::Io(source))) => Err(LogFault::io(operation, source)),
+        Ok(Err(sled::Error::Corruption { .. })) => Err(LogFault::corrupt(
             "the log's folder",
-            format!("sled found it while {doing}"),
+            format!("detected by sled while {operation}"),
         )),
         Ok(Err(other)) => Err(LogFault::Engine {
             engine: "sled",
-            doing,
-            why: other.to_string(),
+            operation,
+            reason: other.to_string(),
         }),
-        Err(panic) => Err(LogFault::damaged("the log's folder", panic)),
+        Err(panic) => Err(LogFault::corrupt("the log's folder", panic)),
     }
 }

@@ -9,32 +9,32 @@ const FIRST: u64 = 40;
 const END: u64 = 100;
 
 /// A log file with small slots and one frame for each list of operations.
-fn file(frames: impl IntoIterator<Item = Vec<Op>>) -> Vec<u8> {
+fn file(frames: impl IntoIterator<Item = Vec<RowOp>>) -> Vec<u8> {
     let disk = SimDisk::new();
     let engine = AppendEngine::with_small_slots(disk.clone()).unwrap();
     for ops in frames {
-        let head = Head::default().encode();
+        let head = LogHead::default().encode();
         engine.write(&Frame { ops, head }).unwrap();
     }
     disk.bytes()
 }
 
-fn puts(term: u64, range: std::ops::Range<u64>) -> impl Iterator<Item = Vec<Op>> {
-    range.map(move |index| vec![Op::Put(entry(term, index))])
+fn puts(term: u64, range: std::ops::Range<u64>) -> impl Iterator<Item = Vec<RowOp>> {
+    range.map(move |index| vec![RowOp::Put(entry(term, index))])
 }
 
 /// The salvaged entries from `FIRST` on, and the highest index found.
 fn salvage(bytes: Vec<u8>) -> (Vec<Entry>, Option<u64>) {
-    let disk = SimDisk::holding(bytes);
+    let disk = SimDisk::from_bytes(bytes);
     let (engine, last) = AppendEngine::salvage_from(disk, SLOT_BYTES as u64, FIRST).unwrap();
     let rows = engine.read(FIRST..u64::MAX, usize::MAX).unwrap();
-    let entries = rows.iter().map(|(_, row)| Entry::from_frame(row).unwrap());
+    let entries = rows.iter().map(|(_, row)| Entry::decode(row).unwrap());
     (entries.collect(), last)
 }
 
 /// Flips a bit in the header of `entry`. `None`: the header spans two slots.
 fn corrupt(file: &[u8], entry: &Entry) -> Option<Vec<u8>> {
-    let at = memchr::memmem::find(file, &entry.frame()[..HEADER_BYTES])?;
+    let at = memchr::memmem::find(file, &entry.encode()[..HEADER_BYTES])?;
     let mut bytes = file.to_vec();
     bytes[at] ^= 1;
     Some(bytes)
@@ -78,7 +78,7 @@ fn truncated_file_yields_a_prefix() {
 
 #[test]
 fn entries_are_not_combined_across_a_lost_truncation() {
-    let replace = vec![Op::Remove(50..60), Op::Put(entry(2, 50))];
+    let replace = vec![RowOp::Remove(50..60), RowOp::Put(entry(2, 50))];
     let file = file(puts(1, 0..60).chain([replace]).chain(puts(2, 51..END)));
     let intact = [entries(1, FIRST..50), entries(2, 50..END)].concat();
     assert_eq!(salvage(file.clone()).0, intact);

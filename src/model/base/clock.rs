@@ -1,26 +1,28 @@
-//! The clock, as a seam.
+//! The clock abstraction.
 
 use std::time::Duration;
 
 use super::time::Time;
 
-/// Where instants come from: one real implementation, and one that tests drive.
+/// A source of time. Production uses the system clock; tests use a manually driven one.
 ///
-/// The wall clock says *when*; the steady clock says *how long*. The steady clock must count
-/// the time a machine spends suspended, because a dispatch lease runs out meanwhile.
+/// Use the wall clock for points in time and the monotonic clock for durations. The monotonic clock
+/// must include time that the machine spends suspended, because dispatch leases expire during a
+/// suspend.
 pub trait Clock: Send + Sync + 'static {
-    /// The wall clock, in milliseconds.
+    /// Returns the wall-clock time with millisecond precision.
     fn wall(&self) -> Time;
 
-    /// The wall clock in microseconds since the epoch, for lateness and the final wait.
+    /// Returns the wall-clock time in microseconds since the Unix epoch. Used to measure scheduling
+    /// delay and for the final wait before a delivery.
     fn wall_us(&self) -> u64;
 
-    /// What the machine's wall clock says at this moment, also just after it jumped: for telling
-    /// the other nodes, who notice when it is wrong.
+    /// Returns the unfiltered system time in microseconds, even right after a clock jump. Reported
+    /// to peers so that they can detect clock skew.
     fn raw_us(&self) -> u64 {
         self.wall_us()
     }
 
-    /// A clock that never jumps and counts suspended time.
+    /// Returns the monotonic time, which never jumps and includes time spent suspended.
     fn steady(&self) -> Duration;
 }

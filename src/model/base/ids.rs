@@ -1,4 +1,4 @@
-//! Newtypes for everything that could be mixed up.
+//! Identifier types for nodes, tasks, shards, epochs and fencing tokens.
 
 use bincode::{Decode, Encode};
 use serde::{Serialize, Serializer};
@@ -7,51 +7,52 @@ use std::sync::Arc;
 
 use super::limits::{APP_BYTES_MAX, ID_BYTES_MAX};
 
-/// A node of the cluster, as given by `--id`. Never reused after a wipe. 0 means "nobody".
+/// A node id, as set by `--id`. Never reused after a node's data is wiped. 0 means no node.
 pub type NodeId = u64;
 
-/// Counts the starts of one node's process, so that work of an earlier run is recognized.
+/// A node's start counter. Distinguishes the current process from earlier runs of the same node.
 pub type Boot = u64;
 
-/// A task's place in the order of creation, given by the fold; never reused.
+/// A task's sequence number. The state machine assigns it in creation order and never reuses it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize,
 )]
 pub struct Seq(pub u64);
 
-/// A shard's number; decides where a task runs and nothing else.
+/// A shard number. A task's shard only determines which node runs the task.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize,
 )]
 pub struct Shard(pub u16);
 
 impl Shard {
-    /// The shard that a key's hash falls into, among `total`.
+    /// Returns the shard for a key hash, given `total` shards.
     pub fn of(hash: u64, total: u16) -> Shard {
         Shard((hash % u64::from(total.max(1))) as u16)
     }
 }
 
-/// Counts changes of ownership over the whole cluster, so that it rises for every shard even
-/// when their number changes.
+/// The ownership epoch. One cluster-wide counter increases with each ownership change, so a shard's
+/// epoch increases even if the shard count changes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize,
 )]
 pub struct Epoch(pub u32);
 
-/// What a dispatch carries and its outcome must bring back. Rises per task.
+/// A fencing token. Each dispatch carries one, and the attempt's outcome must return it. Tokens
+/// increase monotonically per task.
 ///
-/// As one decimal integer it is `epoch << 32 | attempt` ([`Fence::number`]).
+/// The integer form is `epoch << 32 | attempt` ([`Fence::number`]).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Fence {
-    /// The ownership under which the attempt began.
+    /// The ownership epoch in which the attempt started.
     pub epoch: Epoch,
-    /// Attempts begun so far, this one included.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
 }
 
 impl Fence {
-    /// The integer that receivers compare.
+    /// Returns the token as a single integer, which receivers can compare.
     pub fn number(self) -> u64 {
         u64::from(self.epoch.0) << 32 | u64::from(self.attempt)
     }
@@ -71,22 +72,22 @@ impl Serialize for Fence {
     }
 }
 
-/// A hash of a task's content as first sent; equal content means the same submit.
+/// A hash of a task's content as first submitted. Used to detect duplicate submits.
 pub type Digest = [u8; 16];
 
-/// Who asked for a change: a short principal such as `token`, `loopback` or `node 2`.
+/// The principal that requested a change, such as `token`, `loopback` or `node 2`.
 pub type By = Arc<str>;
 
-/// How users know a task: identity is the exact bytes of both parts.
+/// The user-facing identity of a task. Both parts are compared byte for byte.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize)]
 pub struct Key {
-    /// The application, 1–64 characters.
+    /// The application name, 1–64 characters.
     pub app: Arc<str>,
-    /// The task within the application, 1–128 characters.
+    /// The task id within the application, 1–128 characters.
     pub id: Arc<str>,
 }
 
-/// Why an application or task id is not acceptable.
+/// An invalid application name or task id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     #[error("`{field}` must not be empty")]
@@ -97,28 +98,31 @@ pub enum IdError {
         len: usize,
         max: usize,
     },
-    #[error("`{field}` has the character {found:?}; allowed are A-Z a-z 0-9 . _ ~ : -")]
+    #[error(
+        "`{field}` contains the invalid character {found:?}; allowed characters are A-Z a-z 0-9 \
+         . _ ~ : -"
+    )]
     Character { field: &'static str, found: char },
 }
 
 impl Key {
-    /// A checked key.
+    /// Validates `app` and `id` and creates a key.
     pub fn new(app: &str, id: &str) -> Result<Key, IdError> {
-        check("app", app, APP_BYTES_MAX)?;
-        check("id", id, ID_BYTES_MAX)?;
+        validate_id("app", app, APP_BYTES_MAX)?;
+        validate_id("id", id, ID_BYTES_MAX)?;
         Ok(Key {
             app: app.into(),
             id: id.into(),
         })
     }
 
-    /// A stable hash, the same on every node and release.
+    /// Returns a hash of the key that is stable across nodes and releases.
     pub fn hash(&self) -> u64 {
         let seed = xxhash_rust::xxh3::xxh3_64(self.app.as_bytes());
         xxhash_rust::xxh3::xxh3_64_with_seed(self.id.as_bytes(), seed)
     }
 
-    /// The shard of this task among `total`.
+    /// Returns the task's shard, given `total` shards.
     pub fn shard(&self, total: u16) -> Shard {
         Shard::of(self.hash(), total)
     }
@@ -130,7 +134,7 @@ impl fmt::Display for Key {
     }
 }
 
-fn check(field: &'static str, text: &str, max: usize) -> Result<(), IdError> {
+fn validate_id(field: &'static str, text: &str, max: usize) -> Result<(), IdError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._~:-".contains(c);
     if text.is_empty() {
         return Err(IdError::Empty { field });
@@ -153,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_checked() {
+    fn validates_keys() {
         assert!(Key::new("shop", "order-17:a.b_c~d").is_ok());
         assert!(matches!(
             Key::new("", "x"),
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn fences_rise_with_epoch_then_attempt() {
+    fn fences_order_by_epoch_then_attempt() {
         let a = Fence {
             epoch: Epoch(1),
             attempt: 9,
@@ -185,8 +189,9 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_stable() {
-        // Frozen: a change would move every task of every running cluster.
+    fn key_to_shard_mapping_is_stable() {
+        // These values must never change: a different hash would move every task in existing
+        // clusters.
         let shard = |app, id| Key::new(app, id).unwrap().shard(64).0;
         assert_eq!(
             [shard("shop", "order-17"), shard("a", "b"), shard("b", "a")],

@@ -1,208 +1,223 @@
-//! Every bound in one place, each with its reason. A setting may lower some of them.
+//! Limits and defaults, each with its rationale. Settings can lower some of the limits.
 
-use super::span::Span;
+use super::duration::Span;
 
-/// Longest application id, in bytes: it is part of every key on disk and of every metric label.
+/// Maximum length of an application name, in bytes. The name is part of every key on disk and of
+/// metric labels.
 pub const APP_BYTES_MAX: usize = 64;
-/// Longest task id, in bytes: room for an order number or a UUID with a prefix.
+/// Maximum length of a task id, in bytes. Fits an order number or a prefixed UUID.
 pub const ID_BYTES_MAX: usize = 128;
-/// Largest task as JSON, in bytes. A scheduler carries references, not documents.
+/// Maximum size of a task's JSON, in bytes. Tasks should carry references, not documents.
 pub const TASK_BYTES_MAX: usize = 1 << 20;
-/// Largest body of a batch submit, in bytes.
+/// Maximum body size of a batch submit, in bytes.
 pub const BATCH_BODY_BYTES_MAX: usize = 64 << 20;
-/// How much of an oversized body is read and dropped so that the client sees the answer.
+/// Maximum number of bytes to read and discard from an oversized request body, so that the client
+/// still receives the error response.
 pub const DRAIN_BYTES_MAX: usize = 16 << 20;
-/// Longest URL, in bytes; what common servers accept.
+/// Maximum URL length, in bytes. Matches what common servers accept.
 pub const URL_BYTES_MAX: usize = 8 << 10;
-/// Most headers on one callback.
+/// Maximum number of headers in an HTTP target.
 pub const HEADERS_MAX: usize = 64;
-/// Longest header value, in bytes.
+/// Maximum length of a header value, in bytes.
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
-/// Most labels on one task: labels are indexed.
+/// Maximum number of labels per task. Each label costs an index entry.
 pub const LABELS_MAX: usize = 16;
-/// Longest label key or value, in bytes.
+/// Maximum length of a label key or value, in bytes.
 pub const LABEL_BYTES_MAX: usize = 128;
-/// Most entries of a listed back-off.
+/// Maximum number of delays in a list back-off.
 pub const BACKOFF_LIST_MAX: usize = 64;
-/// Most attempts a policy may ask for.
+/// Maximum number of attempts in a retry policy.
 pub const ATTEMPTS_MAX: u32 = 10_000;
-/// Longest time-out of one callback: an owner change costs at most this much work twice.
+/// Maximum timeout of one delivery. Bounds the work that is duplicated when a shard changes owner.
 pub const TIMEOUT_MAX: Span = Span::minutes(15);
-/// Longest delay, retry delay, acceptance or age: about a century.
+/// Maximum delay, retry delay, accept timeout or age: about a century.
 pub const SPAN_MAX: Span = Span::days(36_525);
-/// Default time-out of one callback.
+/// Default timeout of one delivery.
 pub const TIMEOUT_DEFAULT: Span = Span::seconds(10);
-/// Longest time that a worker may take for one attempt: it tells that it lives, so little is lost with it.
+/// Maximum timeout of one attempt by a queue worker. Can be long, because heartbeats detect a dead
+/// worker much earlier.
 pub const WORK_TIMEOUT_MAX: Span = Span::days(7);
-/// The same by default.
+/// Default timeout of one attempt by a queue worker.
 pub const WORK_TIMEOUT_DEFAULT: Span = Span::hours(1);
-/// Highest priority of a task in a queue…
+/// Highest priority of a queue task.
 pub const PRIORITY_MAX: u8 = 9;
-/// …that of one which says nothing…
+/// Default priority of a queue task.
 pub const PRIORITY_DEFAULT: u8 = 5;
-/// …and what a step is worth in waiting, so that nothing waits for ever.
+/// Waiting time that is equivalent to one priority level. This ageing prevents starvation.
 pub const PRIORITY_STEP: Span = Span::hours(1);
-/// Longest progress that a worker reports, in bytes of JSON: it is in the log, and in the history.
+/// Maximum size of a worker's progress report, in bytes of JSON. Reports are stored in the log and
+/// in the task history.
 pub const PROGRESS_BYTES_MAX: usize = 4 << 10;
-/// Longest name of a worker, in bytes.
+/// Maximum length of a worker name, in bytes.
 pub const WORKER_BYTES_MAX: usize = 128;
-/// Most tasks that a worker fetches at once: one event leases them.
+/// Maximum number of tasks per worker fetch. A single event leases all of them.
 pub const FETCH_MAX: usize = 1_000;
-/// Default wait for a completion after a 202.
+/// Default time to wait for a completion after a 202 response.
 pub const ACCEPT_TIMEOUT_DEFAULT: Span = Span::hours(1);
-/// Attempts, the first included, of a stored task that says nothing of them.
+/// Maximum number of attempts, including the first, for a stored task whose retry policy sets none.
 pub const ATTEMPTS_DEFAULT: u32 = 3;
-/// Attempts that a new task is given when it says nothing of them: with the default delays they last
-/// for 8½ minutes, longer than most deployments.
+/// Maximum number of attempts written into a new task that sets none. With the default back-off the
+/// attempts span 8½ minutes, longer than most deployments.
 pub const ATTEMPTS_NEW: u32 = 10;
-/// A submit that takes the place of a task is taken for the repetition of one whose answer was lost
-/// when a task with the same content was planned within this time, and has run.
+/// Deduplication window for replacing submits. If a task with the same content was submitted within
+/// this window and has run, the submit is treated as a retry after a lost response.
 pub const REPLACE_REPEATED_WITHIN: Span = Span::minutes(5);
-/// Default jitter, in thousandths of the delay.
+/// Default retry jitter, in thousandths of the delay.
 pub const JITTER_DEFAULT_MILLI: u32 = 100;
-/// Most tasks one `Trigger` folds, so that no fold holds the state for longer than 5 ms.
+/// Maximum number of tasks per `Trigger` event, so that applying it locks the state for at most 5
+/// ms.
 pub const TRIGGER_MAX: u32 = 8_192;
-/// Most open attempts one `Assign` may redispatch, for the same reason.
+/// Maximum number of in-flight attempts that one `Assign` event redispatches. Bounds how long the
+/// state is locked.
 pub const ASSIGN_MAX: usize = 8_192;
-/// Most finished tasks one `Retire` drops, for the same reason.
+/// Maximum number of finished tasks that one `Retire` event purges. Bounds how long the state is
+/// locked.
 pub const RETIRE_MAX: u32 = 4_096;
-/// Former tasks of one id whose histories one answer tells, the newest first: an id that is used
-/// again every minute would fill it without bound.
+/// Maximum number of earlier tasks with the same id whose histories one response includes, newest
+/// first. Without a limit, a frequently reused id would make the response unbounded.
 pub const PAST_SHOWN_MAX: usize = 16;
-/// Events in one log entry at most: bounds the time one fold holds the state.
+/// Maximum number of events per log entry. Bounds how long applying an entry locks the state.
 pub const BATCH_EVENTS_MAX: usize = 1_024;
-/// Bytes in one log entry at most, unless a single event is larger.
+/// Maximum size of a log entry, in bytes, unless a single event is larger.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Memory that decoding one record may ask for: four times the largest frame of a snapshot, since
-/// what is decoded is larger than its bytes.
+/// Maximum memory that decoding one record may allocate. Four times the largest snapshot frame,
+/// because decoded values are larger than their encoding.
 pub const DECODE_BYTES_MAX: usize = 256 << 20;
-/// History rows kept for one task; the oldest after the first one give way.
+/// Maximum number of history rows per task. The oldest rows are evicted, except the first.
 pub const HISTORY_ROWS_MAX: usize = 512;
-/// How much of an answer is kept with the attempt.
+/// Number of response body bytes stored with an attempt.
 pub const ANSWER_KEPT_BYTES: usize = 1 << 10;
-/// How much of an answer is read at all.
+/// Maximum number of response body bytes to read.
 pub const ANSWER_READ_BYTES: usize = 64 << 10;
-/// Longest error text kept with a task.
+/// Maximum length of the error text stored with a task, in bytes.
 pub const ERROR_BYTES_MAX: usize = 512;
-/// Shards of a new cluster: enough to spread over a dozen nodes evenly.
+/// Number of shards in a new cluster. Enough to balance a dozen nodes evenly.
 pub const SHARDS_DEFAULT: u16 = 64;
-/// Most shard sets beside the default one: each is a name and a number that every replica keeps.
+/// Maximum number of shard sets besides `default`. Every replica stores each set's name and size.
 pub const SHARD_SETS_MAX: usize = 64;
-/// Longest name of a shard set, in bytes.
+/// Maximum length of a shard set name, in bytes.
 pub const SHARD_SET_BYTES_MAX: usize = 64;
-/// Most shards of a set: one for each of a thousand consumers, four times over.
+/// Maximum number of shards in a set: four each for a thousand consumers.
 pub const SHARD_SET_TOTAL_MAX: u16 = 4_096;
-/// A fill takes what is due within this time, unless it says otherwise.
+/// Default window of a shard set fill. The fill covers tasks that are due within this time.
 pub const SHARD_FILL_WINDOW: Span = Span::minutes(2);
-/// Replicas compare their state hashes at multiples of this index.
+/// Interval, in log entries, at which replicas compare their state hashes.
 pub const HASH_EVERY: u64 = 256;
-/// So many of those hashes are kept.
+/// Number of recent state hashes that a node keeps for comparison.
 pub const HASHES_KEPT: usize = 64;
-/// Page size of lists: default and most.
+/// Default page size of list responses.
 pub const PAGE_DEFAULT: usize = 100;
-/// See [`PAGE_DEFAULT`].
+/// Maximum page size of list responses.
 pub const PAGE_MAX: usize = 1_000;
-/// Records one page examines at most, so that a filter that matches nothing stays cheap.
+/// Maximum number of records scanned per page, so that a filter with few matches stays cheap.
 pub const PAGE_EXAMINED_MAX: usize = 20_000;
-/// Tasks of each kind that one question about an instant looks at: a few tenths of a second of work.
+/// Maximum number of tasks of each kind that a point-in-time query scans. Takes a few tenths of a
+/// second.
 pub const AROUND_EXAMINED_MAX: usize = 20_000;
-/// Grace between a callback's time-out and the moment the log gives up waiting for its outcome.
+/// Grace period after a delivery's timeout before the cluster stops waiting for its outcome.
 pub const OUTCOME_GRACE: Span = Span::seconds(30);
-/// A bucket of the progress checkpoint spans 2 to the power of this in log positions: fine enough
-/// to follow, and few enough.
+/// Base-2 logarithm of the number of log indexes per progress checkpoint bucket. Balances
+/// resolution against the number of buckets.
 pub const PROGRESS_BUCKET_BITS: u32 = 10;
-/// Buckets per shard, so that the progress of 64 shards is 100 kB at most, hashed in well below
-/// a millisecond.
+/// Maximum number of progress buckets per shard. Keeps the progress of 64 shards within 100 kB,
+/// which hashes in well under a millisecond.
 pub const PROGRESS_BUCKETS_MAX: usize = 64;
-/// Memos that the cluster keeps: one for each bridge to another system.
+/// Maximum number of metadata entries in the cluster. Each bridge uses one.
 pub const MEMOS_MAX: usize = 1_000;
-/// Longest memo: the places of a bridge, one for each of some hundred partitions.
+/// Maximum size of a metadata entry, in bytes. Fits a bridge's offsets for several hundred
+/// partitions.
 pub const MEMO_BYTES_MAX: usize = 64 << 10;
-/// Applications paused at once: every node keeps them in memory, hashes them, and tells its
-/// executor all of them at each change.
+/// Maximum number of paused applications. Every node keeps the set in memory, hashes it, and sends
+/// all of it to its executor on each change.
 pub const PAUSED_APPS_MAX: usize = 1_000;
-/// Longest reason for a pause, of an application or a schedule, in bytes.
+/// Maximum length of the reason for pausing an application or a schedule, in bytes.
 pub const REASON_BYTES_MAX: usize = 512;
-/// Longest expression, in bytes: a list of all minutes has 170.
+/// Maximum length of a cron expression, in bytes. A list of all 60 minutes takes 170.
 pub const EXPRESSION_BYTES_MAX: usize = 512;
-/// Most expressions of one schedule: each is asked for its next instant.
+/// Maximum number of expressions per schedule. Each is evaluated to find the next occurrence.
 pub const EXPRESSIONS_MAX: usize = 32;
-/// Most dates that one schedule excludes: the holidays of a century.
+/// Maximum number of excluded dates per schedule. Fits a century of holidays.
 pub const EXCLUDED_DATES_MAX: usize = 2_000;
-/// Calendars that the cluster keeps, and the bytes of one: a memo holds it with a few former versions.
+/// Maximum number of named calendars in the cluster.
 pub const CALENDARS_MAX: usize = 200;
-/// See [`CALENDARS_MAX`].
+/// Maximum size of a calendar, in bytes. Its metadata entry must also fit a few earlier versions.
 pub const CALENDAR_BYTES_MAX: usize = MEMO_BYTES_MAX / 2;
-/// Most hours of the day, and most freezes, of one calendar: each is tried for each occurrence.
+/// Maximum number of time-of-day ranges, and of freeze periods, per calendar. Each is checked for
+/// every occurrence.
 pub const CALENDAR_SPANS_MAX: usize = 100;
-/// Most calendars that one schedule observes.
+/// Maximum number of calendars that one schedule observes.
 pub const CALENDARS_OBSERVED_MAX: usize = 8;
-/// An occurrence moves by so many days at most.
+/// Maximum number of days by which a calendar can postpone an occurrence.
 pub const NEXT_DAY_WITHIN: i64 = 366;
-/// Most runs in a day of a schedule whose occurrences may move to another one: each is looked for there.
+/// Maximum number of runs per day for a schedule whose occurrences can be postponed to another day.
+/// Each run is looked up on the target day.
 pub const NEXT_DAY_RUNS_MAX: usize = 24;
-/// How often a preview passes over what calendars exclude before it gives up: a year of hourly runs.
+/// Maximum number of excluded occurrences that a preview skips before it gives up: a year of hourly
+/// runs.
 pub const PASSED_OVER_MAX: usize = 10_000;
-/// Shortest period of `@every`: the finest that an expression can say.
+/// Minimum period of `@every`. Equal to the resolution of a cron expression.
 pub const EVERY_MIN: Span = Span::seconds(1);
-/// Longest jitter of a schedule.
+/// Maximum jitter of a schedule.
 pub const SCHEDULE_JITTER_MAX: Span = Span::days(1);
-/// Occurrences that one question (count, forecast, comparison) enumerates at most: about a second
-/// of work.
+/// Maximum number of occurrences that one query (count, forecast, comparison) enumerates. Takes
+/// about a second.
 pub const OCCURRENCES_ENUMERATED_MAX: u64 = 1_000_000;
-/// Occurrences that one answer lists at most.
+/// Maximum number of occurrences listed in one response.
 pub const OCCURRENCES_LISTED_MAX: usize = 1_000;
-/// Longest invoke target, in bytes.
+/// Maximum length of an invoke target, in bytes.
 pub const INVOKE_BYTES_MAX: usize = 4 << 10;
-/// Most tasks that one task may start, those that they start counted.
+/// Maximum number of follow-up tasks of one task, counted transitively.
 pub const TEMPLATES_MAX: usize = 16;
-/// Tasks that one group waits for.
+/// Maximum number of tasks in a group.
 pub const GROUP_TASKS_MAX: u32 = 100_000;
-/// Most handlers of one node: it names them in its heartbeats.
+/// Maximum number of handlers per node. Their names are sent in heartbeats.
 pub const HANDLERS_MAX: usize = 256;
-/// Longest name of a handler, in bytes.
+/// Maximum length of a handler name, in bytes.
 pub const HANDLER_BYTES_MAX: usize = 128;
-/// Most arguments of an invoke target.
+/// Maximum number of arguments of an invoke target.
 pub const INVOKE_ARGS_MAX: usize = 64;
-/// Group of a schedule whose id names none, as in Quartz.
+/// Group of a schedule whose id has no group part, as in Quartz.
 pub const SCHEDULE_GROUP_DEFAULT: &str = "DEFAULT";
-/// Longest name of a schedule, in bytes: its tasks' ids carry it with a version and an instant.
+/// Maximum length of a schedule name, in bytes. A run's task id must fit the name, a version and a
+/// timestamp.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = 90;
-/// Longest tag of a request to run or backfill, in bytes: its tasks' ids carry it.
+/// Maximum length of the tag of a manual run or backfill, in bytes. The tag is part of the task
+/// ids.
 pub const SCHEDULE_TAG_BYTES_MAX: usize = 20;
-/// Most schedules of a cluster: they are all in memory.
+/// Maximum number of schedules in a cluster. All schedules are held in memory.
 pub const SCHEDULES_MAX: usize = 10_000;
-/// Deleted schedules that are kept, for their ledgers; the oldest give way.
+/// Number of deleted schedules that are retained for their run history. The oldest are evicted.
 pub const SCHEDULES_DELETED_KEPT: usize = 1_000;
-/// Largest definition of a schedule, in bytes.
+/// Maximum size of a schedule definition, in bytes.
 pub const SCHEDULE_BYTES_MAX: usize = 64 << 10;
-/// Bytes of the definitions of all schedules and their former versions, about: they are in memory.
+/// Approximate maximum total size of all schedule definitions, including earlier versions, in
+/// bytes. All are held in memory.
 pub const SCHEDULES_BYTES_MAX: usize = 128 << 20;
-/// Versions of one schedule that are kept.
+/// Number of versions retained per schedule.
 pub const VERSIONS_KEPT: usize = 30;
-/// Versions of one schedule that may wait for the planner to get past them.
+/// Maximum number of versions per schedule that the planner has not finished processing.
 pub const VERSIONS_WAITING_MAX: usize = 60;
-/// Lines of the ledger that all schedules keep together, about: 32 MB. What gives way stays
-/// provable by its count and a sum of hashes.
+/// Approximate total number of run history entries retained across all schedules (32 MB). Evicted
+/// entries can still be audited through their count and the sum of their hashes.
 pub const FIRES_KEPT: usize = 500_000;
-/// Lines that one schedule keeps at least, and at most.
+/// Lower bound on the number of run history entries that one schedule may retain.
 pub const FIRES_KEPT_LEAST: usize = 50;
-/// See [`FIRES_KEPT_LEAST`].
+/// Upper bound on the number of run history entries that one schedule may retain.
 pub const FIRES_KEPT_MOST: usize = 5_000;
-/// Occurrences in one `Fire` at most, so that no fold holds the state for long.
+/// Maximum number of occurrences per `Fire` event. Bounds how long the state is locked.
 pub const FIRE_MAX: usize = 1_024;
-/// Most occurrences of one schedule that may wait for the run before them, and most that are
-/// caught up with or backfilled at once.
+/// Maximum number of occurrences per schedule that can be queued behind a run in progress. Also
+/// limits one catch-up or backfill.
 pub const QUEUE_MAX: usize = 1_000;
-/// Runs that are not over, of one schedule, that are told apart.
+/// Maximum number of unfinished runs that a schedule tracks individually.
 pub const RUNNING_MAX: usize = 1_000;
-/// Occurrences that are started out of a queue in one fold at most.
+/// Maximum number of queued occurrences started while applying one event.
 pub const START_MAX: usize = 64;
-/// How late an occurrence may begin unless its schedule says otherwise: Quartz's threshold.
+/// Default misfire threshold: how late an occurrence may start. Same as in Quartz.
 pub const MISFIRE_DEFAULT: Span = Span::minutes(1);
-/// An occurrence that is begun later than this is recorded as late.
+/// Start delay above which an occurrence is recorded as late.
 pub const LATE_AFTER: Span = Span::seconds(1);
-/// Distance between runs that are caught up with or backfilled, unless given.
+/// Default interval between catch-up or backfill runs.
 pub const PACE_DEFAULT: Span = Span(100);
-/// Runs that are caught up with unless given.
+/// Default maximum number of catch-up runs.
 pub const CATCH_UP_MAX_DEFAULT: u32 = 100;

@@ -1,84 +1,88 @@
-//! Instants.
+//! The `Time` timestamp type, with parsing and formatting.
 
 use bincode::{Decode, Encode};
 use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 
-use super::span::Span;
+use super::duration::Span;
 
-/// An instant: milliseconds since 1970-01-01T00:00:00Z.
+/// A timestamp in milliseconds since 1970-01-01T00:00:00Z.
 ///
-/// In JSON it is given as an RFC 3339 string or as epoch milliseconds, and answered as RFC 3339
-/// in UTC with milliseconds.
+/// Deserialises from an RFC 3339 string or epoch milliseconds. Serialises as RFC 3339 in UTC with
+/// milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Time(pub u64);
 
-/// 2001-01-01T00:00:00Z in milliseconds. A smaller number is not meant as milliseconds, and one that is
-/// meant as seconds is always smaller.
-const MILLIS_MIN: u64 = 978_307_200_000;
-/// The end of the year 9999, which stands for "never" in many tables.
-const NEVER: u64 = 253_402_300_799_999;
-/// The last instant that can be written at every offset.
-const LAST: Time = Time(253_402_207_200_000);
+/// 2001-01-01T00:00:00Z in epoch milliseconds. Smaller numbers are rejected as probable epoch
+/// seconds; every valid timestamp in seconds is below this value.
+const MIN_EPOCH_MILLIS: u64 = 978_307_200_000;
+/// The end of the year 9999, a common sentinel for "never".
+const NEVER_SENTINEL: u64 = 253_402_300_799_999;
+/// The latest timestamp that can be formatted at every UTC offset.
+const LATEST_FORMATTABLE: Time = Time(253_402_207_200_000);
 
 impl Time {
-    /// The last instant that RFC 3339 can write: 9999-12-31T23:59:59.999Z less a day's margin.
+    /// The maximum timestamp: the end of the RFC 3339 range (9999-12-31T23:59:59.999Z) minus a
+    /// margin of one day.
     pub const MAX: Time = Time(253_402_214_399_999);
 
-    /// `self + span`, never beyond [`Time::MAX`], and never before `self`.
+    /// Returns `self + span`, saturating at [`Time::MAX`]. The result is never before `self`.
     pub fn plus(self, span: Span) -> Time {
         Time(self.0.saturating_add(span.0)).min(Time::MAX.max(self))
     }
 
-    /// How long after `earlier` this is; nothing when it is not later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Time) -> Span {
         Span(self.0.saturating_sub(earlier.0))
     }
 
-    /// Reads an instant as people write it: RFC 3339 with any offset, or epoch milliseconds. Of the last
-    /// two days of the year 9999, which mean "never", it is the last instant that can be written.
+    /// Parses RFC 3339 with any offset, or epoch milliseconds. Times in the last two days of the
+    /// year 9999 mean "never" and are clamped to the latest timestamp that can be formatted.
     ///
     /// # Errors
-    /// It is none, or could be two; says what to write.
+    /// Returns a message for the user if the text is invalid or ambiguous.
     pub fn parse(text: &str) -> Result<Time, String> {
         let text = text.trim();
         if let Ok(millis) = text.parse() {
-            return Time::of_millis(millis);
+            return Time::from_user_millis(millis);
         }
-        if let Ok(instant) = text.parse::<jiff::Timestamp>() {
-            return u64::try_from(instant.as_millisecond())
-                .map(|millis| Time(millis).min(LAST))
-                .map_err(|_| format!("{text:?} lies before 1970"));
+        if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
+            return u64::try_from(timestamp.as_millisecond())
+                .map(|millis| Time(millis).min(LATEST_FORMATTABLE))
+                .map_err(|_| format!("{text:?} is before 1970"));
         }
-        let none = || format!("{text:?} is not an instant; write 2026-01-31T09:30:00Z");
-        let pieces = Pieces::parse(text).map_err(|_| none())?;
+        let invalid = || {
+            format!("{text:?} is not a timestamp; expected a value such as 2026-01-31T09:30:00Z")
+        };
+        let pieces = Pieces::parse(text).map_err(|_| invalid())?;
         match pieces.offset() {
-            Some(_) if pieces.date().year() == 9999 => Ok(LAST),
-            Some(_) => Err(none()),
+            Some(_) if pieces.date().year() == 9999 => Ok(LATEST_FORMATTABLE),
+            Some(_) => Err(invalid()),
             None => {
                 let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
                 Err(format!(
-                    "{text:?} has no offset from UTC: write {local}Z for UTC, or {local}+01:00 \
-                     where clocks are an hour ahead of it"
+                    "{text:?} has no UTC offset; use {local}Z for UTC, or {local}+01:00 for one \
+                     hour ahead of UTC"
                 ))
             }
         }
     }
 
-    /// Epoch milliseconds that somebody sent. 0 is what programs send that mean no certain instant.
-    fn of_millis(millis: u64) -> Result<Time, String> {
+    /// Validates epoch milliseconds from a client. Accepts 0, which clients send to mean "no
+    /// particular time".
+    fn from_user_millis(millis: u64) -> Result<Time, String> {
         match millis {
-            0 | MILLIS_MIN..=NEVER => Ok(Time(millis).min(LAST)),
-            1..MILLIS_MIN => Err(format!(
-                "{millis} looks like seconds: milliseconds are read here, in which {millis} is {} \
-                 and {} is {}",
+            0 | MIN_EPOCH_MILLIS..=NEVER_SENTINEL => Ok(Time(millis).min(LATEST_FORMATTABLE)),
+            1..MIN_EPOCH_MILLIS => Err(format!(
+                "{millis} looks like seconds, but milliseconds are expected: {millis} is {} and \
+                 {} is {}",
                 Time(millis),
                 millis * 1_000,
                 Time(millis * 1_000)
             )),
             _ => Err(format!(
-                "{millis} lies beyond the year 9999: milliseconds are read here, such as \
+                "{millis} is after the year 9999; milliseconds are expected, such as \
                  1893456000000 for 2030-01-01T00:00:00Z"
             )),
         }
@@ -89,7 +93,7 @@ impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = i64::try_from(self.0.min(Time::MAX.0)).unwrap_or(i64::MAX);
         match jiff::Timestamp::from_millisecond(millis) {
-            Ok(instant) => write!(f, "{instant:.3}"),
+            Ok(timestamp) => write!(f, "{timestamp:.3}"),
             Err(_) => write!(f, "{millis} ms"),
         }
     }
@@ -107,16 +111,16 @@ impl<'de> Deserialize<'de> for Time {
         impl de::Visitor<'_> for Visitor {
             type Value = Time;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an instant: an RFC 3339 string or whole epoch milliseconds")
+                f.write_str("a timestamp: an RFC 3339 string or integer epoch milliseconds")
             }
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Time, E> {
                 Time::parse(text).map_err(E::custom)
             }
             fn visit_u64<E: de::Error>(self, millis: u64) -> Result<Time, E> {
-                Time::of_millis(millis).map_err(E::custom)
+                Time::from_user_millis(millis).map_err(E::custom)
             }
             fn visit_i64<E: de::Error>(self, millis: i64) -> Result<Time, E> {
-                Err(E::custom(format!("{millis} ms lies before 1970")))
+                Err(E::custom(format!("{millis} ms is before 1970")))
             }
         }
         deserializer.deserialize_any(Visitor)
@@ -128,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_both_forms_and_writes_one() {
+    fn parses_rfc3339_and_millis_and_formats_as_utc() {
         let a: Time = serde_json::from_str("\"2026-01-31T10:30:00.250+01:00\"").unwrap();
         let b: Time = serde_json::from_str(&a.0.to_string()).unwrap();
         assert_eq!(a, b);
@@ -140,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_spellings_are_the_same_instant() {
+    fn accepts_common_timestamp_formats() {
         for text in [
             "2026-01-31 09:30:00Z",
             "2026-01-31t09:30z",
@@ -155,21 +159,24 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_9999_is_the_last_instant() {
+    fn clamps_end_of_year_9999() {
         for text in ["9999-12-31T00:00:00Z", "9999-12-31 23:59:59.999+00:00"] {
             let last = Time::parse(text).unwrap();
             assert_eq!(last.to_string(), "9999-12-30T22:00:00.000Z");
             assert_eq!(Time::parse(&last.to_string()), Ok(last));
         }
-        assert_eq!(Time::parse("253402300799999"), Ok(LAST));
-        assert_eq!(LAST.0 / 1_000, jiff::Timestamp::MAX.as_second() as u64);
+        assert_eq!(Time::parse("253402300799999"), Ok(LATEST_FORMATTABLE));
+        assert_eq!(
+            LATEST_FORMATTABLE.0 / 1_000,
+            jiff::Timestamp::MAX.as_second() as u64
+        );
     }
 
     #[test]
-    fn what_could_be_two_instants_names_both() {
-        let refused = |json: &str| serde_json::from_str::<Time>(json).unwrap_err().to_string();
+    fn ambiguous_timestamp_error_shows_both_readings() {
+        let parse_error = |json: &str| serde_json::from_str::<Time>(json).unwrap_err().to_string();
         for json in ["1893456000", "\"1893456000\""] {
-            let error = refused(json);
+            let error = parse_error(json);
             for part in [
                 "looks like seconds",
                 "1970-01-22T21:57:36.000Z",
@@ -179,17 +186,17 @@ mod tests {
             }
         }
         for json in ["\"2030-01-01 00:00\"", "\"2030-01-01\""] {
-            let error = refused(json);
+            let error = parse_error(json);
             assert!(
-                error.contains("write 2030-01-01T00:00:00Z for UTC, or 2030-01-01T00:00:00+01:00")
+                error.contains("use 2030-01-01T00:00:00Z for UTC, or 2030-01-01T00:00:00+01:00")
             );
         }
-        assert!(refused("1893456000000000").contains("milliseconds are read here"));
+        assert!(parse_error("1893456000000000").contains("milliseconds are expected"));
         assert_eq!(serde_json::from_str::<Time>("0").unwrap(), Time(0));
     }
 
     #[test]
-    fn refuses_what_is_no_instant() {
+    fn rejects_invalid_timestamps() {
         for bad in [
             "\"tomorrow\"",
             "-1",

@@ -1,21 +1,21 @@
-//! The invoke target: `bean.method("a", 'b', true, 2L, 3D, 4)`, a handler's name and typed
-//! arguments.
+//! Invoke targets: a handler name with typed arguments, such as `bean.method("a", 'b', true, 2L,
+//! 3D, 4)`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 
-mod grammar;
+mod parser;
 
-/// What a schedule may call by name.
+/// A call to a named handler.
 ///
 /// ```text
 /// target = name [ "(" [ argument { "," argument } ] ")" ]
 /// name   = word "." word { "." word }         demoTask.run, com.shop.Report.run
 /// ```
 ///
-/// Arguments are strings in `"` or `'` (escapes: `\\ \" \' \n \r \t \b \f \/ \u00e9`), `true` and
-/// `false`, `4` (32 bits), `2L` (64 bits), `3D` and `2.5e3D` (floating point). Without parentheses
-/// there are none.
+/// An argument is a string in `"` or `'` (escapes: `\\ \" \' \n \r \t \b \f \/ \u00e9`), `true` or
+/// `false`, a 32-bit integer (`4`), a 64-bit integer (`2L`) or a double (`3D`, `2.5e3D`). The
+/// parentheses are optional if there are no arguments.
 ///
 /// ```
 /// use horolog::model::{Argument, Invoke};
@@ -24,16 +24,16 @@ mod grammar;
 /// assert_eq!((target.bean(), target.method()), ("demoTask", "run"));
 /// assert_eq!(target.arguments()[1], Argument::Long(2));
 ///
-/// let refused = "demoTask.run(1, 3000000000)".parse::<Invoke>().unwrap_err();
+/// let error = "demoTask.run(1, 3000000000)".parse::<Invoke>().unwrap_err();
 /// assert_eq!(
-///     refused.to_string(),
-///     "column 17: 3000000000 does not fit into 32 bits; write 3000000000L for 64"
+///     error.to_string(),
+///     "column 17: 3000000000 does not fit into 32 bits; use 3000000000L for 64 bits"
 /// );
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 pub struct Invoke {
-    /// `bean.method`.
+    /// The handler name, `bean.method`.
     name: String,
     arguments: Vec<Argument>,
 }
@@ -43,36 +43,36 @@ pub struct Invoke {
 pub enum Argument {
     Text(String),
     Bool(bool),
-    /// `4`
+    /// A 32-bit integer, written `4`.
     Int(i32),
-    /// `2L`
+    /// A 64-bit integer, written `2L`.
     Long(i64),
-    /// `3D`; never infinite.
+    /// A finite double, written `3D`.
     Double(f64),
 }
 
-/// Why a text is no invoke target.
+/// A syntax error in an invoke target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("column {column}: {what}")]
 pub struct InvokeError {
-    /// Counted in characters, from 1.
+    /// The 1-based position of the error, in characters.
     pub column: usize,
-    /// What is wrong there, and what to write.
+    /// A description of the error, with a hint where possible.
     pub what: String,
 }
 
 impl Invoke {
-    /// The part before the last dot, such as `demoTask` or `com.shop.Report`.
+    /// Returns the part of the name before the last dot, such as `demoTask` or `com.shop.Report`.
     pub fn bean(&self) -> &str {
         self.name.rsplit_once('.').map_or("", |(bean, _)| bean)
     }
 
-    /// The part behind the last dot.
+    /// Returns the part of the name after the last dot.
     pub fn method(&self) -> &str {
         self.name.rsplit_once('.').map_or("", |(_, method)| method)
     }
 
-    /// Both parts: what handlers are registered under.
+    /// Returns the full name, under which the handler is registered.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -83,7 +83,8 @@ impl Invoke {
 }
 
 impl fmt::Display for Invoke {
-    /// As it is parsed: strings in double quotes, parentheses only around arguments.
+    /// Writes the canonical form: strings in double quotes, and no parentheses if there are no
+    /// arguments.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)?;
         if self.arguments.is_empty() {
@@ -107,7 +108,7 @@ impl fmt::Display for Argument {
                         '\n' => f.write_str("\\n")?,
                         '\r' => f.write_str("\\r")?,
                         '\t' => f.write_str("\\t")?,
-                        // All of them are below 65,536.
+                        // Every control character is below U+10000, so four digits suffice.
                         c if c.is_control() => write!(f, "\\u{:04x}", u32::from(c))?,
                         c => write!(f, "{c}")?,
                     }
@@ -139,15 +140,15 @@ impl<'de> Deserialize<'de> for Invoke {
 mod tests {
     use super::*;
     use crate::model::limits::{INVOKE_ARGS_MAX, INVOKE_BYTES_MAX};
-    use crate::thorough::cases;
+    use crate::test_config::cases;
     use proptest::prelude::*;
 
-    fn parsed(text: &str) -> Invoke {
+    fn parse(text: &str) -> Invoke {
         text.parse().unwrap_or_else(|e| panic!("{text}: {e}"))
     }
 
     #[test]
-    fn the_old_grammar_is_understood() {
+    fn parses_legacy_invoke_syntax() {
         use Argument::*;
         let text = |text: &str| Text(text.to_owned());
         for (target, name, arguments) in [
@@ -188,66 +189,66 @@ mod tests {
                 vec![text("true")],
             ),
         ] {
-            let found = parsed(target);
+            let found = parse(target);
             assert_eq!(
                 (found.name(), found.arguments()),
                 (name, &arguments[..]),
                 "{target}"
             );
         }
-        assert_eq!(parsed("a.b.c.d(1)").bean(), "a.b.c");
-        assert_eq!(parsed("a.b.c.d(1)").method(), "d");
+        assert_eq!(parse("a.b.c.d(1)").bean(), "a.b.c");
+        assert_eq!(parse("a.b.c.d(1)").method(), "d");
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_column() {
-        for (target, told) in [
+    fn syntax_errors_report_column() {
+        for (target, expected) in [
             (
                 "",
-                "column 1: the end where a name must begin; write bean.method",
+                "column 1: found end of input, expected a name such as bean.method",
             ),
             (
                 "run",
-                "column 1: run alone names no method; write bean.method",
+                "column 1: run has no method name; expected bean.method",
             ),
-            ("a.", "column 3: the end where a name must begin"),
-            ("a..b", "column 3: '.' where a name must begin"),
-            ("a.1b", "column 3: '1' where a name must begin"),
-            ("a-b.c", "column 1: a alone names no method"),
-            ("a.b c", "column 5: 'c' where nothing may follow"),
-            ("a.b(1) x", "column 8: 'x' where nothing may follow"),
-            ("a.b(", "column 5: the end where an argument must stand"),
-            ("a.b(1", "column 6: the end where a comma or ) must follow"),
-            ("a.b(1,)", "column 7: ')' where an argument must stand"),
-            ("a.b(,1)", "column 5: ',' where an argument must stand"),
-            ("a.b(1 2)", "column 7: '2' where a comma or ) must follow"),
-            ("a.b(\"x)", "column 5: a string without its closing \""),
-            ("é.b('x\\q')", "column 7: no escape"),
-            ("a.b('\\u12')", "column 6: no escape"),
-            ("a.b('\\ud83dx')", "column 6: no escape"),
-            ("a.b('\\u+123')", "column 6: no escape"),
+            ("a.", "column 3: found end of input, expected a name"),
+            ("a..b", "column 3: found '.', expected a name"),
+            ("a.1b", "column 3: found '1', expected a name"),
+            ("a-b.c", "column 1: a has no method name"),
+            ("a.b c", "column 5: found 'c', expected end of input"),
+            ("a.b(1) x", "column 8: found 'x', expected end of input"),
+            ("a.b(", "column 5: found end of input, expected an argument"),
+            ("a.b(1", "column 6: found end of input, expected ',' or ')'"),
+            ("a.b(1,)", "column 7: found ')', expected an argument"),
+            ("a.b(,1)", "column 5: found ',', expected an argument"),
+            ("a.b(1 2)", "column 7: found '2', expected ',' or ')'"),
             (
-                "a.b('x''y')",
-                "column 8: '\\'' where a comma or ) must follow",
+                "a.b(\"x)",
+                "column 5: unterminated string: missing closing \"",
             ),
+            ("é.b('x\\q')", "column 7: invalid escape"),
+            ("a.b('\\u12')", "column 6: invalid escape"),
+            ("a.b('\\ud83dx')", "column 6: invalid escape"),
+            ("a.b('\\u+123')", "column 6: invalid escape"),
+            ("a.b('x''y')", "column 8: found '\\'', expected ',' or ')'"),
             (
                 "a.b(2147483648)",
-                "column 5: 2147483648 does not fit into 32 bits; write 2147483648L",
+                "column 5: 2147483648 does not fit into 32 bits; use 2147483648L",
             ),
             ("a.b(9223372036854775808L)", "does not fit into 64 bits"),
             ("a.b(1e999D)", "1e999D is larger than the largest double"),
-            ("a.b(1.5)", "column 5: 1.5 has no type; write 1.5D"),
-            ("a.b(NaND)", "is no argument"),
-            ("a.b(infD)", "is no argument"),
-            ("a.b(+1)", "\"+1\" is no argument"),
+            ("a.b(1.5)", "column 5: 1.5 has no type suffix; use 1.5D"),
+            ("a.b(NaND)", "is not a valid argument"),
+            ("a.b(infD)", "is not a valid argument"),
+            ("a.b(+1)", "\"+1\" is not a valid argument"),
             (
                 "a.b(null)",
-                "\"null\" is no argument; write \"text\", true, false, 4, 4L or 4D",
+                "\"null\" is not a valid argument; expected \"text\", true, false, 4, 4L or 4D",
             ),
-            ("a.b(1l)", "\"1l\" is no argument"),
+            ("a.b(1l)", "\"1l\" is not a valid argument"),
         ] {
             let error = target.parse::<Invoke>().expect_err(target).to_string();
-            assert!(error.contains(told), "{target}: {error}");
+            assert!(error.contains(expected), "{target}: {error}");
         }
         let many = format!("a.b({})", vec!["1"; INVOKE_ARGS_MAX + 1].join(","));
         assert!(
@@ -267,7 +268,7 @@ mod tests {
         assert!(
             error
                 .to_string()
-                .starts_with("column 5: \"x\" is no argument"),
+                .starts_with("column 5: \"x\" is not a valid argument"),
             "{error}"
         );
     }
@@ -288,7 +289,7 @@ mod tests {
         #![proptest_config(cases(500))]
 
         #[test]
-        fn what_is_printed_is_parsed(
+        fn display_round_trips(
             name in "[a-zé_$][a-z0-9é_$]{0,5}(\\.[a-z_$][a-z0-9]{0,5}){1,3}",
             arguments in prop::collection::vec(argument(), 0..6),
         ) {
@@ -301,7 +302,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in "[a-c.(\"'\\\\ ,1L9D\\-eu0té)]{0,24}|.{0,40}") {
+        fn parse_never_panics(text in "[a-c.(\"'\\\\ ,1L9D\\-eu0té)]{0,24}|.{0,40}") {
             if let Err(error) = text.parse::<Invoke>() {
                 prop_assert!(error.column <= text.chars().count() + 1, "{}: {}", text, error);
             }

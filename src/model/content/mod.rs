@@ -1,24 +1,25 @@
-//! What a task asks for.
+//! The content of a task, as submitted by the user.
 //!
-//! ```text
-//! spec.rs    all of it            target.rs     what is called: http.rs, url.rs, or invoke.rs;
-//!                                 work.rs       what is fetched instead
-//! same.rs    when two are equal   placement.rs  where
-//! shown.rs   how it is shown      retry.rs      how often; next.rs  what follows
-//! trace.rs   the trace that calls are in
-//! mistake.rs what went wrong with it
-//! ```
+//! * `spec`: the complete task specification
+//! * `target`: what runs when the task is due (see `http`, `url`, `invoke` and `queue_target`)
+//! * `placement`: which node executes an attempt
+//! * `retry`: retry policy and back-off
+//! * `chaining`: follow-up tasks and groups
+//! * `deduplication`: content digests for idempotent submits
+//! * `redacted_json`: JSON output with secrets masked
+//! * `trace_context`: W3C Trace Context propagation
+//! * `error_group`: grouping of similar failures
 
+pub(crate) mod chaining;
+mod deduplication;
+pub(crate) mod error_group;
 pub(crate) mod http;
 pub(crate) mod invoke;
-pub(crate) mod mistake;
-pub(crate) mod next;
 pub(crate) mod placement;
+pub(crate) mod queue_target;
+pub(crate) mod redacted_json;
 pub(crate) mod retry;
-mod same;
-pub(crate) mod shown;
 pub(crate) mod spec;
 pub(crate) mod target;
-pub(crate) mod trace;
+pub(crate) mod trace_context;
 mod url;
-pub(crate) mod work;

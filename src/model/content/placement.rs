@@ -1,5 +1,5 @@
-//! On which node an attempt of a task is carried out. Who decides about the task stays the owner of
-//! its shard, wherever that is.
+//! Placement policies, which choose the node that executes an attempt. The shard's owner remains in
+//! charge of the task wherever the attempt runs.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -8,37 +8,40 @@ use std::str::FromStr;
 
 use crate::model::base::limits::LABEL_BYTES_MAX;
 
-/// See the module. As text: `owner`, `round_robin`, `random`, `hash`, `leader`, `broadcast`, or
-/// `label:NAME=VALUE`; in a task's JSON the last is `{ "label": "NAME=VALUE" }`.
+/// The policy for choosing the node that executes an attempt.
+///
+/// The text form is `owner`, `round_robin`, `random`, `hash`, `leader`, `broadcast` or
+/// `label:NAME=VALUE`. In a task's JSON, a label is written `{ "label": "NAME=VALUE" }`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Placement {
-    /// Where its shard lives, unless that node has too much to do: then on the one that has the
-    /// least.
+    /// The shard's owner, or the least loaded node if the owner is overloaded.
     #[default]
     Owner,
-    /// On each live node in turn.
+    /// Each live node in turn.
     RoundRobin,
-    /// On a live node drawn by chance.
+    /// A randomly chosen live node.
     Random,
-    /// Always on the same node for the same task, while the same nodes live.
+    /// The same node for the same task, as long as the set of live nodes is unchanged.
     Hash,
-    /// On the leader and nowhere else.
+    /// The leader only.
     Leader,
-    /// On every live node: done when all have ended, failed if one has failed.
+    /// Every live node. The attempt ends when all nodes have finished, and fails if any of them
+    /// fails.
     Broadcast,
-    /// On the least loaded live node that has this label.
+    /// The least loaded live node that has this label.
     Label { name: String, value: String },
 }
 
-/// Why a text is no placement.
+/// An invalid placement.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no placement; write owner, round_robin, random, hash, leader, broadcast, or a node's \
-     label: {{ \"label\": \"NAME=VALUE\" }} in a task, label:NAME=VALUE in a setting"
+    "{0:?} is not a valid placement; expected owner, round_robin, random, hash, leader, \
+     broadcast, or a node label: {{ \"label\": \"NAME=VALUE\" }} in a task, label:NAME=VALUE in \
+     a setting"
 )]
 pub struct PlacementError(pub String);
 
-const NAMED: [(&str, Placement); 6] = [
+const PLACEMENT_NAMES: [(&str, Placement); 6] = [
     ("owner", Placement::Owner),
     ("round_robin", Placement::RoundRobin),
     ("random", Placement::Random),
@@ -48,14 +51,14 @@ const NAMED: [(&str, Placement); 6] = [
 ];
 
 impl Placement {
-    /// A node's label, written `NAME=VALUE`.
+    /// Parses a node label of the form `NAME=VALUE`.
     ///
     /// # Errors
-    /// Names the text when it is no such pair, or one of both is empty or too long.
+    /// Fails if there is no `=`, or if the name or the value is empty or too long.
     pub fn label(text: &str) -> Result<Placement, PlacementError> {
-        let fits = |part: &&str| (1..=LABEL_BYTES_MAX).contains(&part.len());
+        let is_valid_length = |part: &&str| (1..=LABEL_BYTES_MAX).contains(&part.len());
         let pair = text.split_once('=').map(|(n, v)| (n.trim(), v.trim()));
-        match pair.filter(|(name, value)| fits(name) && fits(value)) {
+        match pair.filter(|(name, value)| is_valid_length(name) && is_valid_length(value)) {
             Some((name, value)) => Ok(Placement::Label {
                 name: name.to_owned(),
                 value: value.to_owned(),
@@ -65,12 +68,14 @@ impl Placement {
     }
 
     fn name(&self) -> Option<&'static str> {
-        let named = NAMED.iter().find(|(_, placement)| placement == self);
+        let named = PLACEMENT_NAMES
+            .iter()
+            .find(|(_, placement)| placement == self);
         named.map(|(name, _)| *name)
     }
 
-    fn named(text: &str) -> Option<Placement> {
-        let named = NAMED.iter().find(|(name, _)| *name == text);
+    fn from_name(text: &str) -> Option<Placement> {
+        let named = PLACEMENT_NAMES.iter().find(|(name, _)| *name == text);
         named.map(|(_, placement)| placement.clone())
     }
 }
@@ -90,44 +95,44 @@ impl FromStr for Placement {
     fn from_str(text: &str) -> Result<Placement, PlacementError> {
         match text.strip_prefix("label:") {
             Some(pair) => Placement::label(pair),
-            None => Placement::named(text).ok_or_else(|| PlacementError(text.to_owned())),
+            None => Placement::from_name(text).ok_or_else(|| PlacementError(text.to_owned())),
         }
     }
 }
 
-/// The two forms in JSON.
+/// The JSON representation of a placement: a name or a label object.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Written {
+enum PlacementJson {
     Name(String),
-    Labelled(Labelled),
+    Labelled(LabelJson),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Labelled {
+struct LabelJson {
     label: String,
 }
 
 impl Serialize for Placement {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let written = match self {
-            Placement::Label { name, value } => Written::Labelled(Labelled {
+        let json = match self {
+            Placement::Label { name, value } => PlacementJson::Labelled(LabelJson {
                 label: format!("{name}={value}"),
             }),
-            other => Written::Name(other.to_string()),
+            other => PlacementJson::Name(other.to_string()),
         };
-        written.serialize(serializer)
+        json.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Placement {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Placement, D::Error> {
-        let written = Written::deserialize(deserializer)
+        let json = PlacementJson::deserialize(deserializer)
             .map_err(|_| de::Error::custom(PlacementError("this".into())))?;
-        let placement = match &written {
-            Written::Name(name) => name.parse(),
-            Written::Labelled(Labelled { label }) => Placement::label(label),
+        let placement = match &json {
+            PlacementJson::Name(name) => name.parse(),
+            PlacementJson::Labelled(LabelJson { label }) => Placement::label(label),
         };
         placement.map_err(de::Error::custom)
     }
@@ -138,8 +143,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_read_back_from_text_and_from_json() {
-        let mut all: Vec<Placement> = NAMED
+    fn round_trips_through_text_and_json() {
+        let mut all: Vec<Placement> = PLACEMENT_NAMES
             .iter()
             .map(|(_, placement)| placement.clone())
             .collect();
@@ -154,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_says_what_to_write() {
+    fn error_lists_valid_placements() {
         for text in [
             r#""master""#,
             r#"{"label":"gpu"}"#,

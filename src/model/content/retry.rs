@@ -1,26 +1,26 @@
-//! When a failed task is tried again.
+//! Retry policies and back-off.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
 use super::spec::SpecError;
+use crate::model::base::duration::Span;
 use crate::model::base::ids::Seq;
 use crate::model::base::limits::{
     ATTEMPTS_DEFAULT, ATTEMPTS_MAX, BACKOFF_LIST_MAX, JITTER_DEFAULT_MILLI, SPAN_MAX,
 };
-use crate::model::base::span::Span;
 
-/// The delay before the next attempt, as a function of the attempts that failed.
+/// The delay before the next attempt, as a function of the number of failed attempts.
 ///
-/// Arithmetic is on integers only: every replica must agree to the millisecond.
+/// Uses only integer arithmetic, so that the result is deterministic on every replica.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Backoff {
-    /// Always the same.
+    /// A constant delay.
     Fixed(Span),
-    /// `first`, then `step` more each time, up to `max`.
+    /// Starts at `first` and grows by `step` per attempt, up to `max`.
     Linear { first: Span, step: Span, max: Span },
-    /// `first`, then `factor_milli / 1000` times as long each time, up to `max`.
+    /// Starts at `first` and is multiplied by `factor_milli / 1000` per attempt, up to `max`.
     Exponential {
         first: Span,
         factor_milli: u32,
@@ -31,14 +31,14 @@ pub enum Backoff {
 }
 
 impl Backoff {
-    /// What applies when a task says nothing: 1 s, doubling, up to 10 min.
+    /// The default back-off: starts at 1 s and doubles up to 10 min.
     pub const DEFAULT: Backoff = Backoff::Exponential {
         first: Span::seconds(1),
         factor_milli: 2_000,
         max: Span::minutes(10),
     };
 
-    /// The delay after `failed` failed attempts (1 or more).
+    /// Returns the delay after `failed` (at least 1) failed attempts.
     pub fn delay(&self, failed: u32) -> Span {
         let steps = failed.saturating_sub(1);
         match self {
@@ -53,7 +53,7 @@ impl Backoff {
                 first,
                 factor_milli,
                 max,
-            } => grow(*first, *factor_milli, *max, steps),
+            } => exponential_delay(*first, *factor_milli, *max, steps),
             Backoff::List(spans) => {
                 let last = spans.len().saturating_sub(1);
                 spans
@@ -65,9 +65,9 @@ impl Backoff {
     }
 }
 
-/// Multiplies until the most is reached; a factor of at most 1 never gets there, so it is not
-/// iterated more often than it can matter.
-fn grow(first: Span, factor_milli: u32, max: Span, steps: u32) -> Span {
+/// Multiplies `first` by the factor `steps` times, capped at `max`. Stops early once the delay no
+/// longer changes.
+fn exponential_delay(first: Span, factor_milli: u32, max: Span, steps: u32) -> Span {
     let mut delay = first;
     for _ in 0..steps {
         let next = Span(
@@ -81,28 +81,29 @@ fn grow(first: Span, factor_milli: u32, max: Span, steps: u32) -> Span {
     delay.min(max)
 }
 
-/// A task's retry policy as it was sent; what is absent has its default.
+/// A task's retry policy as submitted. Unset fields use their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Retry {
-    /// All tries that may end, the first included.
+    /// Maximum number of attempts, including the first. Only attempts that end count.
     pub attempts: Option<u32>,
     pub backoff: Option<Backoff>,
-    /// A delay is multiplied by a factor between 1 and 1 + this / 1000.
+    /// Jitter in thousandths: each delay is multiplied by a factor between 1 and `1 + jitter_milli
+    /// / 1000`.
     pub jitter_milli: Option<u32>,
-    /// No attempt begins later than this after the due instant.
+    /// Maximum time after the due time at which an attempt may start.
     pub max_age: Option<Span>,
 }
 
 impl Retry {
-    /// All tries that may end.
+    /// Returns the maximum number of attempts.
     pub fn attempts(&self) -> u32 {
         self.attempts.unwrap_or(ATTEMPTS_DEFAULT)
     }
 
-    /// The delay after `failed` failed attempts, jitter included.
+    /// Returns the delay after `failed` failed attempts, including jitter.
     ///
-    /// Jitter spreads tasks that failed together. It is a hash of the task and the attempt, so
-    /// that every replica finds the same one and nobody needs a random number below the log.
+    /// Jitter spreads out the retries of tasks that failed together. It is derived from a hash of
+    /// the task and the attempt, not from an RNG, so that the state machine stays deterministic.
     pub fn delay(&self, failed: u32, task: Seq) -> Span {
         let base = self
             .backoff
@@ -110,9 +111,10 @@ impl Retry {
             .unwrap_or(&Backoff::DEFAULT)
             .delay(failed);
         let jitter = u64::from(self.jitter_milli.unwrap_or(JITTER_DEFAULT_MILLI));
-        let draw =
+        let fraction_milli =
             xxhash_rust::xxh3::xxh3_64_with_seed(&task.0.to_le_bytes(), u64::from(failed)) % 1_001;
-        let extra = u128::from(base.0) * u128::from(jitter) * u128::from(draw) / 1_000_000;
+        let extra =
+            u128::from(base.0) * u128::from(jitter) * u128::from(fraction_milli) / 1_000_000;
         Span((u128::from(base.0) + extra).min(u128::from(SPAN_MAX.0)) as u64)
     }
 
@@ -120,15 +122,18 @@ impl Retry {
         if let Some(attempts) = self.attempts
             && !(1..=ATTEMPTS_MAX).contains(&attempts)
         {
-            let reason = format!("{attempts} is not within 1 and {ATTEMPTS_MAX}");
+            let reason = format!("{attempts} is not between 1 and {ATTEMPTS_MAX}");
             return Err(SpecError::new("retry.attempts", reason));
         }
         if self.jitter_milli.is_some_and(|milli| milli > 10_000) {
-            return Err(SpecError::new("retry.jitter", "is a number from 0 to 10"));
+            return Err(SpecError::new(
+                "retry.jitter",
+                "must be a number from 0 to 10",
+            ));
         }
         match &self.backoff {
             Some(Backoff::List(spans)) if spans.is_empty() || spans.len() > BACKOFF_LIST_MAX => {
-                let reason = format!("lists 1 to {BACKOFF_LIST_MAX} delays");
+                let reason = format!("must list 1 to {BACKOFF_LIST_MAX} delays");
                 Err(SpecError::new("retry.backoff.list", reason))
             }
             Some(Backoff::Exponential { factor_milli, .. })
@@ -136,7 +141,7 @@ impl Retry {
             {
                 Err(SpecError::new(
                     "retry.backoff.exponential.factor",
-                    "is a number from 1 to 100",
+                    "must be a number from 1 to 100",
                 ))
             }
             _ => Ok(()),
@@ -149,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn back_off_follows_its_kind() {
+    fn computes_delay_for_each_backoff_type() {
         let millis = |b: &Backoff| (1..=5).map(|n| b.delay(n).0).collect::<Vec<_>>();
         assert_eq!(millis(&Backoff::Fixed(Span(5))), [5, 5, 5, 5, 5]);
         let linear = Backoff::Linear {
@@ -172,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_stays_within_its_bounds_and_varies() {
+    fn jitter_is_bounded_and_varies() {
         let retry = Retry {
             backoff: Some(Backoff::Fixed(Span(1_000))),
             ..Retry::default()

@@ -1,40 +1,40 @@
-//! What a task asks for: where the callback goes, how it is retried, how long it may take.
+//! The task specification: target, retry policy, timeouts and labels.
 //!
-//! A [`Spec`] keeps what was sent and what was not, so that a repeated submit can be compared
-//! with the first one; the defaults are given by its methods.
+//! A [`Spec`] records which fields were set, so that a repeated submit can be compared with the
+//! original. Its methods supply the defaults.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::next::{CONCERNS, Next, WAITS};
+use super::chaining::{FLAG_HAS_DEPENDENTS, FLAG_IS_GROUP, Next};
 use super::placement::Placement;
+use super::queue_target::FLAG_QUEUE_TARGET;
 use super::retry::Retry;
 use super::target::Target;
-use super::work::FETCHED;
 use crate::model::base::codec::{self, CodecError};
+use crate::model::base::duration::Span;
 use crate::model::base::ids::Digest;
 use crate::model::base::limits::{
     ACCEPT_TIMEOUT_DEFAULT, LABEL_BYTES_MAX, LABELS_MAX, TEMPLATES_MAX,
 };
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
 
-/// When a task is due, as it was asked for.
+/// A task's due time, as requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum When {
-    /// Nothing was said: at once.
+    /// Immediately. The default.
     Now,
-    /// At an instant.
+    /// At an absolute time.
     At(Time),
-    /// So long after the leader takes the submit.
+    /// After a delay, measured from when the leader accepts the submit.
     After(Span),
 }
 
 impl When {
-    /// The due instant for a submit that the leader takes at `now`.
+    /// Returns the due time for a submit that the leader accepts at `now`.
     pub fn resolve(self, now: Time) -> Time {
         match self {
             When::Now => now.min(Time::MAX),
@@ -44,26 +44,26 @@ impl When {
     }
 }
 
-/// Most encoded specs have fewer bytes.
-const USUAL_BYTES: usize = 512;
+/// Initial buffer capacity for encoding a spec. Most specs are smaller.
+const TYPICAL_ENCODED_BYTES: usize = 512;
 
-/// All that a task says about itself but its ids and its instant.
+/// Everything that defines a task except its key and due time.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Spec {
-    /// Encoded first, so that [`Spec::labels_of`] reads nothing else.
+    /// Encoded first, so that [`Spec::labels_of`] need not decode the other fields.
     pub labels: BTreeMap<String, String>,
     pub target: Target,
     pub retry: Option<Retry>,
     pub accept_timeout: Option<Span>,
-    /// Dead if no attempt has begun by then.
+    /// The task becomes dead if no attempt has started by this time.
     pub expires_at: Option<Time>,
-    /// Absent: as the node that owns it is set.
+    /// Defaults to the placement configured on the owner node.
     pub placement: Option<Placement>,
-    /// Encoded last: see [`Spec::concerns_others`].
+    /// Encoded last, because it holds the flag byte. See [`Spec::concerns_others`].
     pub next: Next,
 }
 
-/// What is wrong with a spec; says what to change.
+/// A validation error in a spec.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{field}`: {reason}")]
 pub struct SpecError {
@@ -82,7 +82,7 @@ impl SpecError {
 }
 
 impl Spec {
-    /// The policy with its defaults.
+    /// Returns the retry policy, or the default policy if none is set.
     pub fn retry(&self) -> Retry {
         self.retry.clone().unwrap_or_default()
     }
@@ -91,58 +91,60 @@ impl Spec {
         self.accept_timeout.unwrap_or(ACCEPT_TIMEOUT_DEFAULT)
     }
 
-    /// How long one attempt may take.
+    /// Returns the timeout of one attempt.
     pub fn timeout(&self) -> Span {
         self.target.timeout()
     }
 
-    /// The form that is stored, replicated and hashed.
+    /// Encodes the spec in the form that is stored, replicated and hashed.
     pub fn encode(&self) -> Arc<[u8]> {
-        self.bytes().into()
+        self.encode_to_vec().into()
     }
 
-    fn bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    fn encode_to_vec(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(TYPICAL_ENCODED_BYTES);
         codec::encode_into(self, &mut bytes);
         if let (Target::Queue(_), Some(last)) = (&self.target, bytes.last_mut()) {
-            *last |= FETCHED;
+            *last |= FLAG_QUEUE_TARGET;
         }
         bytes
     }
 
-    /// Reads [`Spec::encode`].
+    /// Decodes the output of [`Spec::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Spec, CodecError> {
         codec::decode(bytes).map(|mut spec: Spec| {
-            spec.next.unmark(FETCHED);
+            spec.next.clear_flags(FLAG_QUEUE_TARGET);
             spec
         })
     }
 
-    /// The labels of an encoded spec, without reading the rest of it. Bytes that are no spec have
-    /// none.
+    /// Returns the labels of an encoded spec without decoding the rest. Returns no labels if the
+    /// bytes are invalid.
     pub fn labels_of(encoded: &[u8]) -> Vec<(&str, &str)> {
-        // How many there are comes first; most tasks have none, and pay nothing.
+        // Fast path: the encoding starts with the label count, which is usually zero.
         if encoded.starts_with(&[0; 8]) {
             return Vec::new();
         }
-        codec::borrow_first(encoded).unwrap_or_default()
+        codec::decode_prefix_borrowed(encoded).unwrap_or_default()
     }
 
-    /// Whether the end of a task with this encoded spec starts another one, or is waited for, told
-    /// without reading it.
+    /// Returns whether an encoded spec has follow-up tasks or belongs to a group. Reads only the
+    /// last byte.
     pub fn concerns_others(encoded: &[u8]) -> bool {
-        encoded.last().is_some_and(|bits| bits & CONCERNS != 0)
+        encoded
+            .last()
+            .is_some_and(|bits| bits & FLAG_HAS_DEPENDENTS != 0)
     }
 
-    /// Whether a task with this encoded spec waits for others.
+    /// Returns whether an encoded spec is a group that waits for other tasks.
     pub fn waits(encoded: &[u8]) -> bool {
-        encoded.last().is_some_and(|bits| bits & WAITS != 0)
+        encoded.last().is_some_and(|bits| bits & FLAG_IS_GROUP != 0)
     }
 
-    /// Looks at what is called by it and by all that may follow it.
+    /// Calls `look` on the target of this task and of each follow-up task, recursively.
     ///
     /// # Errors
-    /// The first that `look` has.
+    /// Returns the first error from `look`.
     pub fn each_target<E>(&self, look: &mut dyn FnMut(&Target) -> Result<(), E>) -> Result<(), E> {
         look(&self.target)?;
         let Next {
@@ -168,25 +170,25 @@ impl Spec {
         count
     }
 
-    /// A hash of the content as sent: two submits with the same digest are the same submit.
+    /// Hashes an encoded spec and its due time. Submits with equal digests are duplicates.
     pub fn digest(encoded: &[u8], when: When) -> Digest {
         digest(encoded.to_vec(), when)
     }
 
-    /// The same of a spec that is not encoded yet.
-    pub(super) fn own_digest(&self, when: When) -> Digest {
-        digest(self.bytes(), when)
+    /// Encodes this spec and returns its digest.
+    pub(super) fn encode_and_digest(&self, when: When) -> Digest {
+        digest(self.encode_to_vec(), when)
     }
 
-    /// Checks every bound, so that nothing later has to.
+    /// Validates the spec against all limits, so that later code need not.
     pub fn check(&self) -> Result<(), SpecError> {
-        let mut left = TEMPLATES_MAX;
-        self.check_with(&mut left)
+        let mut remaining = TEMPLATES_MAX;
+        self.check_with_budget(&mut remaining)
     }
 
-    /// `left`: so many may follow it.
-    pub(super) fn check_with(&self, left: &mut usize) -> Result<(), SpecError> {
-        self.next.check(left)?;
+    /// Validates the spec, allowing at most `remaining` follow-up tasks.
+    pub(super) fn check_with_budget(&self, remaining: &mut usize) -> Result<(), SpecError> {
+        self.next.check(remaining)?;
         self.target.check()?;
         if let Some(retry) = &self.retry {
             retry.check()?;
@@ -211,18 +213,19 @@ fn digest(mut encoded: Vec<u8>, when: When) -> Digest {
     digest
 }
 
-/// Any text may be a label, if it is short enough. Labels are compared byte for byte.
+/// Validates a label: the key must not be empty, and both parts are limited in length. Any
+/// characters are allowed, and labels are compared byte for byte.
 pub fn check_label(key: &str, value: &str) -> Result<(), String> {
-    let long = |what: String, text: &str| {
+    let too_long = |subject: String, text: &str| {
         let length = text.len();
         Err(format!(
-            "{what} has {length} bytes, at most {LABEL_BYTES_MAX}"
+            "{subject} has {length} bytes, at most {LABEL_BYTES_MAX} are allowed"
         ))
     };
     match (key, value) {
-        ("", _) => Err("a label needs a key".into()),
-        _ if key.len() > LABEL_BYTES_MAX => long("a key".into(), key),
-        _ if value.len() > LABEL_BYTES_MAX => long(format!("the value of {key:?}"), value),
+        ("", _) => Err("a label key must not be empty".into()),
+        _ if key.len() > LABEL_BYTES_MAX => too_long("a key".into(), key),
+        _ if value.len() > LABEL_BYTES_MAX => too_long(format!("the value of {key:?}"), value),
         _ => Ok(()),
     }
 }
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_tells_contents_and_instants_apart() {
+    fn digest_depends_on_content_and_due_time() {
         let (a, b) = (spec("http://a/").encode(), spec("http://b/").encode());
         let now = Spec::digest(&a, When::Now);
         assert_eq!(now, Spec::digest(&a, When::Now));
@@ -261,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_read_without_the_rest() {
+    fn reads_labels_without_decoding_spec() {
         let mut spec = spec("http://a/");
         assert_eq!(Spec::labels_of(&spec.encode()), []);
         for labels in [
@@ -273,9 +276,9 @@ mod tests {
             spec.labels = owned.collect();
             assert_eq!(Spec::labels_of(&spec.encode()), labels);
         }
-        let whole = spec.encode();
-        for cut in 0..8 {
-            assert_eq!(Spec::labels_of(&whole[..cut]), []);
+        let encoded = spec.encode();
+        for len in 0..8 {
+            assert_eq!(Spec::labels_of(&encoded[..len]), []);
         }
         assert_eq!(Spec::labels_of(&[255; 64]), []);
     }

@@ -1,28 +1,28 @@
-//! What is called when a task is due.
+//! Task targets: an HTTP request, an embedded handler or a worker queue.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
 use super::http::Http;
 use super::invoke::Invoke;
+use super::queue_target::Work;
 use super::spec::SpecError;
-use super::work::Work;
+use crate::model::base::duration::Span;
 use crate::model::base::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
 
-/// What is called when a task is due.
+/// The action to perform when a task is due.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
     Http(Http),
     Handler(Handled),
-    /// Nobody is called: a worker fetches it.
+    /// The task is put in a queue for a worker to fetch.
     Queue(Work),
 }
 
 impl Target {
-    /// The request, when it is one.
+    /// Returns the HTTP request, if this is an HTTP target.
     pub fn http(&self) -> Option<&Http> {
         match self {
             Target::Http(http) => Some(http),
@@ -30,7 +30,7 @@ impl Target {
         }
     }
 
-    /// The name of the handler, when one is called.
+    /// Returns the handler name, if this is a handler target.
     pub fn handler(&self) -> Option<&str> {
         match self {
             Target::Handler(handled) => Some(handled.name()),
@@ -38,7 +38,7 @@ impl Target {
         }
     }
 
-    /// What a worker fetches, when nobody is called.
+    /// Returns the work item, if this is a queue target.
     pub fn work(&self) -> Option<&Work> {
         match self {
             Target::Queue(work) => Some(work),
@@ -46,7 +46,7 @@ impl Target {
         }
     }
 
-    /// How long one attempt may take.
+    /// Returns the timeout of one attempt.
     pub fn timeout(&self) -> Span {
         let given = match self {
             Target::Http(http) => http.timeout,
@@ -65,37 +65,37 @@ impl Target {
     }
 }
 
-/// A handler within a program that embeds a node.
+/// A handler target: a function registered by a program that embeds a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Handled {
-    /// `bean.method("a", 2L)`, as it was written: see [`Invoke`].
+    /// The call as submitted, such as `bean.method("a", 2L)`. See [`Invoke`].
     pub invoke: String,
-    /// A JSON object that goes with it.
+    /// A JSON object passed to the handler.
     pub params: Option<String>,
     pub timeout: Option<Span>,
-    /// What it is the run of.
+    /// The schedule occurrence that created this task, if any.
     pub run_of: Option<RunOf>,
 }
 
-/// The occurrence of a schedule that a task is the run of.
+/// The schedule occurrence that created a task.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RunOf {
     pub schedule: String,
-    /// Of its definition.
+    /// The version of the schedule definition.
     pub version: u32,
     pub planned: Time,
     pub cause: Cause,
 }
 
-/// Why there is a run.
+/// The reason why a schedule run was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// An occurrence of the plan.
+    /// A regular occurrence of the schedule.
     Planned,
-    /// Somebody said: now.
+    /// A request to run the schedule now.
     Manual,
-    /// Somebody asked for occurrences of the past.
+    /// A request to run past occurrences.
     Backfill,
 }
 
@@ -110,22 +110,22 @@ impl Cause {
 }
 
 impl Handled {
-    /// What the handler is registered under: what stands before the arguments.
+    /// Returns the name that the handler is registered under: `invoke` without its arguments.
     pub fn name(&self) -> &str {
         self.invoke.split('(').next().unwrap_or_default().trim()
     }
 
     fn check(&self) -> Result<(), SpecError> {
-        let wrong = |field: &str, reason: String| SpecError::new(field, reason);
+        let invalid = |field: &str, reason: String| SpecError::new(field, reason);
         let parsed = self.invoke.parse::<Invoke>();
-        parsed.map_err(|e| wrong("target.invoke", e.to_string()))?;
-        check_timeout(self.timeout).map_err(|reason| wrong("target.timeout", reason))
+        parsed.map_err(|e| invalid("target.invoke", e.to_string()))?;
+        check_timeout(self.timeout).map_err(|reason| invalid("target.timeout", reason))
     }
 }
 
 pub(super) fn check_timeout(timeout: Option<Span>) -> Result<(), String> {
     match timeout.filter(|timeout| !(Span(1)..=TIMEOUT_MAX).contains(timeout)) {
-        Some(timeout) => Err(format!("{timeout} is not within 1ms and {TIMEOUT_MAX}")),
+        Some(timeout) => Err(format!("{timeout} is not between 1ms and {TIMEOUT_MAX}")),
         None => Ok(()),
     }
 }
@@ -135,27 +135,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn handlers_are_named_by_what_stands_before_their_arguments() {
-        let of = |invoke: &str, timeout| {
+    fn handler_name_excludes_arguments() {
+        let handler_target = |invoke: &str, timeout| {
             Target::Handler(Handled {
                 invoke: invoke.into(),
                 timeout,
                 ..Handled::default()
             })
         };
-        for (written, name) in [
+        for (invoke, name) in [
             ("demo.run", "demo.run"),
             (" demo.run ( ) ", "demo.run"),
             ("a.b.c('(', 2L)", "a.b.c"),
         ] {
-            let target = of(written, None);
-            assert_eq!(target.check(), Ok(()), "{written}");
+            let target = handler_target(invoke, None);
+            assert_eq!(target.check(), Ok(()), "{invoke}");
             assert_eq!(target.handler(), Some(name));
-            assert_eq!(written.parse::<Invoke>().unwrap().name(), name);
+            assert_eq!(invoke.parse::<Invoke>().unwrap().name(), name);
         }
-        let wrong = |target: Target| target.check().unwrap_err().to_string();
-        assert!(wrong(of("run(1)", None)).starts_with("`target.invoke`: column 1: run alone"));
-        let long = of("a.b", Some(Span(TIMEOUT_MAX.0 + 1)));
-        assert!(wrong(long).starts_with("`target.timeout`: "));
+        let error_text = |target: Target| target.check().unwrap_err().to_string();
+        assert!(
+            error_text(handler_target("run(1)", None))
+                .starts_with("`target.invoke`: column 1: run has no method name")
+        );
+        let long = handler_target("a.b", Some(Span(TIMEOUT_MAX.0 + 1)));
+        assert!(error_text(long).starts_with("`target.timeout`: "));
     }
 }

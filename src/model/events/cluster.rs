@@ -1,88 +1,88 @@
-//! What keeps the cluster in order: ownership, levels, shard sets, retirement, repairs.
+//! Cluster events: shard ownership, feature levels, retention, metadata, shard sets and repairs.
 
 use bincode::{Decode, Encode};
 use serde::ser::SerializeStruct as _;
 use serde::{Serialize, Serializer};
 use std::sync::Arc;
 
-use super::level::Level;
-use super::mend::Repair;
+use super::feature_level::Level;
+use super::repair::Repair;
+use crate::model::base::duration::Span;
 use crate::model::base::ids::{Boot, By, Fence, NodeId, Seq, Shard};
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
-use crate::model::content::shown::{MASK, memo};
+use crate::model::content::redacted_json::{MASK, mask_signing_secrets};
 
-/// The one rule of ownership: from here on these shards belong to this run of this node. What the
-/// former owner had open in them becomes the next attempt.
+/// Assigns shards to one boot of a node. This is the only way in which ownership changes. The
+/// previous owner's in-flight attempts in these shards are redispatched, except those in `kept`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AssignV1 {
     pub shards: Vec<Shard>,
     pub node: NodeId,
     pub boot: Boot,
-    /// Why, in a word: `start`, `lease`, `drain`, `balance`.
+    /// A one-word reason: `start`, `lease`, `drain` or `balance`.
     pub cause: Arc<str>,
-    /// These the former owner has begun, and ends them itself.
+    /// Attempts that the previous owner has started and will finish itself.
     pub kept: Vec<(Seq, Fence)>,
 }
 
-/// These attempts are lost: each that is open still becomes the next attempt, of whoever owns its
-/// shard now.
+/// Redispatches lost attempts. Each one that is still in flight is replaced by a new attempt on the
+/// current owner of its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AgainV1 {
     pub attempts: Vec<(Seq, Fence)>,
-    /// Why, in a word: `watchdog`, `start`, `lease`.
+    /// A one-word reason: `watchdog`, `start` or `lease`.
     pub cause: Arc<str>,
 }
 
-/// The cluster's feature level: from here on entries may hold what belongs to it.
+/// Raises the cluster's feature level. Later entries may contain events of that level.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RaiseV1 {
     pub level: Level,
 }
 
-/// Finished tasks leave: those done or cancelled up to one instant, those dead up to another,
-/// marks that never met their task up to a third. What happened to a task stays readable after it
-/// has left, until the history of what finished at its instant leaves too.
+/// Purges finished tasks and unmatched completion markers. Done and cancelled tasks, dead tasks and
+/// markers each have their own cutoff time. A purged task's history stays readable until
+/// `history_up_to` passes the time at which the task finished.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RetireV1 {
     pub finished_up_to: Time,
     pub dead_up_to: Time,
     pub marks_up_to: Time,
-    /// Histories of retired tasks that finished up to here are gone. Never goes back.
+    /// Deletes the histories of purged tasks that finished up to this time. Never decreases.
     pub history_up_to: Time,
-    /// No more than so many in one fold.
+    /// Maximum number to purge with this event.
     pub max: u32,
 }
 
-/// A memo is to have this text, if it is still the one that its writer has read.
+/// Writes or deletes a metadata entry by compare-and-swap.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct KeepMemoV1 {
     pub name: Arc<str>,
-    /// What was read; 0: there was none.
+    /// The version that the writer read, or 0 if the entry did not exist.
     pub if_version: u64,
-    /// None: it is removed.
+    /// The new text, or `None` to delete the entry.
     pub text: Option<Arc<str>>,
 }
 
-/// The text of a memo whose name begins with this is not shown where events are.
+/// Name prefix of metadata entries whose text is masked when events are displayed.
 pub const MEMOS_HIDDEN: &str = "secret.";
 
 impl Serialize for KeepMemoV1 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let hidden = self.name.starts_with(MEMOS_HIDDEN);
-        let shown = |text: &Arc<str>| match hidden {
+        let redact = |text: &Arc<str>| match hidden {
             true => MASK.to_owned(),
-            false => memo(text),
+            false => mask_signing_secrets(text),
         };
-        let mut members = serializer.serialize_struct("KeepMemoV1", 3)?;
-        members.serialize_field("name", &self.name)?;
-        members.serialize_field("if_version", &self.if_version)?;
-        members.serialize_field("text", &self.text.as_ref().map(shown))?;
-        members.end()
+        let mut fields = serializer.serialize_struct("KeepMemoV1", 3)?;
+        fields.serialize_field("name", &self.name)?;
+        fields.serialize_field("if_version", &self.if_version)?;
+        fields.serialize_field("text", &self.text.as_ref().map(redact))?;
+        fields.end()
     }
 }
 
-/// A shard set is to have so many shards; none: it is removed.
+/// Creates or resizes a shard set, or deletes it if `total` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct MakeSetV1 {
     pub name: Arc<str>,
@@ -90,7 +90,8 @@ pub struct MakeSetV1 {
     pub by: By,
 }
 
-/// The tasks that are due within a window become available in a shard set, or in all.
+/// Makes the tasks that are due within `window` available in one shard set, or in all sets if
+/// `name` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FillSetsV1 {
     pub name: Option<Arc<str>>,
@@ -98,14 +99,14 @@ pub struct FillSetsV1 {
     pub by: By,
 }
 
-/// The next shard of a set's last fill is handed out.
+/// Takes the next shard from a set's latest fill.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct PopShardV1 {
     pub name: Arc<str>,
     pub by: By,
 }
 
-/// The consistency check has found something that can be mended.
+/// Repairs inconsistencies that the consistency check found.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct MendV1 {
     pub repairs: Vec<Repair>,

@@ -1,8 +1,9 @@
-//! The events: what the log holds.
+//! The `Event` enum: everything that the log can contain.
 //!
-//! Each has a frozen `…V1` struct and an explicit number, never the enum's order. A change of
-//! shape is a `…V2` with a new number; the old one stays readable for ever. An unknown number
-//! stops the node: a newer version wrote it, and guessing would make replicas differ.
+//! Each event has a frozen `…V1` struct and an explicit kind number that is independent of the
+//! enum's order. To change an event's shape, add a `…V2` with a new number; old versions must stay
+//! readable forever. A node stops on an unknown number: a newer version wrote it, and guessing
+//! would make replicas diverge.
 
 use serde::Serialize;
 
@@ -44,10 +45,10 @@ pub use StartedV1 as Started;
 pub use SubmitV1 as Submit;
 pub use TriggerV1 as Trigger;
 
-/// Declares the enum and its numbers in one place, so that they cannot drift apart.
+/// Declares `Event` and its kind numbers together, so that they stay in sync.
 macro_rules! events {
     ($($number:literal $name:ident($body:ident),)*) => {
-        /// Anything that changes state.
+        /// An input to the state machine. Every state change is caused by an event.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
         #[serde(untagged)]
         pub enum Event {
@@ -55,15 +56,15 @@ macro_rules! events {
         }
 
         impl Event {
-            /// Every number in use, with its name.
+            /// The kind number and name of every event.
             pub const KINDS: &'static [(u16, &'static str)] = &[$(($number, stringify!($name)),)*];
 
-            /// The number in the log.
+            /// Returns the kind number that identifies this event in the log.
             pub const fn kind(&self) -> u16 {
                 match self { $(Event::$name(_) => $number,)* }
             }
 
-            /// Its name among [`Event::KINDS`].
+            /// Returns the event's name, as listed in [`Event::KINDS`].
             pub const fn name(&self) -> &'static str {
                 match self { $(Event::$name(_) => stringify!($name),)* }
             }

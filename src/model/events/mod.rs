@@ -1,11 +1,11 @@
-//! The events, one by one and in batches, and the feature level that each belongs to.
+//! Log events, their batch encoding and their feature levels.
 
 pub(crate) mod batch;
 pub(crate) mod cluster;
 pub(crate) mod event;
+pub(crate) mod feature_level;
 #[cfg(test)]
-pub(crate) mod format;
-pub(crate) mod level;
-pub(crate) mod mend;
+pub(crate) mod format_tests;
+pub(crate) mod repair;
 mod schedules;
 mod tasks;

@@ -1,29 +1,29 @@
-//! What is asked of schedules, and what their planner has worked out.
+//! Schedule events: user requests and the occurrences computed by the planner.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
+use crate::model::base::duration::Span;
 use crate::model::base::ids::By;
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
 use crate::model::schedules::definition::Definition;
 
-/// A new schedule, or a new version of one.
+/// Creates a schedule, or adds a new version to it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct PutScheduleV1 {
     pub id: Arc<str>,
-    /// There is to be none yet; otherwise there is to be one.
+    /// If true, the schedule must not exist yet. If false, it must exist.
     pub create: bool,
-    /// The version that a change is based on.
+    /// The expected current version, for optimistic concurrency control.
     pub if_version: Option<u32>,
     pub definition: Definition,
-    /// Why, in a word, as the history of versions tells it.
+    /// A short reason, shown in the version history.
     pub why: Arc<str>,
     pub by: By,
 }
 
-/// From now on a schedule's occurrences are skipped, or are not any more.
+/// Pauses or resumes a schedule. Occurrences are skipped while it is paused.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct PauseScheduleV1 {
     pub id: Arc<str>,
@@ -32,7 +32,7 @@ pub struct PauseScheduleV1 {
     pub by: By,
 }
 
-/// Nothing of a schedule fires any more. Its ledger stays for a while.
+/// Deletes a schedule. Its run history is retained for a while.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct DeleteScheduleV1 {
     pub id: Arc<str>,
@@ -40,57 +40,59 @@ pub struct DeleteScheduleV1 {
     pub by: By,
 }
 
-/// Runs a schedule now, or for occurrences of the past.
+/// Runs a schedule now, or backfills past occurrences.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RunScheduleV1 {
     pub id: Arc<str>,
-    /// Names the request, so that a repeated one is the same one.
+    /// The idempotency key of the request.
     pub tag: Arc<str>,
-    /// The occurrences; none: now.
+    /// The occurrences to backfill. If empty, the schedule runs once now.
     pub planned: Vec<Time>,
-    /// So far apart.
+    /// The interval between backfill runs.
     pub pace: Span,
     pub by: By,
 }
 
-/// What a planner has worked out of one schedule: all its occurrences of a stretch of time.
+/// All occurrences of one schedule in a time range, as computed by the planner.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Stretch {
     pub id: Arc<str>,
-    /// The schedule that is meant, and its version.
+    /// The log index at which the schedule was created. Distinguishes it from a deleted schedule
+    /// with the same id.
     pub born: u64,
     pub version: u32,
-    /// The watermark from which it goes on; any other is refused.
+    /// The exclusive start of the range. The range is rejected unless this equals the schedule's
+    /// watermark.
     pub after: Time,
-    /// The watermark afterwards.
+    /// The inclusive end of the range, which becomes the new watermark.
     pub until: Time,
-    /// The occurrences between, in order, and when each fires.
+    /// The planned time and the fire time of each occurrence in the range, in order.
     pub occurrences: Vec<(Time, Time)>,
-    /// The first occurrence later than `until`.
+    /// The first occurrence after `until`.
     pub next: Option<Time>,
 }
 
-/// Occurrences of schedules are taken up.
+/// Processes planned occurrences of schedules.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FireV1 {
-    /// The instant at which they were worked out.
+    /// The time at which the planner computed the occurrences.
     pub now: Time,
-    /// The time-zone data by which.
+    /// The version of the time-zone database that the planner used.
     pub tz: Arc<str>,
     pub stretches: Vec<Stretch>,
 }
 
-/// What happens in the place of an occurrence that a calendar excludes.
+/// How an occurrence that a calendar excludes is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub enum Instead {
     Nothing,
-    /// Another occurrence of the schedule stands for it.
+    /// The occurrence is coalesced with another occurrence of the schedule.
     Another,
-    /// It runs later.
+    /// The occurrence is postponed to this time.
     Later(Time),
 }
 
-/// What a calendar makes of an occurrence.
+/// An occurrence that a calendar excludes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Excluded {
     pub planned: Time,
@@ -98,18 +100,18 @@ pub struct Excluded {
     pub instead: Instead,
 }
 
-/// A stretch of a schedule, and what its calendars make of it.
+/// A range of occurrences together with its calendar exclusions.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Observed {
     pub stretch: Stretch,
-    /// The memos that were read for this, with their versions; 0: there was none. If one has changed
-    /// since, the stretch is refused.
+    /// The metadata entries that the planner read, with their versions (0 if missing). The range is
+    /// rejected if any of them has changed since.
     pub memos: Vec<(Arc<str>, u64)>,
-    /// In the order of its occurrences.
+    /// The excluded occurrences, in order.
     pub excluded: Vec<Excluded>,
 }
 
-/// As [`FireV1`], where schedules observe calendars.
+/// Like [`FireV1`], with calendar exclusions.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FireV2 {
     pub now: Time,
@@ -132,23 +134,24 @@ impl From<FireV1> for FireV2 {
     }
 }
 
-/// Where a schedule stands that was planned by a clock ahead of time.
+/// A schedule that was planned too far ahead because the leader's clock was fast.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Ahead {
     pub id: Arc<str>,
-    /// The schedule that is meant, and its watermark; any other is left as it is.
+    /// The log index at which the schedule was created. The rewind is skipped unless this and
+    /// `after` (the watermark) match the schedule.
     pub born: u64,
     pub after: Time,
-    /// By version, the occurrences between the right time and the watermark: their count, and the sum
-    /// of a hash of each.
+    /// The occurrences between the correct time and the watermark, as (version, count, sum of
+    /// hashes).
     pub taken: Vec<(u32, u64, u64)>,
 }
 
-/// The clock was ahead, and is right again: what was planned of the time that has yet to come is taken
-/// back, and planned anew.
+/// Rewinds schedules after a fast clock has been corrected. Occurrences that are still in the
+/// future are undone, so that they are planned again.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RewindV1 {
-    /// The right time.
+    /// The correct current time.
     pub to: Time,
     pub schedules: Vec<Ahead>,
 }

@@ -1,57 +1,57 @@
-//! What is asked of tasks, and what comes of their attempts.
+//! Task events: client requests and the results of attempts.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
+use crate::model::base::duration::Span;
 use crate::model::base::ids::{By, Digest, Fence, Key, NodeId, Seq};
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
 use crate::model::content::spec::When;
 use crate::model::tasks::history::AttemptEnd;
 
-/// A new task.
+/// Submits a new task.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct SubmitV1 {
     pub key: Key,
     pub when: When,
     /// An encoded `Spec`.
-    #[serde(serialize_with = "crate::model::content::shown::spec")]
+    #[serde(serialize_with = "crate::model::content::redacted_json::spec")]
     pub spec: Arc<[u8]>,
-    #[serde(serialize_with = "crate::model::content::shown::hex")]
+    #[serde(serialize_with = "crate::model::content::redacted_json::hex")]
     pub digest: Digest,
     pub by: By,
 }
 
-/// A new task that takes the place of the one with its id, if that has ended.
+/// Submits a new task, replacing a finished task with the same key.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct ReplaceV1 {
     pub submit: SubmitV1,
 }
 
-/// The version a change was based on: `If-Match`.
+/// An `If-Match` precondition: the expected sequence number and version of the task.
 pub type IfMatch = Option<(Seq, u32)>;
 
-/// Cancels a task that has not begun.
+/// Cancels a task that has not started.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct CancelV1 {
     pub key: Key,
     pub if_match: IfMatch,
-    /// The owner withdrew this attempt before it began.
+    /// The attempt that the owner withdrew before it started, if any.
     pub withdrawn: Option<Fence>,
     pub by: By,
 }
 
-/// Changes a task that has not begun.
+/// Updates a task that has not started.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct ChangeV1 {
     pub key: Key,
     pub if_match: IfMatch,
     pub withdrawn: Option<Fence>,
-    /// A new instant, unless it stays.
+    /// The new due time, or `None` to keep the current one.
     pub when: Option<When>,
-    /// The whole new spec, unless it stays.
-    #[serde(serialize_with = "crate::model::content::shown::spec_or_none")]
+    /// The complete new spec, or `None` to keep the current one.
+    #[serde(serialize_with = "crate::model::content::redacted_json::spec_or_none")]
     pub spec: Option<Arc<[u8]>>,
     pub by: By,
 }
@@ -61,29 +61,30 @@ pub struct ChangeV1 {
 pub struct RunV1 {
     pub key: Key,
     pub if_match: IfMatch,
-    /// Also when it is done.
+    /// Whether to run the task even if it is already done.
     pub again: bool,
     pub by: By,
 }
 
-/// Somebody outside says how a task ended.
+/// Completes or fails a task on behalf of an external caller.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct CompleteV1 {
     pub key: Key,
-    /// The attempt that is meant, when given.
+    /// If set, the fencing token of the attempt to complete.
     pub fence: Option<u64>,
-    /// The owner was asked about this attempt, and withdrew it or had begun it: nothing begins
-    /// after the answer. Counts only while this attempt holds the task.
+    /// The attempt that the owner has either withdrawn or already started, which guarantees that no
+    /// delivery starts after the response. Valid only while it is the task's current attempt.
     pub asked: Option<Fence>,
     pub ok: bool,
     pub error: Option<Arc<str>>,
     pub result: Option<Arc<str>>,
-    /// Keep a mark when the task is not known yet, so that it is born done.
+    /// Whether to store a completion marker if the task does not exist yet. A later submit then
+    /// creates the task as done.
     pub mark: bool,
     pub by: By,
 }
 
-/// Calls of an application's tasks begin no more; everything else goes on.
+/// Pauses an application. No new deliveries of its tasks start; all other operations continue.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct PauseV1 {
     pub app: Arc<str>,
@@ -91,47 +92,47 @@ pub struct PauseV1 {
     pub by: By,
 }
 
-/// They begin again.
+/// Resumes deliveries for a paused application.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct ResumeV1 {
     pub app: Arc<str>,
     pub by: By,
 }
 
-/// Everything due up to an instant becomes triggered, in order of (instant, seq).
+/// Triggers all tasks that are due by `until`, in order of (due time, sequence number).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct TriggerV1 {
     pub until: Time,
-    /// No more than so many in one fold.
+    /// Maximum number of tasks to trigger with this event.
     pub max: u32,
 }
 
-/// Attempts that have been open for a while.
+/// Records the start times of attempts that have been running for a while.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct StartedV1 {
     pub node: NodeId,
     pub attempts: Vec<(Seq, Fence, Time)>,
 }
 
-/// A worker gets tasks of a queue, one attempt each. Those that are not ready any more stay as they are.
+/// Leases queue tasks to a worker, one attempt each. Tasks that are no longer ready are skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct LeaseV1 {
-    /// That hands them out: it counts only while it owns the queue.
+    /// The node that grants the lease. The event is ignored unless this node still owns the queue.
     pub node: NodeId,
     pub worker: Arc<str>,
     pub attempts: Vec<(Seq, Fence)>,
 }
 
-/// How far a worker has come with a task.
+/// Records a worker's progress on a task.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct ProgressV1 {
     pub seq: Seq,
     pub fence: Fence,
-    /// Any JSON.
+    /// Arbitrary JSON.
     pub progress: Arc<str>,
 }
 
-/// The receiver answered 202.
+/// The receiver responded with 202 and will report the result later.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AcceptedV1 {
     pub seq: Seq,
@@ -140,7 +141,7 @@ pub struct AcceptedV1 {
     pub end: AttemptEnd,
 }
 
-/// The receiver answered 2xx.
+/// The attempt succeeded, for example with a 2xx response.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct DoneV1 {
     pub seq: Seq,
@@ -149,15 +150,15 @@ pub struct DoneV1 {
     pub end: AttemptEnd,
 }
 
-/// What a failed attempt means.
+/// The classification of a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Try again, if the policy allows; not before this delay.
+    /// Retry if the policy allows, after at least this delay.
     Retry { not_before: Span },
-    /// The receiver wants no more of it (410, 489).
+    /// Permanent failure (410 or 489): do not retry.
     Final,
-    /// It had not begun by `expires_at`.
+    /// The attempt did not start before `expires_at`.
     Expired,
 }
 

@@ -1,75 +1,75 @@
-//! What a schedule is to do, and the versions of it.
+//! Schedule definitions and their versions.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use crate::model::base::codec::encode;
+use crate::model::base::duration::Span;
 use crate::model::base::ids::{By, Digest};
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
 
-/// What the next run does while the one before is not over.
+/// How to handle an occurrence while the previous run is still in progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OverlapPolicy {
-    /// It runs beside it.
+    /// Run concurrently.
     #[default]
     Allow,
-    /// It is left out.
+    /// Skip the occurrence.
     Skip,
-    /// It waits; more that come meanwhile become one with it.
+    /// Queue the occurrence. Further occurrences are coalesced with the queued one.
     QueueOne,
-    /// It waits in line, up to a bound; beyond that it is left out.
+    /// Queue every occurrence up to a limit, and skip those beyond it.
     QueueAll,
-    /// The one before is cancelled: its outcome counts no more.
+    /// Cancel the previous run and ignore its outcome.
     CancelRunning,
 }
 
-/// What happens to occurrences that nobody could begin in time.
+/// How to handle occurrences that could not start on time (misfires).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CatchUp {
-    /// They are left out.
+    /// Skip all missed occurrences.
     Skip,
-    /// One run stands for all of them.
+    /// Coalesce the missed occurrences into one run.
     #[default]
     Once,
-    /// They run late: those planned within `window`, the newest `max` of them, `pace` apart.
+    /// Run the newest `max` missed occurrences that were planned within `window`, `pace` apart.
     All { window: Span, max: u32, pace: Span },
 }
 
-/// What a schedule is to do.
+/// The user-defined part of a schedule: when it fires and what it runs.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Definition {
-    /// When it fires: a plan of the calendar, as JSON. The fold never looks inside.
+    /// The timing rules, as the JSON of a `calendar::PlanSpec`. Opaque to the state machine.
     pub plan: Arc<str>,
-    /// The task that each run becomes: an encoded `Spec`.
-    #[serde(serialize_with = "crate::model::content::shown::spec")]
+    /// The encoded `Spec` of the task that each run creates.
+    #[serde(serialize_with = "crate::model::content::redacted_json::spec")]
     pub task: Arc<[u8]>,
-    /// The invoke target as it was written, when there is one.
+    /// The invoke target as submitted, if any.
     pub invoke: Option<Arc<str>>,
-    /// The parameters as they were written: a JSON object.
+    /// The parameters as submitted: a JSON object.
     pub params: Option<Arc<str>>,
     pub overlap: OverlapPolicy,
-    /// How many may wait under [`OverlapPolicy::QueueAll`].
+    /// Maximum number of queued occurrences under [`OverlapPolicy::QueueAll`].
     pub queue_max: u32,
     pub catch_up: CatchUp,
-    /// So much later than planned an occurrence may begin and still be just late.
+    /// The misfire threshold. An occurrence that is later than this is handled by `catch_up`.
     pub misfire: Span,
-    /// So many runs at most.
+    /// Maximum number of runs.
     pub max_runs: Option<u64>,
 }
 
 impl Definition {
-    /// A hash of everything in it.
+    /// Returns a hash of all fields.
     pub fn digest(&self) -> Digest {
         let mut digest = Digest::default();
         digest.copy_from_slice(&blake3::hash(&encode(self)).as_bytes()[..16]);
         digest
     }
 
-    /// Bytes it takes, about.
+    /// Returns the approximate size in bytes.
     pub fn bytes(&self) -> usize {
         let texts = [&self.invoke, &self.params];
         let texts = texts.into_iter().flatten().map(|text| text.len());
@@ -77,29 +77,30 @@ impl Definition {
     }
 }
 
-/// A definition, and the span in which it is the one that counts.
+/// One version of a schedule: a definition and the period in which it applies.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Version {
     pub number: u32,
     pub definition: Definition,
-    /// Of the definition.
+    /// The digest of `definition`.
     pub digest: Digest,
-    /// Occurrences later than this are its own…
+    /// The exclusive start of the period in which this version applies.
     pub from: Time,
-    /// … up to this one, once another version came, or the last run was begun.
+    /// The inclusive end of the period. Set when a newer version is added or the last run starts.
     pub until: Option<Time>,
-    /// When, where in the log, and by whom it was made.
+    /// The time at which this version was created. `index` and `by` give the log index and the
+    /// principal.
     pub at: Time,
     pub index: u64,
     pub by: By,
-    /// Why, in a word: `created`, `changed`, `reverted to 3`.
+    /// A short reason: `created`, `changed` or `reverted to 3`.
     pub why: Arc<str>,
-    /// Occurrences of it that were taken up.
+    /// The number of occurrences processed under this version.
     pub taken: u64,
-    /// The sum of a hash of each: with the count it proves which those were, also when the ledger
-    /// has lost the oldest.
+    /// The sum of the hashes of the processed occurrences. Together with `taken`, it lets the audit
+    /// verify them even after old run history entries are evicted.
     pub proof: u64,
-    /// Runs of it that count against `max_runs`.
+    /// The number of runs under this version that count towards `max_runs`.
     pub runs: u64,
 }
 

@@ -1,9 +1,8 @@
-//! Schedules as the fold keeps them: what was asked for, version by version, and the ledger of
-//! what became of every occurrence.
+//! Schedules as stored by the state machine: versioned definitions and the run history.
 //!
-//! The fold knows no calendar. A planner works out the instants before it proposes them, and the
-//! events carry them; here they are only put in order and judged.
+//! The state machine does no calendar arithmetic. The planner computes occurrence times and puts
+//! them in events; the state machine only orders the occurrences and decides their outcomes.
 
 pub(crate) mod definition;
-pub(crate) mod ledger;
+pub(crate) mod run_history;
 pub(crate) mod schedule;

@@ -1,11 +1,11 @@
-//! A schedule, with what waits and what runs.
+//! The stored state of a schedule, including its queued occurrences and unfinished runs.
 
 use bincode::{Decode, Encode};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::definition::Version;
-use super::ledger::Fire;
+use super::run_history::Fire;
 use crate::model::base::codec::encode;
 use crate::model::base::ids::{By, IdError, Key, Seq};
 use crate::model::base::limits::{
@@ -14,18 +14,18 @@ use crate::model::base::limits::{
 use crate::model::base::time::Time;
 use crate::model::content::target::Cause;
 
-/// A run that is not over.
+/// An unfinished run of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Running {
     pub seq: Seq,
-    /// Its line in the ledger.
+    /// The number of the run's entry in the run history.
     pub line: u64,
 }
 
-/// An occurrence that waits for the run before it.
+/// An occurrence that is waiting for the previous run to finish.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Queued {
-    /// Its line in the ledger.
+    /// The number of the occurrence's entry in the run history.
     pub line: u64,
     pub version: u32,
     pub planned: Time,
@@ -33,7 +33,7 @@ pub struct Queued {
     pub tag: Option<Arc<str>>,
 }
 
-/// A pause.
+/// The current pause of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SchedulePause {
     pub since: Time,
@@ -41,47 +41,48 @@ pub struct SchedulePause {
     pub by: By,
 }
 
-/// A schedule.
+/// The replicated state of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Schedule {
-    /// `group.name`
+    /// The schedule id, `group.name`.
     pub id: Arc<str>,
     pub created: Time,
-    /// The log index at which it came to be: tells it from one that had its id before.
+    /// The log index at which the schedule was created. Distinguishes it from a deleted schedule
+    /// with the same id.
     pub born: u64,
-    /// The log index of the last change of what it is to do.
+    /// The log index of the last change to the definition.
     pub index: u64,
-    /// The last one is the one that counts; never empty.
+    /// The retained versions, oldest first. Never empty; the last one is current.
     pub versions: VecDeque<Version>,
-    /// Every occurrence up to here was taken up.
+    /// All occurrences up to this time have been processed.
     pub watermark: Time,
     pub paused: Option<SchedulePause>,
-    /// Pauses that are over, and that the watermark has not passed.
+    /// The start and end of past pauses that the watermark has not passed yet.
     pub pauses: Vec<(Time, Time)>,
     pub deleted: Option<(Time, By)>,
-    /// Occurrences of the plan by [`Fate`](crate::model::Fate).
+    /// The number of planned occurrences per outcome, indexed by [`Fate`](crate::model::Fate).
     pub totals: [u64; 9],
-    /// The first occurrence behind the watermark, as of the last fire: what an upgrade of the
-    /// time-zone data may move.
+    /// The first occurrence after the watermark, as last computed by the planner. An update of the
+    /// time-zone database may move it.
     pub next: Option<Time>,
     pub running: Vec<Running>,
     pub queue: VecDeque<Queued>,
-    /// Occurrences up to here are caught up with.
+    /// Occurrences up to this time are handled by the catch-up policy.
     pub catch_until: Time,
-    /// Those of them that may run once all of them are known: version and instant.
+    /// Catch-up candidates as (version, planned time), held until all missed occurrences are known.
     pub held: VecDeque<(u32, Time)>,
-    /// The ledger; the oldest lines have given way.
+    /// The run history. The oldest entries are evicted.
     pub fires: VecDeque<Fire>,
-    /// The number of its first line.
+    /// The entry number of `fires[0]`.
     pub first: u64,
-    /// No line about an occurrence later than this has given way.
+    /// The latest planned time among evicted entries. The run history is complete after this time.
     pub lost: Time,
-    /// A running hash of all that was ever written to it.
+    /// A running hash of every write to the run history.
     pub chain: u64,
 }
 
 impl Schedule {
-    /// The version that counts for what is asked for now.
+    /// Returns the current version.
     pub fn version(&self) -> Option<&Version> {
         self.versions.back()
     }
@@ -90,8 +91,8 @@ impl Schedule {
         self.versions.iter().find(|v| v.number == number)
     }
 
-    /// The version whose occurrences are to be taken up next, and after which instant they lie;
-    /// `None`: nothing will come.
+    /// Returns the version to plan next and the time after which its remaining occurrences lie, or
+    /// `None` if there will be no more occurrences.
     pub fn due_version(&self) -> Option<(&Version, Time)> {
         let mut spans = self
             .versions
@@ -100,16 +101,17 @@ impl Schedule {
         spans.find(|(v, after)| v.until.is_none_or(|until| until > *after))
     }
 
-    /// Whether the schedule was paused at an instant.
+    /// Returns whether the schedule was paused at `at`.
     pub fn is_paused_at(&self, at: Time) -> bool {
-        let open = self.paused.as_ref().is_some_and(|pause| at > pause.since);
-        open || self
-            .pauses
-            .iter()
-            .any(|(since, until)| at > *since && at <= *until)
+        let in_current_pause = self.paused.as_ref().is_some_and(|pause| at > pause.since);
+        in_current_pause
+            || self
+                .pauses
+                .iter()
+                .any(|(since, until)| at > *since && at <= *until)
     }
 
-    /// The task that an occurrence becomes.
+    /// Returns the key of the task for an occurrence.
     pub fn key(&self, version: u32, planned: Time, cause: Cause, tag: Option<&str>) -> Key {
         let (group, name) = split_schedule_id(&self.id);
         let id = match (cause, tag) {
@@ -123,34 +125,34 @@ impl Schedule {
         }
     }
 
-    /// The same by its line.
+    /// Returns the key of the task for a run history entry.
     pub fn key_of(&self, fire: &Fire) -> Key {
         self.key(fire.version, fire.planned, fire.cause, fire.tag.as_deref())
     }
 
-    /// The line with a number, unless it has given way.
+    /// Returns the run history entry with this number, unless it has been evicted.
     pub fn line(&self, number: u64) -> Option<&Fire> {
         self.fires
             .get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
-    /// Writes a line, and returns its number. Of so many schedules each keeps its part of what all
-    /// may keep.
+    /// Appends a run history entry and returns its number. Evicts old entries beyond this
+    /// schedule's share of the global limit, which is divided among `schedules` schedules.
     pub fn write(&mut self, fire: Fire, schedules: usize) -> u64 {
-        self.note(&fire);
+        self.update_chain_hash(&fire);
         let number = self.first + self.fires.len() as u64;
         self.fires.push_back(fire);
-        let kept = FIRES_KEPT / schedules.max(1);
-        while self.fires.len() > kept.clamp(FIRES_KEPT_LEAST, FIRES_KEPT_MOST) {
-            if let Some(gone) = self.fires.pop_front().filter(|f| f.cause == Cause::Planned) {
-                self.lost = self.lost.max(gone.planned);
+        let share = FIRES_KEPT / schedules.max(1);
+        while self.fires.len() > share.clamp(FIRES_KEPT_LEAST, FIRES_KEPT_MOST) {
+            if let Some(evicted) = self.fires.pop_front().filter(|f| f.cause == Cause::Planned) {
+                self.lost = self.lost.max(evicted.planned);
             }
             self.first += 1;
         }
         number
     }
 
-    /// Changes a line, if it is still there.
+    /// Updates a run history entry, unless it has been evicted.
     pub fn rewrite(&mut self, number: u64, change: impl FnOnce(&mut Fire)) {
         let at = number
             .checked_sub(self.first)
@@ -158,20 +160,20 @@ impl Schedule {
         if let Some(fire) = at.and_then(|at| self.fires.get_mut(at)) {
             change(fire);
             let fire = fire.clone();
-            self.note(&fire);
+            self.update_chain_hash(&fire);
         }
     }
 
-    fn note(&mut self, fire: &Fire) {
+    fn update_chain_hash(&mut self, fire: &Fire) {
         self.chain = xxhash_rust::xxh3::xxh3_64_with_seed(&encode(fire), self.chain);
     }
 
-    /// Bytes of its definitions, about.
+    /// Returns the approximate size of all retained definitions, in bytes.
     pub fn bytes(&self) -> usize {
         self.versions.iter().map(|v| v.definition.bytes()).sum()
     }
 
-    /// Without the ledger, and with nothing but the version that counts: what an answer carries.
+    /// Returns a copy for responses, with only the current version and no run history.
     pub fn head(&self) -> Schedule {
         Schedule {
             id: self.id.clone(),
@@ -197,7 +199,8 @@ impl Schedule {
     }
 }
 
-/// Ends a group that contains dots: `com.acme@nightly`. No stored id has it below feature level 8.
+/// Separates the name from a group that contains dots: `com.acme@nightly`. Stored ids never contain
+/// it below feature level 8.
 pub(crate) const GROUP_SEPARATOR: char = '@';
 
 /// Splits a schedule id into its group, which is the application of its runs, and its name.
@@ -214,7 +217,7 @@ pub(crate) fn split_schedule_id(id: &str) -> (&str, &str) {
 /// A part is empty, too long, or has characters that an id may not have.
 pub fn schedule_id(text: &str) -> Result<Arc<str>, IdError> {
     let (group, name) = split_schedule_id(text);
-    // What tasks are called by must be a key.
+    // The group and name form the keys of the schedule's tasks, so they must be a valid key.
     Key::new(group, name)?;
     if name.len() > SCHEDULE_NAME_BYTES_MAX {
         return Err(IdError::Long {
@@ -236,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_have_a_group() {
+    fn validates_schedule_ids_and_adds_default_group() {
         assert_eq!(&*schedule_id("shop.report").unwrap(), "shop.report");
         assert_eq!(&*schedule_id("report").unwrap(), "DEFAULT.report");
         assert_eq!(&*schedule_id("a.b.c").unwrap(), "a.b.c");
@@ -244,7 +247,7 @@ mod tests {
             assert!(schedule_id(bad).is_err(), "{bad}");
         }
         assert!(schedule_id(&format!("a.{}", "x".repeat(91))).is_err());
-        // The longest one makes tasks whose ids are no longer than an id may be.
+        // Task ids derived from the longest schedule id must still be valid.
         let longest = schedule_id(&format!("{}.{}", "g".repeat(64), "x".repeat(90))).unwrap();
         let (group, name) = longest.split_once('.').unwrap();
         let id = format!("{name}:{}:{}", u32::MAX, Time::MAX.0);

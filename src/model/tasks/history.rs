@@ -1,48 +1,48 @@
-//! What happened to a task, row by row: the same events as the log's, seen from one task.
+//! Task history: one row for each event that affected a task.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
+use crate::model::base::duration::Span;
 use crate::model::base::ids::{By, Fence, NodeId};
-use crate::model::base::span::Span;
 use crate::model::base::time::Time;
 
-/// For what an attempt that was due waited at its owner.
+/// The reason why a due attempt was delayed on its owner.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// For its turn: at the target, among the applications, or for a permit.
+    /// Waiting for a concurrency permit, or for its turn at the target or among applications.
     #[default]
     Turn,
-    /// For the target's circuit breaker.
+    /// The target's circuit breaker was open.
     Breaker,
-    /// For its application, which was paused.
+    /// The application was paused.
     Paused,
-    /// For a node that may and can carry it out: its placement or its handler was nowhere.
+    /// No node matched the task's placement or had its handler.
     Node,
 }
 
-/// How one attempt went.
+/// The timing and result of a finished attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AttemptEnd {
-    /// When the request was written.
+    /// The time at which the request was written.
     pub started: Time,
     pub ended: Time,
-    /// How long it had waited for its turn at the target after it was due.
+    /// How long the attempt was queued after it became due.
     pub queued: Span,
-    /// …and what kept it from having it.
+    /// The reason for the queueing delay.
     pub waited_for: Wait,
-    /// The HTTP status, 0 when there was none.
+    /// The HTTP status, or 0 if there was no response.
     pub status: u16,
     pub error: Option<Arc<str>>,
-    /// The first KiB of the answer.
+    /// The first KiB of the response body.
     pub answer: Option<Arc<str>>,
 }
 
-/// The kinds of rows, named as the API names them.
+/// The type of a history row. Variant names match the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum RowKind {
     Submitted,
@@ -57,18 +57,18 @@ pub enum RowKind {
     Dead,
     Cancelled,
     Expired,
-    /// An outcome that came under an old fence, and was refused.
+    /// An outcome arrived with a stale fencing token and was ignored.
     Stale,
-    /// Its end started another task, or was to.
+    /// The task finished and submitted a follow-up task, or tried to.
     Followed,
-    /// A task that it waits for has ended.
+    /// A member of this group task finished.
     Gathered,
-    /// Its worker has told how far it has come.
+    /// The worker reported progress.
     Progress,
 }
 
 impl RowKind {
-    /// Every kind.
+    /// All row types.
     pub const ALL: &'static [RowKind] = &[
         RowKind::Submitted,
         RowKind::Changed,
@@ -88,7 +88,7 @@ impl RowKind {
         RowKind::Progress,
     ];
 
-    /// The name that the API uses.
+    /// Returns the name used in the API.
     pub const fn name(self) -> &'static str {
         match self {
             RowKind::Submitted => "submitted",
@@ -111,21 +111,21 @@ impl RowKind {
     }
 }
 
-/// One event of one task.
+/// One event in a task's history.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Row {
-    /// Its position in the log.
+    /// The log index of the event.
     pub index: u64,
-    /// The stamp of its batch.
+    /// The timestamp of the event's log entry.
     pub at: Time,
     pub kind: RowKind,
     pub fence: Fence,
-    /// The node concerned: the owner, or the one that reported. 0 for none.
+    /// The owner, or the node that reported the event. 0 if there is none.
     pub node: NodeId,
-    /// The instant the row speaks of: when it is due, tried next, or given up.
+    /// The time that the row refers to: the due time, the next retry or the deadline.
     pub until: Time,
     pub error: Option<Arc<str>>,
     pub by: Option<By>,
-    /// The attempt that ended with this row.
+    /// The result of the attempt, if this row ends one.
     pub end: Option<Box<AttemptEnd>>,
 }

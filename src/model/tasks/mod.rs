@@ -1,9 +1,8 @@
-//! Tasks as the fold keeps them, with what happened to each, and what is known of their
-//! applications and shard sets.
+//! Tasks as stored by the state machine, with their histories, application pauses and shard sets.
 
-pub(crate) mod app;
+pub(crate) mod app_pause;
 pub(crate) mod history;
-pub(crate) mod sets;
+pub(crate) mod shard_set;
 pub(crate) mod stage;
 #[cfg(test)]
 mod stages_doc;

@@ -1,32 +1,32 @@
-//! The stages of a task, and the table of what each event does in each of them.
+//! Task stages and the state transition table.
 
 use bincode::{Decode, Encode};
 use std::fmt;
 
-/// Where a task stands.
+/// The lifecycle stage of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[repr(u8)]
 pub enum Stage {
-    /// Waits for its due instant.
+    /// Waiting for its due time.
     Scheduled,
-    /// Due (or nearly) and handed to its owner.
+    /// Due or almost due, and dispatched to its owner.
     Triggered,
-    /// An attempt has been open for a while.
+    /// An attempt has been in flight for a while.
     Running,
-    /// The receiver answered 202; its completion is awaited.
+    /// The receiver responded with 202, and the task awaits its completion.
     Accepted,
-    /// Failed, and waits for its next attempt.
+    /// An attempt failed, and the task is waiting for the next one.
     Retrying,
     /// Final: delivered, or marked done.
     Done,
-    /// Final: given up; on the dead-letter list.
+    /// Final: failed permanently and dead-lettered.
     Dead,
-    /// Final: cancelled before it began.
+    /// Final: cancelled before it started.
     Cancelled,
 }
 
 impl Stage {
-    /// Every stage, in the order of a task's life.
+    /// All stages, in lifecycle order.
     pub const ALL: [Stage; 8] = [
         Stage::Scheduled,
         Stage::Triggered,
@@ -38,7 +38,7 @@ impl Stage {
         Stage::Cancelled,
     ];
 
-    /// The name that the API uses.
+    /// Returns the name used in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Stage::Scheduled => "scheduled",
@@ -57,17 +57,17 @@ impl Stage {
         Stage::ALL.into_iter().find(|stage| stage.name() == name)
     }
 
-    /// No attempt will begin unless somebody runs the task again.
+    /// Returns whether the task has finished. No attempt starts unless a user runs it again.
     pub const fn is_final(self) -> bool {
         matches!(self, Stage::Done | Stage::Dead | Stage::Cancelled)
     }
 
-    /// Waits in the wheel for an attempt.
+    /// Returns whether the task is waiting for its next attempt to be triggered.
     pub const fn is_waiting(self) -> bool {
         matches!(self, Stage::Scheduled | Stage::Retrying)
     }
 
-    /// An attempt is with an owner.
+    /// Returns whether an attempt is in flight on an owner.
     pub const fn is_open(self) -> bool {
         matches!(self, Stage::Triggered | Stage::Running)
     }
@@ -79,7 +79,7 @@ impl fmt::Display for Stage {
     }
 }
 
-/// What can befall a task; the columns of the table in [`Stage::decide`].
+/// An input to the transition table in [`Stage::decide`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     Cancel,
@@ -92,18 +92,18 @@ pub enum Verb {
     Failed,
     /// The attempt's owner lost its shard.
     Redispatch,
-    /// The attempt, or the awaited completion, took too long.
+    /// The attempt or the wait for its completion timed out.
     Deadline,
-    /// No attempt had begun by `expires_at`.
+    /// No attempt started before `expires_at`.
     Expired,
-    /// Somebody outside says that it succeeded.
+    /// An external caller reported success.
     CompleteOk,
-    /// Somebody outside says that it failed.
+    /// An external caller reported failure.
     CompleteFailed,
 }
 
 impl Verb {
-    /// Every verb, in the order of the documentation's table.
+    /// All verbs, in the order of the table in the documentation.
     pub const ALL: [Verb; 13] = [
         Verb::Cancel,
         Verb::Change,
@@ -121,25 +121,29 @@ impl Verb {
     ];
 }
 
-/// What a verb does in a stage.
+/// The result of applying a verb to a stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The task moves on.
+    /// The task moves to this stage.
     To(Stage),
-    /// Already so: answered like a success, and nothing changes.
+    /// The task is already in the requested state. The request succeeds and changes nothing
+    /// (idempotent).
     Same,
-    /// Moves on once the owner has withdrawn the attempt that it has not begun.
+    /// The task moves to this stage once the owner has withdrawn the attempt, which must not have
+    /// started.
     Withdraw(Stage),
-    /// Moves on only if asked to run again explicitly.
+    /// The task moves to this stage only if the request explicitly asks to run it again.
     Again(Stage),
-    /// `Retrying` while the policy allows another attempt, else `Dead`.
+    /// The task moves to `Retrying` if the retry policy allows another attempt, otherwise to
+    /// `Dead`.
     RetryOrDead,
-    /// Not in this stage.
+    /// The verb is not allowed in this stage.
     Refuse,
 }
 
 impl Stage {
-    /// The table of stage × verb. `docs/stages.md` is printed from it, and a test compares them.
+    /// Looks up `verb` in the transition table. `docs/stages.md` is generated from this function,
+    /// and a test keeps them in sync.
     pub const fn decide(self, verb: Verb) -> Decision {
         use Decision::{Again, Refuse, RetryOrDead, Same, To, Withdraw};
         use Stage::*;
@@ -179,8 +183,9 @@ impl Stage {
 }
 
 impl Stage {
-    /// Whether the owner is asked before the verb counts, although it counts in any case: an attempt
-    /// that has not begun is withdrawn, so that none begins after the answer.
+    /// Returns whether the owner must be contacted before `verb` is applied. The verb succeeds
+    /// either way, but the owner first withdraws an attempt that has not started, so that no
+    /// delivery starts after the response.
     pub const fn asks_owner(self, verb: Verb) -> bool {
         matches!(
             (verb, self),
@@ -206,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back() {
+    fn stage_names_round_trip() {
         for stage in Stage::ALL {
             assert_eq!(Stage::parse(stage.name()), Some(stage));
         }

@@ -1,45 +1,40 @@
-//! `docs/stages.md` is printed from [`Stage::decide`], so that it cannot lie.
+//! Generates `docs/stages.md` from [`Stage::decide`] and checks that the page is up to date.
 
 use std::fmt::Write;
 
 use super::stage::{Decision, Stage, Verb};
 
-const HEAD: &str = "\
-# What befalls a task, by stage
+const PAGE_HEADER: &str = "# Task state transitions\n\nThis page is generated from `Stage::decide` in \
+     `src/model/tasks/stage.rs`. Do not edit it. To regenerate it, run\n`UPDATE_DOCS=1 cargo \
+     test --lib stages_doc`.\n\nEach row is an event and each column is the task's current \
+     stage. The cells mean:\n\n* a stage name: the task moves to that stage\n* `same`: the \
+     request succeeds and changes nothing\n* `withdraw: …`: the task moves to that stage once \
+     the owner has withdrawn the attempt, which must not have started\n* `ask owner: …`: like \
+     `withdraw`, but if the attempt has started, it continues and the task still moves to that \
+     stage.\n  A request that includes the attempt's fencing token does not wait for the owner, \
+     because the attempt has started\n* `again: …`: the task moves to that stage only if the \
+     request explicitly asks to run it again\n* `retrying / dead`: the retry policy decides\n* \
+     `–`: the event is rejected or has no effect; a result from an attempt that has already \
+     ended is recorded as `stale`\n\n`done`, `dead` and `cancelled` are final stages: only `run` \
+     leaves them. Permanent failures (410, 489) move the task\nto `dead` regardless of the retry \
+     policy.\n\n";
 
-Printed from `Stage::decide` in `src/model/tasks/stage.rs`; do not edit. To print it anew:
-`UPDATE_DOCS=1 cargo test --lib stages_doc`.
-
-* a stage: the task moves there
-* `same`: answered like a success, and nothing changes
-* `withdraw: …`: moves there once the owner has withdrawn the attempt that it has not begun
-* `asked: …`: the same; but an attempt that has begun goes on, and the task moves there all the same.
-  Whoever names the attempt's fence need not wait: it has begun
-* `again: …`: moves there only if asked to run again explicitly
-* `retrying / dead`: as the retry policy says
-* `–`: refused, or of no effect; what comes from an attempt that is over is recorded as `stale`
-
-`done`, `dead` and `cancelled` are final: only `run` leaves them. `final` failures (410, 489) go
-to `dead` whatever the policy says.
-
-";
-
-/// One name per verb, as the documentation calls it.
-fn name(verb: Verb) -> &'static str {
+/// Returns the verb's row label in the table.
+fn verb_label(verb: Verb) -> &'static str {
     match verb {
         Verb::Cancel => "cancel",
         Verb::Change => "change",
         Verb::Run => "run",
         Verb::Trigger => "becomes due",
         Verb::Started => "attempt started",
-        Verb::Accepted => "answered 202",
-        Verb::Done => "answered 2xx",
+        Verb::Accepted => "202 response",
+        Verb::Done => "2xx response",
         Verb::Failed => "attempt failed",
         Verb::Redispatch => "owner lost its shard",
         Verb::Deadline => "deadline passed",
-        Verb::Expired => "not begun by `expires_at`",
-        Verb::CompleteOk => "completed from outside",
-        Verb::CompleteFailed => "failed from outside",
+        Verb::Expired => "not started by `expires_at`",
+        Verb::CompleteOk => "completed externally",
+        Verb::CompleteFailed => "failed externally",
     }
 }
 
@@ -55,34 +50,34 @@ fn cell(decision: Decision) -> String {
 }
 
 fn stage_table() -> String {
-    let mut page = HEAD.to_string();
+    let mut page = PAGE_HEADER.to_string();
     let stages = Stage::ALL.map(|stage| format!(" {stage} |")).concat();
     writeln!(page, "| |{stages}").unwrap();
     writeln!(page, "|---|{}", "---|".repeat(Stage::ALL.len())).unwrap();
     for verb in Verb::ALL {
         let cells = Stage::ALL.map(|stage| {
-            let asked = if stage.asks_owner(verb) {
-                "asked: "
+            let prefix = if stage.asks_owner(verb) {
+                "ask owner: "
             } else {
                 ""
             };
-            format!(" {asked}{} |", cell(stage.decide(verb)))
+            format!(" {prefix}{} |", cell(stage.decide(verb)))
         });
-        writeln!(page, "| {} |{}", name(verb), cells.concat()).unwrap();
+        writeln!(page, "| {} |{}", verb_label(verb), cells.concat()).unwrap();
     }
     page
 }
 
 #[test]
-fn stages_doc_says_what_the_code_does() {
+fn stages_doc_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/stages.md");
     let page = stage_table();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, &page).unwrap();
     }
-    let written = std::fs::read_to_string(path).unwrap_or_default();
+    let on_disk = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
-        written == page,
+        on_disk == page,
         "docs/stages.md differs from Stage::decide; run: UPDATE_DOCS=1 cargo test --lib stages_doc"
     );
 }

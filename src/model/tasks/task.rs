@@ -1,4 +1,4 @@
-//! A task as the fold keeps it.
+//! The task record that the state machine stores.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
@@ -9,46 +9,48 @@ use super::stage::Stage;
 use crate::model::base::ids::{Digest, Fence, Key, NodeId, Seq, Shard};
 use crate::model::base::time::Time;
 
-/// One task as the fold knows it. The spec stays encoded: the fold rarely needs to look inside.
+/// A stored task. The spec stays encoded, because the state machine rarely needs its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Task {
     pub seq: Seq,
     pub key: Key,
-    /// An encoded [`Spec`](crate::model::Spec), as it stands now.
+    /// The current [`Spec`](crate::model::Spec), encoded.
     pub spec: Arc<[u8]>,
-    /// The content as first sent.
+    /// The digest of the content as first submitted.
     pub digest: Digest,
     pub stage: Stage,
-    /// The instant the user asked for.
+    /// The due time that the user requested.
     pub due: Time,
-    /// The instant that matters now: the next attempt's in a waiting stage, the attempt's own in
-    /// `Triggered`, the deadline in `Running` and `Accepted`, the end in a final stage.
+    /// A time whose meaning depends on the stage: the next attempt's time in a waiting stage, the
+    /// current attempt's time in `Triggered`, the deadline in `Running` and `Accepted`, and the
+    /// finish time in a final stage.
     pub at: Time,
-    /// Of the last attempt begun; `attempt` is 0 before the first.
+    /// The fencing token of the latest attempt. `attempt` is 0 before the first one.
     pub fence: Fence,
-    /// Attempts of this series that ended and count against the policy.
+    /// The number of finished attempts in the current series that count towards the retry policy.
     pub tries: u32,
-    /// Where the shard lives; set when an attempt begins.
+    /// The owner of the task's shard. Set when an attempt is triggered.
     pub owner: NodeId,
     pub created: Time,
     pub finished: Option<Time>,
-    /// Log index of its submit.
+    /// The log index of the submit.
     pub submitted: u64,
     /// Log index of the last change.
     pub index: u64,
-    /// Counts changes: with `seq`, the ETag.
+    /// Incremented on every change. Forms the ETag together with `seq`.
     pub version: u32,
-    /// How it ended, in a word for people: `delivered`, `marked done`, `expired`…
+    /// A short description of how the task finished, such as `delivered`, `marked done` or
+    /// `expired`.
     pub outcome: Option<Arc<str>>,
     pub error: Option<Arc<str>>,
-    /// It has ended at least once.
+    /// Whether the task has reached a final stage at least once.
     pub ended: bool,
-    /// What has come of those that it waits for.
+    /// The progress of the members, if this is a group task.
     pub group: Option<Group>,
 }
 
-/// The tasks that a group waits for: how many there are to be, and how those ended that have. Each
-/// counts once, as it ended first.
+/// The progress of a group: the expected number of members, and how many have finished in each
+/// final stage. Each member counts once, with its first outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Group {
     pub tasks: u32,
@@ -65,13 +67,13 @@ impl Group {
         }
     }
 
-    /// Those that have not ended.
+    /// Returns the number of members that have not finished.
     pub fn left(&self) -> u32 {
         let ended = self.done + self.dead + self.cancelled;
         self.tasks.saturating_sub(ended)
     }
 
-    /// One more has ended.
+    /// Records that a member finished in stage `end`.
     pub fn add(&mut self, end: Stage) {
         match end {
             Stage::Done => self.done += 1,
@@ -81,8 +83,9 @@ impl Group {
         }
     }
 
-    /// One that had ended is waited for again. How it ended first is not known when it ran again: then
-    /// another count gives way, so that as many are left as are waited for.
+    /// Marks a finished member as pending again. If the member was re-run, its first outcome is
+    /// unknown and the counter for `end` may be zero. Another counter is then decremented, so that
+    /// the pending count stays correct.
     pub fn take_back(&mut self, end: Stage) {
         let (done, dead, cancelled) = (&mut self.done, &mut self.dead, &mut self.cancelled);
         let counts = match end {
@@ -112,17 +115,18 @@ impl fmt::Display for Group {
 }
 
 impl Task {
-    /// Whether `expires_at` still applies: no attempt has ended, and the task is not being run again by hand.
+    /// Returns whether `expires_at` still applies: no attempt has ended, and the task is not being
+    /// re-run manually.
     pub(crate) fn may_expire(&self) -> bool {
         self.tries == 0 && !self.ended
     }
 
-    /// An opaque string that changes with every change.
+    /// Returns the ETag, an opaque string that changes whenever the task does.
     pub fn etag(&self) -> String {
         format!("\"{}-{}\"", self.seq.0, self.version)
     }
 
-    /// Reads [`Task::etag`]; `None` for what never was one.
+    /// Parses the output of [`Task::etag`]. Returns `None` if the text is not a valid ETag.
     pub fn parse_etag(text: &str) -> Option<(Seq, u32)> {
         let (seq, version) = text
             .trim()

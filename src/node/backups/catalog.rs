@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::io;
 use tokio::runtime::Handle;
 
+use super::location::Place;
 use super::partial::{PART, remove_abandoned};
-use super::place::Place;
 use crate::model::{Span, Time};
-use crate::state::Unpacked;
+use crate::state::BackupReader;
 
 const SUFFIX: &str = ".backup";
 /// A backup dated further ahead than this was named by a wrong clock.
@@ -29,7 +29,7 @@ pub(super) struct Catalog {
 
 /// A backup of this cluster. Sorts in the order of deletion.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Listed {
+pub(super) struct ListedBackup {
     /// `None` if it is dated in the future.
     pub(super) created: Option<Time>,
     pub(super) name: String,
@@ -44,14 +44,14 @@ impl Catalog {
         }
     }
 
-    /// The name of a backup created at `time`.
+    /// Returns the file name of a backup created at `time`.
     pub(super) fn name(&self, time: Time) -> String {
         let time = time.to_string().replace(':', "-");
         format!("{time}.{}{SUFFIX}", self.cluster)
     }
 
     /// Lists this cluster's backups, oldest first, and deletes its abandoned temporary files.
-    pub(super) fn scan(&mut self, now: Time) -> io::Result<Vec<Listed>> {
+    pub(super) fn scan(&mut self, now: Time) -> io::Result<Vec<ListedBackup>> {
         if let Some(dir) = self.location.path() {
             remove_abandoned(dir, |name| {
                 parse(name).is_some_and(|(_, cluster)| cluster == Some(self.cluster.as_str()))
@@ -69,7 +69,7 @@ impl Catalog {
             };
             if ours && partial.is_none() {
                 let created = (created <= now.plus(CLOCK_SKEW_MAX)).then_some(created);
-                backups.push(Listed { created, name });
+                backups.push(ListedBackup { created, name });
             } else if ours && created.plus(LEGACY_PART_AGE) < now {
                 self.remove(&name);
             }
@@ -95,7 +95,7 @@ impl Catalog {
         let file = self.location.join(name);
         let backup = Handle::current()
             .block_on(file.read())
-            .and_then(Unpacked::open);
+            .and_then(BackupReader::open);
         if let Err(error) = &backup
             && !self.headers.contains_key(name)
         {
@@ -108,7 +108,7 @@ impl Catalog {
     }
 }
 
-/// The time in the name of a regular backup, and the cluster if the name has one.
+/// Parses the name of a scheduled backup into its time and, if present, its cluster id.
 fn parse(name: &str) -> Option<(Time, Option<&str>)> {
     let (timestamp, rest) = name.strip_suffix(SUFFIX)?.split_once('Z')?;
     let cluster = match rest {

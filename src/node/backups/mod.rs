@@ -1,14 +1,14 @@
-//! Regular backups, by a node that is told where to.
+//! Scheduled backups, made by each node that has a backup location configured.
 //!
-//! What is in the folder says when the last one was made, so that a restart makes no other.
+//! The time of the last backup is read from the location, so a restart does not cause an extra one.
 
 mod catalog;
+mod location;
 mod partial;
-mod place;
 mod staging;
 
 #[cfg(feature = "s3")]
-mod object;
+mod s3;
 
 use bytes::Bytes;
 use futures::stream;
@@ -21,28 +21,29 @@ use tokio_util::sync::CancellationToken;
 
 use crate::model::{Clock, Span, Time};
 use crate::raft::Cluster;
-use crate::state::Backup;
+use crate::state::BackupEncoder;
 use catalog::Catalog;
 
-pub use place::Place;
-pub(crate) use place::reader;
-pub(crate) use staging::Staging;
+pub use location::Place;
+pub(crate) use location::reader;
+pub(crate) use staging::RestoreStaging;
 
 /// The longest time between two checks whether a backup is due.
-const AGAIN: Duration = Duration::from_secs(60);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where, how often, and how many.
+/// The location, interval and retention count of scheduled backups.
 #[derive(Clone, Debug)]
 pub struct Backups {
     to: Place,
     pub(super) every: Span,
     keep: usize,
-    /// When the last one was made; 0 if there is none.
+    /// Time of the last backup, or 0 if there is none.
     last: Arc<AtomicU64>,
 }
 
 impl Backups {
-    /// To a folder, or a bucket.
+    /// Creates a schedule that writes a backup to the directory or bucket `to` at the interval
+    /// `every`, and retains `keep` of them.
     pub fn new(to: Place, every: Span, keep: usize) -> Backups {
         Backups {
             to,
@@ -52,14 +53,14 @@ impl Backups {
         }
     }
 
-    /// When the last one was made.
+    /// Returns the time of the last backup.
     pub(super) fn last(&self) -> Option<Time> {
         let last = self.last.load(Relaxed);
         (last != 0).then_some(Time(last))
     }
 
     /// Creates backups until `stop` is cancelled.
-    pub(super) async fn keep(
+    pub(super) async fn run(
         self,
         cluster: Cluster,
         clock: Arc<dyn Clock>,
@@ -71,8 +72,8 @@ impl Backups {
                 tracing::error!("no backup was made: {}: {error}", self.to);
             }
             #[allow(clippy::disallowed_methods)]
-            // The wall clock may jump, so it is looked at again.
-            let pause = tokio::time::sleep(AGAIN.min(self.every.std()));
+            // Sleep briefly and check again, because the wall clock may jump.
+            let pause = tokio::time::sleep(MAX_CHECK_INTERVAL.min(self.every.std()));
             if stop.run_until_cancelled(pause).await.is_none() {
                 return;
             }
@@ -96,10 +97,10 @@ impl Backups {
         let this = self.clone();
         blocking(catalog, move |catalog| {
             let file = this.to.join(&catalog.name(now));
-            Handle::current().block_on(file.write(stream::iter(pieces(backup))))?;
+            Handle::current().block_on(file.write(stream::iter(backup_chunks(backup))))?;
             this.last.store(now.0, Relaxed);
-            // Only backups that were listed before this one was started can go, so two nodes that
-            // write at the same time never delete each other's new backup.
+            // Only backups listed before this one was started are deleted, so two nodes that write
+            // at the same time never delete each other's new backup.
             let surplus = (existing.len() + 1).saturating_sub(this.keep);
             for old in existing.iter().take(surplus) {
                 catalog.remove(&old.name);
@@ -121,10 +122,10 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await?
 }
 
-/// All of a backup.
-pub(crate) fn pieces(mut backup: Backup) -> impl Iterator<Item = io::Result<Bytes>> {
+/// Iterates over the bytes of a backup, chunk by chunk.
+pub(crate) fn backup_chunks(mut backup: BackupEncoder) -> impl Iterator<Item = io::Result<Bytes>> {
     std::iter::from_fn(move || {
-        let piece = backup.piece().map_err(io::Error::other).transpose()?;
-        Some(piece.map(Bytes::from))
+        let chunk = backup.next_chunk().map_err(io::Error::other).transpose()?;
+        Some(chunk.map(Bytes::from))
     })
 }

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::log::DirLock;
-use crate::node::private;
+use crate::node::permissions;
 
 const STAGING: &str = ".restoring";
 const IDENTITY: &str = "identity";
@@ -18,41 +18,41 @@ const LOCK: &str = "LOCK";
 /// Entries that an otherwise empty data directory may have.
 const IGNORED: [&str; 4] = ["lost+found", ".snapshot", LOCK, STAGING];
 
-/// A restore in progress. Dropping it before [`Staging::commit`] removes what it has written.
-pub(crate) struct Staging {
+/// A restore in progress. Dropping it before [`RestoreStaging::commit`] removes what it has written.
+pub(crate) struct RestoreStaging {
     dir: PathBuf,
     created_dir: bool,
     _lock: DirLock,
 }
 
-impl Staging {
-    pub(crate) fn begin(dir: &Path) -> Result<Staging> {
+impl RestoreStaging {
+    pub(crate) fn begin(dir: &Path) -> Result<RestoreStaging> {
         let created_dir = !dir.exists();
         let context = || format!("cannot restore into {}", dir.display());
         if created_dir {
-            private::make(dir).with_context(context)?;
+            permissions::create_private_dir(dir).with_context(context)?;
         }
-        // First without the lock, so that no lock file is left in somebody else's directory.
+        // Check before locking, so that no lock file is left in an unrelated directory.
         leftovers(dir).with_context(context)?;
         let lock = DirLock::acquire(dir)?;
         roll_back(dir).with_context(context)?;
-        let staging = Staging {
+        let staging = RestoreStaging {
             dir: dir.to_owned(),
             created_dir,
             _lock: lock,
         };
-        private::make(&staging.path()).with_context(context)?;
+        permissions::create_private_dir(&staging.path()).with_context(context)?;
         Ok(staging)
     }
 
-    /// Where to write the files of the data directory.
+    /// Returns the directory in which to build the restored files.
     pub(crate) fn path(&self) -> PathBuf {
         self.dir.join(STAGING)
     }
 
     pub(crate) fn commit(self) -> io::Result<()> {
         let staged = self.path();
-        private::close(&staged);
+        permissions::restrict(&staged);
         let mut entries = fs::read_dir(&staged)?.collect::<io::Result<Vec<_>>>()?;
         entries.sort_by_key(|entry| (entry.file_name() == IDENTITY, entry.file_name()));
         for entry in entries {
@@ -77,7 +77,7 @@ impl Staging {
     }
 }
 
-impl Drop for Staging {
+impl Drop for RestoreStaging {
     fn drop(&mut self) {
         // A committed directory is not empty, so `roll_back` refuses it.
         if roll_back(&self.dir).is_ok() {
@@ -99,7 +99,7 @@ fn leftovers(dir: &Path) -> Result<Vec<PathBuf>> {
         if committing && (name == "state" || name.starts_with("log.")) {
             moved.push(entry.path());
         } else if !IGNORED.contains(&name.as_str()) {
-            bail!("it has something in it ({name}); use a new or empty directory");
+            bail!("the directory is not empty ({name}); use a new or empty directory");
         }
     }
     Ok(moved)

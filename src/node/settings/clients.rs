@@ -1,4 +1,4 @@
-//! What clients are asked for, shown and allowed.
+//! Settings for API clients: tokens, TLS, and connection and rate limits.
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ impl Default for Api {
     }
 }
 
-/// What the API shows to clients; both or none.
+/// The API's TLS certificate and private key. Set both or neither.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ApiTls {
@@ -46,10 +46,10 @@ pub struct ApiTls {
 }
 
 impl ApiTls {
-    /// The files, if they are set.
+    /// Returns the certificate and key paths, if TLS is configured.
     ///
     /// # Errors
-    /// Names the one that is missing.
+    /// Fails if only one is set, and names the missing one.
     pub fn files(&self) -> Result<Option<ServerTlsFiles>, String> {
         let missing = match (&self.cert, &self.key) {
             (None, None) => return Ok(None),
@@ -94,7 +94,7 @@ impl Default for Limits {
 }
 
 impl Settings {
-    /// What the API needs of all this.
+    /// Builds the configuration of the API layer.
     pub fn api_settings(&self) -> ApiSettings {
         let credential = |hidden: &Option<Hidden>| hidden.as_ref().map(|h| Credential::new(&h.0));
         ApiSettings {
@@ -102,22 +102,23 @@ impl Settings {
             secret: credential(&self.cluster.secret),
             internal_token: credential(&self.api.internal_token),
             metrics_token: credential(&self.api.metrics_token),
-            hosts: self.names(),
+            hosts: self.host_names(),
             wait_max: self.api.wait_max,
             compat: self.compat.clone(),
         }
     }
 
-    /// What this node may be called by: as it is told, where it listens, and the machine's name.
-    fn names(&self) -> Vec<String> {
-        let listens = self.http.rsplit_once(':').map(|(name, _)| name.to_owned());
+    /// Returns the host names that this node accepts: `api.hosts`, the listen address and the
+    /// machine's host name.
+    fn host_names(&self) -> Vec<String> {
+        let listen_host = self.http.rsplit_once(':').map(|(name, _)| name.to_owned());
         let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         let machine = machine.map(|name| name.trim().to_owned());
-        let told = self.api.hosts.iter().cloned();
-        told.chain(listens).chain(machine).collect()
+        let configured = self.api.hosts.iter().cloned();
+        configured.chain(listen_host).chain(machine).collect()
     }
 
-    /// What the accept loop needs of all this.
+    /// Builds the connection limits and timeouts of the HTTP server.
     pub fn serve_limits(&self) -> serve::Limits {
         serve::Limits {
             connections: self.limits.connections,

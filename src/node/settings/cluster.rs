@@ -1,4 +1,4 @@
-//! This node, the others, and what they share.
+//! Settings for node identity, cluster membership, peer TLS and Raft.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ impl Default for Node {
 
 impl Node {
     /// # Errors
-    /// It is not set, or is 0.
+    /// Fails if `node.id` is unset or 0.
     pub(in crate::node) fn id(&self) -> Result<NodeId, String> {
         match self.id {
             None => Err("node.id: missing; give this node a number with --id N".into()),
@@ -42,7 +42,7 @@ impl Node {
     }
 
     /// # Errors
-    /// It is not set.
+    /// Fails if `node.dir` is unset.
     pub(in crate::node) fn dir(&self) -> Result<&Path, String> {
         let dir = self.dir.as_deref();
         dir.ok_or_else(|| "node.dir: missing; name the data directory with --dir DIR".into())
@@ -54,33 +54,33 @@ impl Node {
 pub struct Cluster {
     pub secret: Option<Hidden>,
     pub secret_file: Option<PathBuf>,
-    #[serde(deserialize_with = "numbered")]
+    #[serde(deserialize_with = "deserialize_node_map")]
     pub nodes: BTreeMap<NodeId, String>,
     pub join: Option<String>,
     pub tls: ClusterTls,
-    /// 0: that of the version.
+    /// Pins the feature level. 0 means the newest level of this version.
     pub feature_level: u16,
 }
 
 impl Cluster {
-    /// The feature level that this node says it knows.
+    /// Returns the feature level that this node advertises.
     ///
     /// # Errors
-    /// This version does not know the one that is set.
+    /// Fails if the configured level is newer than this version supports.
     pub fn level(&self) -> Result<Level, String> {
         match Level(self.feature_level) {
             Level(0) => Ok(Level::NEWEST),
             level if level <= Level::NEWEST => Ok(level),
             level => Err(format!(
-                "cluster.feature_level: this version knows no level above {}, and {level} is set; \
-                 lower it, or leave it out",
+                "cluster.feature_level: this version supports no level above {}, but {level} is \
+                 set; lower it or omit it",
                 Level::NEWEST
             )),
         }
     }
 }
 
-/// The certificates with which nodes show each other who they are; all three or none.
+/// The certificates for mutual TLS between nodes. Set all three or none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterTls {
@@ -90,10 +90,10 @@ pub struct ClusterTls {
 }
 
 impl ClusterTls {
-    /// The files, if they are set.
+    /// Returns the CA, certificate and key paths, if TLS is configured.
     ///
     /// # Errors
-    /// Names what is missing when only a part is.
+    /// Fails if only some are set, and names the missing ones.
     pub fn files(&self) -> Result<Option<TlsFiles>, String> {
         match (&self.ca, &self.cert, &self.key) {
             (None, None, None) => Ok(None),
@@ -119,8 +119,8 @@ impl ClusterTls {
     }
 }
 
-/// TOML's keys are text; node ids are numbers.
-fn numbered<'de, D: Deserializer<'de>>(
+/// Deserialises a table keyed by node id. TOML keys are strings, so the ids must be parsed.
+fn deserialize_node_map<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<NodeId, String>, D::Error> {
     let named = BTreeMap::<String, String>::deserialize(deserializer)?;

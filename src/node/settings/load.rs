@@ -1,45 +1,48 @@
-//! From a file, the environment and flags to one set of settings. The later overrides the
-//! earlier, key by key; what nobody knows is an error that names it.
+//! Loads the settings from a file, the environment and flags. Later sources override earlier ones
+//! key by key, and an unknown key is an error.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
-use super::doubts::{is_of_a_service, is_proxy, unread_proxy, without_unit};
 use super::keys::{KEYS, Key, Kind, find};
+use super::warnings::{
+    ignored_proxy_warning, is_proxy_variable, is_service_variable, unitless_duration_warnings,
+};
 use super::{Hidden, Settings};
 use crate::model::utf8;
 use crate::node::secrets;
 
-/// Variables of the command line's client; they are no settings of a node.
-const OTHER_VARIABLES: [&str; 4] = [
+/// Environment variables of the CLI, which are not node settings.
+const CLI_VARIABLES: [&str; 4] = [
     "HOROLOG_SERVER",
     "HOROLOG_TOKEN",
     "HOROLOG_CA",
     "HOROLOG_CONFIG",
 ];
 
-/// A setting is suggested for an unknown name if so many of their first letters are the same.
-const SHARED_MIN: usize = 3;
+/// Minimum common prefix length for suggesting a setting in place of an unknown name.
+const MIN_SUGGESTION_PREFIX: usize = 3;
 
-/// Why there are no settings.
+/// An error in loading or validating the settings.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SettingsError(String);
 
-/// Where values come from, the strongest last.
+/// The raw inputs of the settings, in order of increasing precedence.
 #[derive(Debug, Default)]
 pub struct Sources {
-    /// Its name, for errors, and its text.
+    /// The config file's name (for error messages) and its text.
     pub file: Option<(String, String)>,
-    /// All variables; those of others are passed over.
+    /// Environment variables. Unrelated ones are ignored.
     pub environment: Vec<(String, String)>,
-    /// Keys with their values as text.
+    /// Setting keys and their values, from command-line flags.
     pub flags: Vec<(&'static str, String)>,
 }
 
 impl Settings {
-    /// Reads the file, this process's environment, the flags, and the files that hold secrets.
+    /// Loads and validates the settings from the config file, the process environment, the flags
+    /// and any secret files.
     pub fn read(
         config: Option<&Path>,
         flags: Vec<(&'static str, String)>,
@@ -47,7 +50,7 @@ impl Settings {
         let file = config.map(read_text).transpose()?;
         let environment = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
-            .filter(|(name, _)| name.starts_with("HOROLOG_") || is_proxy(name))
+            .filter(|(name, _)| name.starts_with("HOROLOG_") || is_proxy_variable(name))
             .map(|(name, value)| (name, value.to_string_lossy().into_owned()))
             .collect();
         let mut settings = Settings::from_sources(Sources {
@@ -61,54 +64,55 @@ impl Settings {
         let (internal, metrics) = (&mut api.internal_token, &mut api.metrics_token);
         read_secret("api.internal_token", internal, &api.internal_token_file)?;
         read_secret("api.metrics_token", metrics, &api.metrics_token_file)?;
-        let calls = &mut settings.callbacks;
-        let (master, file) = (&mut calls.master_key, &calls.master_key_file);
+        let callbacks = &mut settings.callbacks;
+        let (master, file) = (&mut callbacks.master_key, &callbacks.master_key_file);
         read_secret("callbacks.master_key", master, file)?;
         settings.check().map_err(SettingsError)?;
         Ok(settings)
     }
 
-    /// Pure: the same without touching the disk, and unchecked.
+    /// Merges the given sources, without I/O or validation.
     pub fn from_sources(sources: Sources) -> Result<Settings, SettingsError> {
-        let mut merged = Merged::default();
+        let mut merged = MergedSettings::default();
         if let Some((name, text)) = sources.file {
-            merged.file(&name, &text)?;
+            merged.merge_file(&name, &text)?;
         }
-        merged.layer = Layer::Environment;
+        merged.layer = SourceLayer::Environment;
         for (name, value) in sources.environment {
-            merged.variable(&name, &value)?;
+            merged.merge_variable(&name, &value)?;
         }
-        merged.layer = Layer::Flags;
+        merged.layer = SourceLayer::Flags;
         for (path, value) in sources.flags {
-            let key =
-                find(path).ok_or_else(|| SettingsError(unknown(path, |key| key.path.into())))?;
+            let key = find(path)
+                .ok_or_else(|| SettingsError(unknown_setting_error(path, |key| key.path.into())))?;
             merged.set(key, key.flag, &value)?;
         }
         merged.settings()
     }
 }
 
-/// Values so far, and where each came from.
+/// The values merged so far, and the source of each.
 #[derive(Default)]
-struct Merged {
+struct MergedSettings {
     table: Table,
-    origin: BTreeMap<&'static str, (Layer, String)>,
-    layer: Layer,
-    /// A variable that names a proxy for others.
-    unread_proxy: Option<String>,
+    origin: BTreeMap<&'static str, (SourceLayer, String)>,
+    layer: SourceLayer,
+    /// The name of a proxy variable that is set but ignored.
+    ignored_proxy: Option<String>,
 }
 
-/// The sources, the strongest last.
+/// The kinds of source, in order of increasing precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Layer {
+enum SourceLayer {
     #[default]
     File,
     Environment,
     Flags,
 }
 
-/// Two ways to say the same: a stronger source that uses one way overrides the other.
-const TWINS: [(&str, &str); 5] = [
+/// Pairs of a secret and its `_file` alternative. Setting either one overrides the other from a
+/// source of lower precedence.
+const SECRET_ALTERNATIVES: [(&str, &str); 5] = [
     ("cluster.secret", "cluster.secret_file"),
     ("api.token", "api.token_file"),
     ("api.internal_token", "api.internal_token_file"),
@@ -116,36 +120,36 @@ const TWINS: [(&str, &str); 5] = [
     ("callbacks.master_key", "callbacks.master_key_file"),
 ];
 
-impl Merged {
-    fn file(&mut self, name: &str, text: &str) -> Result<(), SettingsError> {
-        let table: Table = text
-            .parse()
-            .map_err(|error| SettingsError(format!("{name}{}", misread(text, &error))))?;
-        self.adopt(name, "", table)
+impl MergedSettings {
+    fn merge_file(&mut self, name: &str, text: &str) -> Result<(), SettingsError> {
+        let table: Table = text.parse().map_err(|error| {
+            SettingsError(format!("{name}{}", describe_syntax_error(text, &error)))
+        })?;
+        self.merge_table(name, "", table)
     }
 
-    /// Takes over known keys, whatever their depth.
-    fn adopt(&mut self, name: &str, prefix: &str, table: Table) -> Result<(), SettingsError> {
-        for (member, value) in table {
+    /// Merges a TOML table recursively. Unknown keys are errors.
+    fn merge_table(&mut self, name: &str, prefix: &str, table: Table) -> Result<(), SettingsError> {
+        for (field, value) in table {
             let path = if prefix.is_empty() {
-                member
+                field
             } else {
-                format!("{prefix}.{member}")
+                format!("{prefix}.{field}")
             };
             match (find(&path), value) {
-                // Text is read as in the environment, where there is nothing else.
+                // Parse strings like environment variables, which are always text.
                 (Some(key), Value::String(text)) => self.set(key, name, &text)?,
                 (Some(key), Value::Integer(number)) if key.kind == Kind::Span => {
                     self.put(key, name, Value::String(number.to_string()));
                 }
                 (Some(key), value) => self.put(key, name, value),
                 (None, Value::Table(inner)) if is_section(&path) => {
-                    self.adopt(name, &path, inner)?
+                    self.merge_table(name, &path, inner)?
                 }
                 (None, _) => {
                     return Err(SettingsError(format!(
                         "{name}: {}",
-                        unknown(&path, |key| key.path.into())
+                        unknown_setting_error(&path, |key| key.path.into())
                     )));
                 }
             }
@@ -153,11 +157,11 @@ impl Merged {
         Ok(())
     }
 
-    fn variable(&mut self, name: &str, value: &str) -> Result<(), SettingsError> {
-        if is_proxy(name) && !value.is_empty() {
-            self.unread_proxy = Some(name.to_owned());
+    fn merge_variable(&mut self, name: &str, value: &str) -> Result<(), SettingsError> {
+        if is_proxy_variable(name) && !value.is_empty() {
+            self.ignored_proxy = Some(name.to_owned());
         }
-        if !name.starts_with("HOROLOG_") || OTHER_VARIABLES.contains(&name) {
+        if !name.starts_with("HOROLOG_") || CLI_VARIABLES.contains(&name) {
             return Ok(());
         }
         if cfg!(feature = "seeded-bugs") && name == crate::bugs::VARIABLE {
@@ -165,12 +169,12 @@ impl Merged {
         }
         match KEYS.iter().find(|key| key.variable() == name) {
             Some(key) => self.set(key, name, value),
-            None if is_of_a_service(name, value) => Ok(()),
-            None => Err(SettingsError(unknown(name, Key::variable))),
+            None if is_service_variable(name, value) => Ok(()),
+            None => Err(SettingsError(unknown_setting_error(name, Key::variable))),
         }
     }
 
-    /// A value that was given as text.
+    /// Parses and stores a value given as text.
     fn set(&mut self, key: &'static Key, origin: &str, text: &str) -> Result<(), SettingsError> {
         let value = parse(key.kind, text)
             .map_err(|reason| SettingsError(format!("{origin}: {}: {reason}", key.path)))?;
@@ -181,26 +185,26 @@ impl Merged {
     fn put(&mut self, key: &'static Key, origin: &str, value: Value) {
         self.origin
             .insert(key.path, (self.layer, origin.to_owned()));
-        for (a, b) in TWINS {
-            let twin = match key.path {
+        for (a, b) in SECRET_ALTERNATIVES {
+            let alternative = match key.path {
                 path if path == a => b,
                 path if path == b => a,
                 _ => continue,
             };
             if self
                 .origin
-                .get(twin)
+                .get(alternative)
                 .is_some_and(|(layer, _)| *layer != self.layer)
             {
-                self.origin.remove(twin);
-                self.place(twin, None);
+                self.origin.remove(alternative);
+                self.write_path(alternative, None);
             }
         }
-        self.place(key.path, Some(value));
+        self.write_path(key.path, Some(value));
     }
 
     /// Writes or removes the value at a path.
-    fn place(&mut self, path: &str, value: Option<Value>) {
+    fn write_path(&mut self, path: &str, value: Option<Value>) {
         let mut table = &mut self.table;
         let (sections, name) = path.rsplit_once('.').unwrap_or(("", path));
         for section in sections.split('.').filter(|section| !section.is_empty()) {
@@ -218,8 +222,8 @@ impl Merged {
         };
     }
 
-    /// The value of a key, and where it stands.
-    fn found(&self, key: &Key) -> Option<(&Value, &str)> {
+    /// Returns the value of a key and the name of its source.
+    fn lookup(&self, key: &Key) -> Option<(&Value, &str)> {
         let (_, origin) = self.origin.get(key.path)?;
         let (first, rest) = key.path.split_once('.').unwrap_or((key.path, ""));
         let mut parts = rest.split('.').filter(|part| !part.is_empty());
@@ -228,31 +232,36 @@ impl Merged {
     }
 
     fn settings(self) -> Result<Settings, SettingsError> {
-        let mut doubts = without_unit(|key| self.found(key)).map_err(SettingsError)?;
-        let direct = find("callbacks.proxy").is_some_and(|key| self.found(key).is_none());
+        let mut doubts =
+            unitless_duration_warnings(|key| self.lookup(key)).map_err(SettingsError)?;
+        let direct = find("callbacks.proxy").is_some_and(|key| self.lookup(key).is_none());
         doubts.extend(
-            self.unread_proxy
+            self.ignored_proxy
                 .iter()
                 .filter(|_| direct)
-                .map(|v| unread_proxy(v)),
+                .map(|v| ignored_proxy_warning(v)),
         );
         let value = Value::Table(self.table);
         let settings = serde_path_to_error::deserialize(value).map_err(|error| {
             let path = error.path().to_string();
             let origin = self.origin.iter().find(|(key, _)| path.starts_with(*key));
             let origin = origin.map_or(String::new(), |(_, (_, origin))| format!("{origin}: "));
-            let why = match TWINS.iter().any(|(secret, _)| path.starts_with(secret)) {
+            let reason = match SECRET_ALTERNATIVES
+                .iter()
+                .any(|(secret, _)| path.starts_with(secret))
+            {
                 true => "must be text, in quotes".to_owned(),
                 false => error.inner().to_string(),
             };
-            SettingsError(format!("{origin}{path}: {}", why.trim_end()))
+            SettingsError(format!("{origin}{path}: {}", reason.trim_end()))
         })?;
         Ok(Settings { doubts, ..settings })
     }
 }
 
-/// Where a file cannot be read, and why. The parser's own words have the line, which may hold a secret.
-fn misread(text: &str, error: &toml::de::Error) -> String {
+/// Formats the position and cause of a TOML syntax error. Avoids the parser's full message, which
+/// quotes the line and could reveal a secret.
+fn describe_syntax_error(text: &str, error: &toml::de::Error) -> String {
     let start = error.span().map_or(0, |span| span.start);
     let before = text.get(..start).unwrap_or_default();
     let (line, column) = match before.rsplit_once('\n') {
@@ -267,17 +276,17 @@ fn is_section(path: &str) -> bool {
     KEYS.iter().any(|key| key.path.starts_with(&prefix))
 }
 
-/// Names what is no setting, and the nearest one, which was perhaps meant; `name` gives the names of
-/// the settings in the same notation.
-fn unknown(given: &str, name: impl Fn(&Key) -> String) -> String {
+/// Formats the error for an unknown setting, with the closest match as a suggestion. `name` renders
+/// a key in the same notation as `given`.
+fn unknown_setting_error(given: &str, name: impl Fn(&Key) -> String) -> String {
     let shared = |known: &str| {
         let pairs = known.bytes().zip(given.bytes());
         pairs.take_while(|(a, b)| a == b).count()
     };
-    let least = SHARED_MIN + shared("HOROLOG_");
-    let near = KEYS.iter().map(name).max_by_key(|known| shared(known));
-    match near.filter(|near| shared(near) >= least) {
-        Some(near) => format!("there is no setting {given}; did you mean {near}?"),
+    let min_prefix = MIN_SUGGESTION_PREFIX + shared("HOROLOG_");
+    let closest = KEYS.iter().map(name).max_by_key(|known| shared(known));
+    match closest.filter(|closest| shared(closest) >= min_prefix) {
+        Some(closest) => format!("there is no setting {given}; did you mean {closest}?"),
         None => format!("there is no setting {given}"),
     }
 }
@@ -304,8 +313,10 @@ fn parse(kind: Kind, text: &str) -> Result<Value, String> {
             Ok(tables) => Ok(Value::Table(tables)),
             Err(error) => Err(error.message().to_owned()),
         },
-        Kind::List => Ok(Value::Array(parts(text).map(|part| part.into()).collect())),
-        Kind::Pairs => parts(text)
+        Kind::List => Ok(Value::Array(
+            split_list(text).map(|part| part.into()).collect(),
+        )),
+        Kind::Pairs => split_list(text)
             .map(|pair| match pair.split_once('=') {
                 Some((name, value)) => Ok((name.trim().to_owned(), value.trim().into())),
                 None => Err(format!("{pair:?} is not of the form name=value")),
@@ -315,7 +326,7 @@ fn parse(kind: Kind, text: &str) -> Result<Value, String> {
     }
 }
 
-fn parts(text: &str) -> impl Iterator<Item = &str> {
+fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',')
         .map(str::trim)
         .filter(|part| !part.is_empty())
@@ -325,7 +336,7 @@ fn read_text(path: &Path) -> Result<(String, String), SettingsError> {
     let name = path.display().to_string();
     let bytes = std::fs::read(path)
         .map_err(|error| SettingsError(format!("{name}: cannot be read: {error}")))?;
-    let text = utf8(&bytes).map_err(|why| SettingsError(format!("{name}: {why}")))?;
+    let text = utf8(&bytes).map_err(|reason| SettingsError(format!("{name}: {reason}")))?;
     Ok((name, text.to_owned()))
 }
 

@@ -1,4 +1,4 @@
-//! What a node writes for people.
+//! Settings for the access log, diagnostic logging and tracing.
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -42,7 +42,7 @@ impl Default for Telemetry {
     }
 }
 
-/// How the log for people (on standard error) is written.
+/// The format of the diagnostic log on standard error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {

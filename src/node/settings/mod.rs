@@ -1,19 +1,20 @@
-//! Every setting of a node: one struct, from which the file, the environment, the flags and the
-//! documentation follow.
+//! All settings of a node, in one struct that defines the config file, environment variables, flags
+//! and documentation.
 //!
-//! A TOML file is overridden by the environment, and that by flags (`load.rs`). The keys, their
-//! kinds and their descriptions are one table (`keys/table.rs`); a test compares it with the struct.
+//! Flags override the environment, which overrides the TOML file (`load.rs`). The keys, their types
+//! and their descriptions are in one table (`keys/table.rs`), which a test compares with the
+//! struct.
 
-mod calls;
-pub(super) mod check;
 mod clients;
 mod cluster;
-mod data;
-mod doubts;
+mod deliveries;
 pub mod keys;
 pub mod load;
 mod logs;
 mod otlp;
+mod storage;
+pub(super) mod validate;
+mod warnings;
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,13 +25,13 @@ use crate::bridge::{SinkSettings, SourceSettings, TargetSettings};
 
 pub use crate::log::EngineKind as Engine;
 pub use crate::raft::{ScrubPace as Scrub, Timing, Watch as Watchdog};
-pub(super) use calls::check_masters;
-pub use calls::{Breaker, Callbacks, PlacementSettings};
 pub use clients::{Api, ApiTls, Limits};
 pub use cluster::{Cluster, ClusterTls, Node, Raft};
-pub use data::{Backup, Disk, Feed, History, Keep, Log, Retention, Store};
+pub(super) use deliveries::check_master_keys;
+pub use deliveries::{Breaker, Callbacks, PlacementSettings};
 pub use logs::{AccessLog, Format, Telemetry};
 pub use otlp::Otlp;
+pub use storage::{Backup, Disk, Feed, History, Keep, Log, Retention, Store};
 
 /// The settings of one node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,7 +61,7 @@ pub struct Settings {
     pub access_log: AccessLog,
     pub telemetry: Telemetry,
     pub limits: Limits,
-    /// What is perhaps not meant as it was read, in words.
+    /// Warnings about settings that are valid but probably unintended.
     #[serde(skip)]
     pub doubts: Vec<String>,
 }
@@ -97,7 +98,7 @@ impl Default for Settings {
     }
 }
 
-/// A secret that shows in no log and no error.
+/// A secret that is redacted in debug and serialised output.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Hidden(pub String);

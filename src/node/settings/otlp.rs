@@ -1,4 +1,4 @@
-//! Where the spans of attempts go. Only a build with the feature `otlp` sends them.
+//! Settings for exporting attempt spans over OTLP. Export requires the cargo feature `otlp`.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use crate::executor::spans::{Collector, Spans};
 #[cfg(feature = "otlp")]
 use crate::model::NodeId;
 
-/// See the module.
+/// OpenTelemetry export settings: collector URL, request headers and sampling ratio.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Otlp {
     pub url: Option<String>,
-    /// Collectors that are not one's own want a credential there.
+    /// Headers sent to the collector. Redacted, because they often contain credentials.
     pub headers: BTreeMap<String, Hidden>,
     pub share: f64,
 }
@@ -32,10 +32,10 @@ impl Default for Otlp {
 }
 
 impl Otlp {
-    /// Sends spans to the collector from now on, if one is named.
+    /// Starts the span exporter, if a collector is configured.
     ///
     /// # Errors
-    /// Names the setting, and what to write.
+    /// The error names the setting and the expected format.
     #[cfg(feature = "otlp")]
     pub fn start(
         &self,
@@ -56,7 +56,7 @@ impl Otlp {
         let collector = Collector::new(url, &headers.collect(), ca_file);
         collector
             .map(Some)
-            .map_err(|why| format!("telemetry.otlp: {why}"))
+            .map_err(|error| format!("telemetry.otlp: {error}"))
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
@@ -69,7 +69,8 @@ impl Otlp {
         match &self.url {
             None => Ok(()),
             Some(_) => Err(
-                "telemetry.otlp.url: this binary sends no spans; build it with `--features otlp`"
+                "telemetry.otlp.url: this binary cannot export spans; build it with `--features \
+                 otlp`"
                     .into(),
             ),
         }

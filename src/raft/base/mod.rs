@@ -1,14 +1,14 @@
-//! What every part of replication uses: the seams to clock, disk, threads and chance, and how fast
-//! it goes.
+//! Building blocks of the replication layer: timing, shared node state, and the traits through
+//! which the simulator replaces the disk, threads and randomness.
 
-pub(crate) mod cadence;
-pub(crate) mod chance;
-pub(crate) mod durations;
-pub(crate) mod folder;
-pub(crate) mod here;
-pub(crate) mod own;
-pub(crate) mod patience;
-pub(crate) mod rim;
-pub(crate) mod runner;
-pub(crate) mod tallies;
+pub(crate) mod blocking_runner;
+pub(crate) mod executor_hooks;
+pub(crate) mod histogram;
+pub(crate) mod local_status;
+pub(crate) mod maintenance;
+pub(crate) mod node_context;
+pub(crate) mod retry;
+pub(crate) mod rng;
+pub(crate) mod storage_policy;
+pub(crate) mod store_dir;
 pub(crate) mod timing;

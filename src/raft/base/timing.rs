@@ -1,15 +1,15 @@
-//! The two timing profiles, and what follows from them.
+//! The `raft.timing` profiles and the heartbeat, election and lease durations derived from them.
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How quickly a leader's loss is noticed, against how much delay is taken for a loss.
+/// Trades failover speed against tolerance of network and scheduling delays.
 ///
-/// A follower stands for election after the leader's lease (= the longest election time-out)
-/// plus a random time-out between the shortest and the longest: `Steady` 4.5–6 s, `Fast`
-/// 0.45–0.6 s. The dispatch lease is shorter than either, so that a former owner has stopped
-/// starting attempts before anybody can take its shards.
+/// A follower starts an election after the leader's lease (the maximum election timeout) plus a
+/// random election timeout: 4.5–6 s for `Steady`, 0.45–0.6 s for `Fast`. The dispatch lease is
+/// shorter than that, so a former owner has stopped starting attempts before its shards can be
+/// reassigned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 pub enum Timing {
@@ -32,7 +32,7 @@ impl Timing {
         }
     }
 
-    /// The inverse of its name in the settings.
+    /// Parses a value of `raft.timing`.
     pub fn parse(name: &str) -> Option<Timing> {
         match name {
             "steady" => Some(Timing::Steady),
@@ -48,15 +48,16 @@ impl Timing {
         }
     }
 
-    /// Shortest and longest.
-    pub(crate) const fn election(self) -> (Duration, Duration) {
+    /// Returns the minimum and maximum election timeout.
+    pub(crate) const fn election_timeout(self) -> (Duration, Duration) {
         match self {
             Timing::Steady => (Duration::from_millis(1_500), Duration::from_millis(3_000)),
             Timing::Fast => (Duration::from_millis(150), Duration::from_millis(300)),
         }
     }
 
-    /// An owner starts attempts only within so long of hearing a leader that has a quorum.
+    /// Returns the length of the dispatch lease: an owner starts attempts only within this time of
+    /// its last contact with a leader that had a quorum.
     pub const fn owner_lease(self) -> Duration {
         match self {
             Timing::Steady => Duration::from_millis(1_500),
@@ -64,7 +65,7 @@ impl Timing {
         }
     }
 
-    /// What is waited beyond the lease, for clocks that run at slightly different rates.
+    /// Returns the extra wait after a lease, which allows for clock drift.
     pub(crate) const fn lease_margin(self) -> Duration {
         match self {
             Timing::Steady => Duration::from_millis(250),
@@ -77,18 +78,21 @@ impl Timing {
         self.owner_lease() + self.lease_margin()
     }
 
-    /// An owner is given up so long after the contact on which its last lease rests: the lease and
-    /// the margin, and then about as long as a busy machine holds up a heartbeat, because to move
-    /// shards to and fro costs more than to wait. No longer than the loss of a leader takes.
-    pub(crate) const fn lost_after(self) -> Duration {
+    /// Returns how long after an owner's last lease contact the leader reassigns its shards.
+    ///
+    /// Safety requires `owner_timeout >= owner_lease + lease_margin`. The remainder tolerates
+    /// heartbeats delayed by a busy machine, because moving shards back and forth costs more than
+    /// waiting. The total does not exceed the time of a leader failover.
+    pub(crate) const fn owner_timeout(self) -> Duration {
         match self {
             Timing::Steady => Duration::from_millis(2_500),
             Timing::Fast => Duration::from_millis(500),
         }
     }
 
-    /// A node that has not heard of a leader with a majority for so long says that it cannot serve. No
-    /// sooner than a leader's loss would be noticed, and later than a busy machine holds up heartbeats.
+    /// Returns how long a node may go without hearing from a leader that has a quorum before it
+    /// reports itself unready. Long enough to detect a lost leader and to tolerate heartbeats
+    /// delayed by a busy machine.
     pub(crate) const fn unready_after(self) -> Duration {
         match self {
             Timing::Steady => Duration::from_millis(2_500),
@@ -98,7 +102,7 @@ impl Timing {
 
     pub(crate) fn config(self, cluster: u128) -> openraft::Config {
         let millis = |d: Duration| d.as_millis() as u64;
-        let (shortest, longest) = self.election();
+        let (shortest, longest) = self.election_timeout();
         openraft::Config {
             cluster_name: format!("{cluster:032x}"),
             heartbeat_interval: millis(self.heartbeat()),
@@ -106,7 +110,7 @@ impl Timing {
             election_timeout_max: millis(longest),
             install_snapshot_timeout: 60_000,
             max_payload_entries: 1_024,
-            // Snapshots, purges and their cadence are ours.
+            // `disk/checkpoints.rs` schedules snapshots and log purges, not openraft.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             replication_lag_threshold: 1 << 20,
             max_in_snapshot_log_to_keep: u64::MAX,

@@ -1,21 +1,20 @@
-//! openraft, which nothing outside of replication sees: its types and messages, the log, the fold,
-//! snapshots.
+//! The openraft integration: type configuration, log storage, state machine, snapshots and network.
 
-pub(crate) mod chronicle;
-pub(crate) mod consistency;
+pub(crate) mod backpressure;
+pub(crate) mod cluster_history;
 pub(crate) mod divergence;
-pub(crate) mod gathered;
-pub(crate) mod levels;
-pub(crate) mod machine;
+pub(crate) mod feature_level;
+pub(crate) mod file_consistency;
+pub(crate) mod log_storage;
 pub(crate) mod network;
-pub(crate) mod receive;
-pub(crate) mod removed;
+pub(crate) mod removed_nodes;
 pub(crate) mod replica;
-pub(crate) mod sending;
-pub(crate) mod snapshots;
-pub(crate) mod storage;
+pub(crate) mod snapshot_receiver;
+pub(crate) mod snapshot_store;
+pub(crate) mod snapshot_transfers;
+pub(crate) mod state_machine;
 #[cfg(test)]
-mod suite;
+mod storage_tests;
 pub(crate) mod types;
 pub(crate) mod vote_hold;
 pub(crate) mod wire;

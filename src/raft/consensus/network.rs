@@ -1,4 +1,4 @@
-//! openraft's calls to peers, over our lanes.
+//! openraft's network traits, implemented over the peer RPC layer.
 
 use futures::FutureExt;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -13,48 +13,48 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::sending::Sending;
-use super::snapshots::SnapshotData;
+use super::snapshot_store::SnapshotData;
+use super::snapshot_transfers::SnapshotTransfers;
 use super::types::{LeaderId, Member, Types, Vote};
 use super::vote_hold::VoteHold;
-use super::wire::{self, Chunk, Chunked};
+use super::wire::{self, ChunkResponse, SnapshotChunk};
 use crate::model::{Clock, CodecError, NodeId, decode, encode};
-use crate::raft::base::runner::{Runner, blocking};
-use crate::raft::peer::{CallError, Lane, Peers, kinds};
-use crate::state::{Outgoing, SnapshotError};
+use crate::raft::base::blocking_runner::{BlockingRunner, blocking};
+use crate::raft::peer::{CallError, ConnectionClass, PeerClient, rpc_kind};
+use crate::state::{SnapshotEncoder, SnapshotError};
 
-/// How much of a snapshot goes in one call.
+/// Size of one snapshot chunk.
 const CHUNK_BYTES: usize = 1 << 20;
-/// One piece must be answered by then. The receiver answers sooner, however long its disk takes.
-pub(crate) const CHUNK_WITHIN: Duration = Duration::from_secs(30);
-/// Bytes a second that any machine installs.
-const INSTALLED_LEAST: u64 = 1 << 20;
+/// Timeout for one snapshot chunk. The receiver responds sooner even if its disk is slow.
+pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The slowest snapshot install rate assumed, in bytes per second.
+const MIN_INSTALL_RATE: u64 = 1 << 20;
 
-/// Entries are answered once they are synced, and a slow disk needs more for that than a heartbeat
-/// has: given up sooner, they are sent again for ever, and a follower never catches up. A connection
-/// on which nothing is heard ends earlier than this.
-const APPEND_WITHIN: Duration = Duration::from_secs(2);
+/// Minimum timeout for an append that carries entries. The follower responds after fsync, which on
+/// a slow disk takes longer than a heartbeat interval; a shorter timeout would resend forever and
+/// the follower would never catch up. A completely silent connection is closed sooner.
+const MIN_APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A follower that could not be reached is tried again after this.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Delay before retrying an unreachable follower.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Makes connections to peers for openraft.
+/// Creates openraft's per-peer clients.
 #[derive(Clone)]
-pub(crate) struct Factory {
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) sending: Arc<Sending>,
-    pub(crate) runner: Arc<dyn Runner>,
+pub(crate) struct NetworkFactory {
+    pub(crate) peers: Arc<PeerClient>,
+    pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
+    pub(crate) runner: Arc<dyn BlockingRunner>,
     pub(crate) vote_hold: Arc<VoteHold>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-impl RaftNetworkFactory<Types> for Factory {
-    type Network = Peer;
+impl RaftNetworkFactory<Types> for NetworkFactory {
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, target: NodeId, node: &Member) -> Peer {
-        Peer {
+    async fn new_client(&mut self, target: NodeId, node: &Member) -> RaftClient {
+        RaftClient {
             peers: self.peers.clone(),
-            sending: self.sending.clone(),
+            snapshot_transfers: self.snapshot_transfers.clone(),
             runner: self.runner.clone(),
             vote_hold: self.vote_hold.clone(),
             clock: self.clock.clone(),
@@ -64,48 +64,49 @@ impl RaftNetworkFactory<Types> for Factory {
     }
 }
 
-/// One peer, as openraft calls it.
-pub(crate) struct Peer {
-    peers: Arc<Peers>,
-    sending: Arc<Sending>,
-    runner: Arc<dyn Runner>,
+/// The client through which openraft calls one peer.
+pub(crate) struct RaftClient {
+    peers: Arc<PeerClient>,
+    snapshot_transfers: Arc<SnapshotTransfers>,
+    runner: Arc<dyn BlockingRunner>,
     vote_hold: Arc<VoteHold>,
     clock: Arc<dyn Clock>,
     node: NodeId,
     address: String,
 }
 
-type Failure = RPCError<Types>;
+type RaftRpcError = RPCError<Types>;
 
-fn failure(e: CallError) -> Failure {
+fn to_rpc_error(e: CallError) -> RaftRpcError {
     match e {
-        // Back off: it will not be there a moment later either.
-        CallError::Unsent { .. } | CallError::Failed { .. } | CallError::Refused { .. } => {
+        // `Unreachable` makes openraft back off; an immediate retry would fail too.
+        CallError::Unsent { .. } | CallError::Failed { .. } | CallError::Rejected { .. } => {
             Unreachable::new(&e).into()
         }
         CallError::Lost { .. } => NetworkError::new(&e).into(),
     }
 }
 
-fn malformed(e: CodecError) -> Failure {
+fn malformed(e: CodecError) -> RaftRpcError {
     NetworkError::new(&e).into()
 }
 
-impl Peer {
+impl RaftClient {
     async fn call(
         &self,
-        lane: Lane,
+        class: ConnectionClass,
         kind: u8,
         body: bytes::Bytes,
-        within: Duration,
-    ) -> Result<bytes::Bytes, Failure> {
-        // openraft keeps a connection's address for as long as its target is a member.
-        let home = self.peers.home(self.node);
-        let to = (self.node, home.as_deref().unwrap_or(&self.address));
+        timeout: Duration,
+    ) -> Result<bytes::Bytes, RaftRpcError> {
+        // openraft caches a member's address for as long as it is a member, so look up the current
+        // one.
+        let recorded = self.peers.recorded_address(self.node);
+        let to = (self.node, recorded.as_deref().unwrap_or(&self.address));
         self.peers
-            .call(to, lane, kind, body, within)
+            .call(to, class, kind, body, timeout)
             .await
-            .map_err(failure)
+            .map_err(to_rpc_error)
     }
 
     /// A candidate votes for itself, so the vote hold applies to its requests too.
@@ -114,13 +115,13 @@ impl Peer {
         kind: u8,
         request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, Failure> {
+    ) -> Result<VoteResponse<Types>, RaftRpcError> {
         if !request.leadership_transfer && self.vote_hold.is_active(self.clock.steady()) {
             return Err(failed("a lease of the previous leader may still be valid"));
         }
         let body = wire::vote_request(&request);
         let response = self
-            .call(Lane::Urgent, kind, body, option.soft_ttl())
+            .call(ConnectionClass::Urgent, kind, body, option.soft_ttl())
             .await?;
         wire::read_vote_response(&response).map_err(malformed)
     }
@@ -129,106 +130,116 @@ impl Peer {
         &self,
         vote: Vote,
         snapshot: SnapshotData,
-    ) -> Result<SnapshotResponse<Types>, Failure> {
-        let SnapshotData::Own { image, index } = snapshot else {
-            return Err(failed("a received snapshot is installed, not sent on"));
+    ) -> Result<SnapshotResponse<Types>, RaftRpcError> {
+        let SnapshotData::Local { image, index } = snapshot else {
+            return Err(failed("a received snapshot cannot be forwarded"));
         };
-        let transfer = self.sending.begin(index);
-        let (mut outgoing, mut hasher) = (Outgoing::new(image), blake3::Hasher::new());
-        let (mut offset, mut whole) = (0, None);
+        let transfer = self.snapshot_transfers.begin(index);
+        let (mut outgoing, mut hasher) = (SnapshotEncoder::new(image), blake3::Hasher::new());
+        let (mut offset, mut final_hash) = (0, None);
         loop {
             let mut bytes = Vec::new();
-            let began = Instant::now();
-            if whole.is_none() {
-                (outgoing, bytes) = self.read(outgoing).await?;
+            let started = Instant::now();
+            if final_hash.is_none() {
+                (outgoing, bytes) = self.read_chunk(outgoing).await?;
                 hasher.update(&bytes);
-                whole = (bytes.len() < CHUNK_BYTES).then(|| *hasher.finalize().as_bytes());
+                final_hash = (bytes.len() < CHUNK_BYTES).then(|| *hasher.finalize().as_bytes());
             }
-            // Half of the disk is for others, the log among them.
-            let rested = Instant::now() + began.elapsed();
+            // Pause for as long as the read took, leaving half the disk's bandwidth to the log and
+            // others.
+            let resume_at = Instant::now() + started.elapsed();
             let length = bytes.len() as u64;
-            let within = match whole {
-                None => CHUNK_WITHIN,
-                Some(_) => last_within(offset + length),
+            let timeout = match final_hash {
+                None => CHUNK_TIMEOUT,
+                Some(_) => last_chunk_timeout(offset + length),
             };
-            let chunk = Chunk {
+            let chunk = SnapshotChunk {
                 vote: (&vote).into(),
                 index,
                 offset,
                 bytes,
-                last: whole,
+                last: final_hash,
             };
             if offset > 0 {
-                transfer.reaches(offset, within);
+                transfer.record_progress(offset, timeout);
             }
             offset += length;
             let body = encode(&chunk).into();
-            let answer = self.call(Lane::Snapshot, kinds::SNAPSHOT, body, within);
-            match decode(&answer.await?).map_err(malformed)? {
-                // Behind the last piece: it is not installed yet.
-                Chunked::Next => tokio::time::sleep_until(rested).await,
-                Chunked::Installed(vote) => {
-                    transfer.reaches(offset, CHUNK_WITHIN);
+            let response = self.call(ConnectionClass::Snapshot, rpc_kind::SNAPSHOT, body, timeout);
+            match decode(&response.await?).map_err(malformed)? {
+                // After the last chunk, `Next` means that the install is still running.
+                ChunkResponse::Next => tokio::time::sleep_until(resume_at).await,
+                ChunkResponse::Installed(vote) => {
+                    transfer.record_progress(offset, CHUNK_TIMEOUT);
                     return Ok(SnapshotResponse::new(vote.into()));
                 }
-                Chunked::Restart => {
-                    return Err(failed("the receiver wants the snapshot from its start"));
+                ChunkResponse::Restart => {
+                    return Err(failed(
+                        "the receiver asked to restart the snapshot transfer",
+                    ));
                 }
             }
         }
     }
 
-    /// Reads the next piece, off the runtime's threads.
-    async fn read(&self, mut outgoing: Outgoing) -> Result<(Outgoing, Vec<u8>), Failure> {
+    /// Reads the next snapshot chunk on a blocking thread.
+    async fn read_chunk(
+        &self,
+        mut outgoing: SnapshotEncoder,
+    ) -> Result<(SnapshotEncoder, Vec<u8>), RaftRpcError> {
         let read = move || {
-            let piece = outgoing.piece(CHUNK_BYTES)?;
-            Ok::<_, SnapshotError>((outgoing, piece))
+            let chunk = outgoing.next_chunk(CHUNK_BYTES)?;
+            Ok::<_, SnapshotError>((outgoing, chunk))
         };
         let read = blocking(&*self.runner, "reading a snapshot", read).await;
         read.map_err(failed)?.map_err(failed)
     }
 }
 
-fn failed(why: impl ToString) -> Failure {
-    NetworkError::new(&std::io::Error::other(why.to_string())).into()
+fn failed(reason: impl ToString) -> RaftRpcError {
+    NetworkError::new(&std::io::Error::other(reason.to_string())).into()
 }
 
-/// The answer to the last piece. An older receiver gives none before it has installed the whole.
-fn last_within(bytes: u64) -> Duration {
-    CHUNK_WITHIN + Duration::from_secs(bytes / INSTALLED_LEAST)
+/// Returns the timeout for the last chunk. Older releases respond only after installing the whole
+/// snapshot.
+fn last_chunk_timeout(bytes: u64) -> Duration {
+    CHUNK_TIMEOUT + Duration::from_secs(bytes / MIN_INSTALL_RATE)
 }
 
-impl RaftNetworkV2<Types> for Peer {
+impl RaftNetworkV2<Types> for RaftClient {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, Failure> {
-        let (lane, within) = match request.entries.is_empty() {
-            true => (Lane::Urgent, option.soft_ttl()),
-            false => (Lane::Append, option.soft_ttl().max(APPEND_WITHIN)),
+    ) -> Result<AppendEntriesResponse<Types>, RaftRpcError> {
+        let (class, timeout) = match request.entries.is_empty() {
+            true => (ConnectionClass::Urgent, option.soft_ttl()),
+            false => (
+                ConnectionClass::Append,
+                option.soft_ttl().max(MIN_APPEND_TIMEOUT),
+            ),
         };
         let body = wire::append_request(&request);
-        let answer = self.call(lane, kinds::APPEND, body, within).await?;
-        wire::read_append_response(&answer).map_err(malformed)
+        let response = self.call(class, rpc_kind::APPEND, body, timeout).await?;
+        wire::read_append_response(&response).map_err(malformed)
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, Failure> {
-        self.request_vote(kinds::VOTE, request, option).await
+    ) -> Result<VoteResponse<Types>, RaftRpcError> {
+        self.request_vote(rpc_kind::VOTE, request, option).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, Failure> {
-        self.request_vote(kinds::PRE_VOTE, request, option).await
+    ) -> Result<VoteResponse<Types>, RaftRpcError> {
+        self.request_vote(rpc_kind::PRE_VOTE, request, option).await
     }
 
     async fn full_snapshot(
@@ -251,19 +262,25 @@ impl RaftNetworkV2<Types> for Peer {
         }
     }
 
-    /// A follower that comes back is not kept waiting: a try costs one small frame.
+    /// Retries at a constant interval, so that a returning follower is noticed quickly. A retry
+    /// costs one small frame.
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(RETRY_AFTER)))
+        Some(Backoff::new(std::iter::repeat(RETRY_INTERVAL)))
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, Failure> {
+    ) -> Result<TransferLeaderResponse<Types>, RaftRpcError> {
         let body = wire::transfer_request(&request);
-        self.call(Lane::Urgent, kinds::TRANSFER, body, option.soft_ttl())
-            .await?;
+        self.call(
+            ConnectionClass::Urgent,
+            rpc_kind::TRANSFER,
+            body,
+            option.soft_ttl(),
+        )
+        .await?;
         Ok(Ok(()))
     }
 }

@@ -1,4 +1,4 @@
-//! This node's copy of log and state, and what Raft says of it and of the others.
+//! This node's replica: its log and state, and accessors for Raft's view of the cluster.
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
@@ -9,72 +9,72 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-use super::machine::Folded;
-use super::sending::Sending;
+use super::snapshot_transfers::SnapshotTransfers;
+use super::state_machine::ApplyContext;
 use super::types::{Member, Raft, Types};
 use super::vote_hold::VoteHold;
 use crate::log::LogStore;
 use crate::model::NodeId;
-use crate::raft::base::here::Here;
-use crate::raft::peer::{CallError, Peers};
-use crate::state::Shared;
+use crate::raft::base::node_context::NodeContext;
+use crate::raft::peer::{CallError, PeerClient};
+use crate::state::SharedState;
 
-/// See the module.
+/// Handles to the local log, state and Raft instance, shared by the replication components.
 pub(crate) struct Replica {
-    pub(crate) here: Arc<Here>,
+    pub(crate) ctx: Arc<NodeContext>,
     pub(crate) log: LogStore,
-    pub(crate) state: Shared,
-    pub(crate) folded: Arc<Folded>,
-    pub(crate) peers: Arc<Peers>,
-    /// Snapshots on their way to other nodes.
-    pub(crate) sending: Arc<Sending>,
+    pub(crate) state: SharedState,
+    pub(crate) apply_ctx: Arc<ApplyContext>,
+    pub(crate) peers: Arc<PeerClient>,
+    /// Snapshots being sent to other nodes.
+    pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) vote_hold: Arc<VoteHold>,
     /// See [`Replica::override_leader`]; 0 for none.
     leader_override: AtomicU64,
     raft: OnceLock<Raft>,
     /// The log's last index when this process opened it.
-    opened_at: u64,
-    /// Up to here the store holds everything.
+    index_at_startup: u64,
+    /// The log index of the latest checkpoint.
     checkpoint: AtomicU64,
-    /// When that was so first, or this node started: ms of the steady clock.
+    /// When that checkpoint was recorded, or the node started, in monotonic milliseconds.
     checkpoint_at_ms: AtomicU64,
 }
 
 impl Replica {
     pub(crate) fn new(
-        here: Arc<Here>,
+        ctx: Arc<NodeContext>,
         log: LogStore,
-        state: Shared,
-        folded: Arc<Folded>,
-        peers: Arc<Peers>,
+        state: SharedState,
+        apply_ctx: Arc<ApplyContext>,
+        peers: Arc<PeerClient>,
     ) -> Replica {
         Replica {
-            sending: Sending::new(here.clock.clone()),
+            snapshot_transfers: SnapshotTransfers::new(ctx.clock.clone()),
             vote_hold: Arc::default(),
             leader_override: AtomicU64::new(0),
             raft: OnceLock::new(),
-            opened_at: log.bounds().last.map_or(0, |at| at.index),
+            index_at_startup: log.bounds().last.map_or(0, |at| at.index),
             checkpoint: AtomicU64::new(0),
-            checkpoint_at_ms: AtomicU64::new(here.now().as_millis() as u64),
-            here,
+            checkpoint_at_ms: AtomicU64::new(ctx.now().as_millis() as u64),
+            ctx,
             log,
             state,
-            folded,
+            apply_ctx,
             peers,
         }
     }
 
-    /// Raft runs from now on. Called once, before anything starts that needs it.
-    pub(crate) fn begin(&self, raft: Raft) {
+    /// Stores the Raft handle. Called once, before the background tasks start.
+    pub(crate) fn set_raft(&self, raft: Raft) {
         let _ = self.raft.set(raft);
     }
 
-    /// Raft, once it runs.
+    /// Returns the Raft handle, or `None` during startup.
     pub(crate) fn raft(&self) -> Option<&Raft> {
         self.raft.get()
     }
 
-    /// The members as last heard of: id and address.
+    /// Returns the latest membership known to this node, including learners.
     pub(crate) fn members(&self) -> BTreeMap<NodeId, Member> {
         let Some(raft) = self.raft() else {
             return BTreeMap::new();
@@ -97,8 +97,9 @@ impl Replica {
         metrics.membership_config.voter_ids().collect()
     }
 
-    /// The data directory by which a member is known; an error: there are no members yet.
-    pub(crate) fn known_as(&self, id: NodeId) -> Result<Option<u128>, ()> {
+    /// Returns the incarnation of member `id`, `None` for a non-member, or an error if no
+    /// membership is known yet.
+    pub(crate) fn incarnation_of(&self, id: NodeId) -> Result<Option<u128>, ()> {
         let raft = self.raft().ok_or(())?;
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -108,8 +109,8 @@ impl Replica {
         Ok(found.map(|(_, member)| member.incarnation))
     }
 
-    /// Whom Raft takes for the leader: where to send what only a leader can do. Whether there is one
-    /// is for those to say who hear it.
+    /// Returns the node to which leader-only requests are routed. The node may be dead;
+    /// `Nodes::live_leader` also checks heartbeats.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let raft = self.raft()?;
         let metrics = raft.server_metrics();
@@ -129,17 +130,17 @@ impl Replica {
     /// Holds votes for the lease that a leader may base on this node's acknowledgement.
     pub(crate) fn record_append(&self, term: u64) {
         if term >= self.term() {
-            self.vote_hold.record_append(term, self.here.now());
+            self.vote_hold.record_append(term, self.ctx.now());
         }
     }
 
     /// Whether a node owns a shard according to this node's state machine.
     pub(crate) fn owns_shards(&self, node: NodeId) -> bool {
         self.state
-            .read(|state| state.shards().any(|(_, held)| held.node == node))
+            .read(|state| state.shards().any(|(_, ownership)| ownership.node == node))
     }
 
-    /// The term of the last vote.
+    /// Returns the term of this node's latest vote.
     pub(crate) fn term(&self) -> u64 {
         self.raft().map_or(0, |raft| {
             let metrics = raft.server_metrics();
@@ -147,13 +148,14 @@ impl Replica {
         })
     }
 
-    /// The term that this node leads, if it does.
+    /// Returns the current term if this node is its leader.
     ///
-    /// A leader that was started again has the vote of its last term still, and leads nobody: its state
-    /// tells. Both are read at once, from what wakes those who wait for a change: `Raft::as_leader`
-    /// goes by other figures, which openraft publishes a moment later. What has ended leads nobody,
-    /// whatever it published last: whoever went on by that would never wait for anything again.
-    pub(crate) fn led(&self) -> Option<u64> {
+    /// A restarted leader still holds the committed vote of its last term without leading, so the
+    /// server state is checked too. Both come from the watch channel that waiters subscribe to;
+    /// `Raft::as_leader` uses metrics that openraft publishes slightly later. A stopped Raft never
+    /// leads, whatever it last published: a caller that believed otherwise would spin without ever
+    /// yielding.
+    pub(crate) fn leader_term(&self) -> Option<u64> {
         let raft = self.raft()?;
         if raft.metrics().borrow_watched().running_state.is_err() {
             return None;
@@ -164,17 +166,17 @@ impl Replica {
             .then(|| metrics.vote.leader_id().term)
     }
 
-    /// The log index folded last, of which everybody here was told.
+    /// Returns the last applied index whose effects have been passed to the executor.
     pub(crate) fn applied(&self) -> u64 {
-        *self.folded.applied.borrow()
+        *self.apply_ctx.applied.borrow()
     }
 
     /// The log's last index when this process opened it.
-    pub(crate) fn opened_at(&self) -> u64 {
-        self.opened_at
+    pub(crate) fn index_at_startup(&self) -> u64 {
+        self.index_at_startup
     }
 
-    /// The end of the log that is on disk, or of the checkpoint if that is further.
+    /// Returns the last fsynced log index, or the checkpoint index if that is higher.
     pub(crate) fn durable(&self) -> u64 {
         let synced = self.log.synced();
         let ends = [synced.last, synced.purged];
@@ -182,46 +184,46 @@ impl Replica {
         log.unwrap_or(0).max(self.checkpoint())
     }
 
-    /// The store holds everything up to a log index.
-    pub(crate) fn note_checkpoint(&self, index: u64) {
+    /// Records that a checkpoint covers the log up to `index`.
+    pub(crate) fn record_checkpoint(&self, index: u64) {
         if self.checkpoint.fetch_max(index, Ordering::Relaxed) < index {
-            let now = self.here.now().as_millis() as u64;
+            let now = self.ctx.now().as_millis() as u64;
             self.checkpoint_at_ms.store(now, Ordering::Relaxed);
         }
     }
 
-    /// The log index of the newest checkpoint.
+    /// Returns the log index of the latest checkpoint.
     pub(crate) fn checkpoint(&self) -> u64 {
         self.checkpoint.load(Ordering::Relaxed)
     }
 
-    /// Since that was made, or since this node started.
+    /// Returns the time since the latest checkpoint, or since startup.
     pub(crate) fn checkpoint_age(&self) -> Duration {
         let at = Duration::from_millis(self.checkpoint_at_ms.load(Ordering::Relaxed));
-        self.here.now().saturating_sub(at)
+        self.ctx.now().saturating_sub(at)
     }
 
-    /// Asks a member something. What [`CallError::is_lost`] may have been done; any other error
-    /// says that surely nothing was.
-    pub(crate) async fn ask<A: Decode<()>>(
+    /// Sends a request to a member. If [`CallError::is_lost`] holds for the error, the request may
+    /// have taken effect; after any other error it has not.
+    pub(crate) async fn request<A: Decode<()>>(
         &self,
         node: NodeId,
         kind: u8,
-        question: &impl Encode,
-        within: Duration,
+        body: &impl Encode,
+        timeout: Duration,
     ) -> Result<A, CallError> {
         let member = self.members().remove(&node);
         let member = member.ok_or_else(|| CallError::Unsent {
             address: format!("node {node}"),
-            why: "it is no member".into(),
+            reason: "not a member of the cluster".into(),
         })?;
         let to = (node, member.peer.as_str());
-        self.peers.ask(to, kind, question, within).await
+        self.peers.request(to, kind, body, timeout).await
     }
 }
 
-/// Up to where a follower has told this node, its leader, that it has the log.
+/// Returns the highest log index that follower `by` has acknowledged to this leader.
 pub(crate) fn acknowledged(metrics: &RaftMetrics<Types>, by: NodeId) -> Option<u64> {
-    let theirs = metrics.replication.as_ref()?.get(&by)?;
-    theirs.as_ref().map(|at| at.index())
+    let matched = metrics.replication.as_ref()?.get(&by)?;
+    matched.as_ref().map(|at| at.index())
 }

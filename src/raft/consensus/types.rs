@@ -1,4 +1,5 @@
-//! openraft's types for this project, and the conversions to our own.
+//! The openraft type configuration, and conversions between openraft's types and their stored
+//! forms.
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -8,27 +9,27 @@ use openraft::{EntryPayload, Membership, StoredMembership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::machine::Machine;
+use super::state_machine::StateMachine;
 use crate::log;
 use crate::model::{CodecError, NodeId, Outcome, decode, encode};
 
 openraft::declare_raft_types!(
-    /// The types of this project.
+    /// The openraft type configuration.
     pub(crate) Types:
         D = Payload,
         R = Reply,
         Node = Member,
-        AsyncRuntime = crate::raft::base::chance::Runtime,
+        AsyncRuntime = crate::raft::base::rng::Runtime,
 );
 
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 pub(crate) type LogId = LogIdOf<Types>;
 pub(crate) type Vote = VoteOf<Types>;
 pub(crate) type Entry = EntryOf<Types>;
-pub(crate) type Stored = StoredMembershipOf<Types>;
+pub(crate) type RaftMembership = StoredMembershipOf<Types>;
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
-/// An encoded `Batch`: the same bytes on disk, on the wire and into the fold.
+/// An encoded `Batch`. The same bytes are stored, replicated and applied.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Payload(pub(crate) Bytes);
 
@@ -54,7 +55,7 @@ impl fmt::Display for Reply {
     }
 }
 
-/// A node as the membership knows it. Another incarnation of the same id is another node.
+/// A member's addresses and incarnation. The same id with another incarnation is a different node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Member {
     pub(crate) peer: String,
@@ -62,16 +63,16 @@ pub(crate) struct Member {
     pub(crate) incarnation: u128,
 }
 
-pub(crate) fn position(id: &LogId) -> log::Position {
+pub(crate) fn position(id: &LogId) -> log::LogPosition {
     let leader = id.committed_leader_id();
-    log::Position {
+    log::LogPosition {
         term: leader.term,
         node: leader.node_id,
         index: id.index(),
     }
 }
 
-pub(crate) fn log_id(at: log::Position) -> LogId {
+pub(crate) fn log_id(at: log::LogPosition) -> LogId {
     LogId::new(
         LeaderId {
             term: at.term,
@@ -81,7 +82,7 @@ pub(crate) fn log_id(at: log::Position) -> LogId {
     )
 }
 
-/// A vote as bytes are made of it.
+/// The serialised form of a vote.
 #[derive(Clone, Copy, Debug, Encode, Decode)]
 pub(crate) struct VoteBytes {
     term: u64,
@@ -108,7 +109,7 @@ impl From<VoteBytes> for Vote {
     }
 }
 
-/// A log position as bytes are made of it.
+/// The serialised form of a log id: term, leader and index.
 pub(crate) type PositionBytes = (u64, NodeId, u64);
 
 pub(crate) fn position_bytes(id: &LogId) -> PositionBytes {
@@ -117,10 +118,10 @@ pub(crate) fn position_bytes(id: &LogId) -> PositionBytes {
 }
 
 pub(crate) fn from_position_bytes((term, node, index): PositionBytes) -> LogId {
-    log_id(log::Position { term, node, index })
+    log_id(log::LogPosition { term, node, index })
 }
 
-/// A membership as bytes are made of it.
+/// The serialised form of a membership.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct MembershipBytes {
     configs: Vec<BTreeSet<NodeId>>,
@@ -139,40 +140,40 @@ impl From<&Membership<u64, Member>> for MembershipBytes {
     }
 }
 
-/// The members of the cluster, as an entry of the log has them.
+/// A membership log entry, decoded for display.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Members {
-    /// The voters; two lists while one gives way to the other.
+pub struct MembershipView {
+    /// The voters. There are two sets during joint consensus.
     pub voters: Vec<BTreeSet<NodeId>>,
-    /// All nodes, learners too.
-    pub nodes: BTreeMap<NodeId, MemberShown>,
+    /// All nodes, including learners.
+    pub nodes: BTreeMap<NodeId, MemberAddresses>,
 }
 
-/// A node as the membership knows it.
+/// The addresses of one member, for display.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct MemberShown {
+pub struct MemberAddresses {
     pub peer: String,
     pub http: String,
 }
 
-/// Reads a membership entry's payload.
+/// Decodes the payload of a membership entry.
 ///
 /// # Errors
-/// The bytes are not what a node writes.
-pub fn membership(payload: &[u8]) -> Result<Members, CodecError> {
+/// The payload is malformed.
+pub fn decode_membership(payload: &[u8]) -> Result<MembershipView, CodecError> {
     let MembershipBytes { configs, nodes } = decode(payload)?;
-    let shown = |(id, member): (NodeId, Member)| {
+    let addresses = |(id, member): (NodeId, Member)| {
         let Member { peer, http, .. } = member;
-        (id, MemberShown { peer, http })
+        (id, MemberAddresses { peer, http })
     };
-    Ok(Members {
+    Ok(MembershipView {
         voters: configs,
-        nodes: nodes.into_iter().map(shown).collect(),
+        nodes: nodes.into_iter().map(addresses).collect(),
     })
 }
 
 impl MembershipBytes {
-    fn read(self) -> Result<Membership<u64, Member>, CodecError> {
+    fn into_membership(self) -> Result<Membership<u64, Member>, CodecError> {
         if self.configs.is_empty() && self.nodes.is_empty() {
             return Ok(Membership::default());
         }
@@ -180,17 +181,17 @@ impl MembershipBytes {
     }
 }
 
-/// What a snapshot carries for Raft: where it stands and who was a member.
+/// The Raft metadata stored with a checkpoint: the last applied log id and the membership.
 #[derive(Clone, Debug, Default, Encode, Decode)]
-pub(crate) struct Attachment {
+pub(crate) struct CheckpointMetadata {
     pub(crate) applied: Option<PositionBytes>,
     pub(crate) members_at: Option<PositionBytes>,
     pub(crate) members: Option<MembershipBytes>,
 }
 
-impl Attachment {
-    pub(crate) fn new(applied: Option<&LogId>, members: &Stored) -> Attachment {
-        Attachment {
+impl CheckpointMetadata {
+    pub(crate) fn new(applied: Option<&LogId>, members: &RaftMembership) -> CheckpointMetadata {
+        CheckpointMetadata {
             applied: applied.map(position_bytes),
             members_at: members.log_id().as_ref().map(position_bytes),
             members: Some(members.membership().into()),
@@ -201,23 +202,26 @@ impl Attachment {
         self.applied.map(from_position_bytes)
     }
 
-    pub(crate) fn members(&self) -> Stored {
-        let members = self.members.clone().and_then(|members| members.read().ok());
+    pub(crate) fn members(&self) -> RaftMembership {
+        let members = self
+            .members
+            .clone()
+            .and_then(|members| members.into_membership().ok());
         let at = self.members_at.map(from_position_bytes);
-        members.map_or_else(Stored::default, |members| {
+        members.map_or_else(RaftMembership::default, |members| {
             StoredMembership::new(at, members)
         })
     }
 }
 
-/// An entry as the log keeps it.
+/// Converts an openraft entry to its stored form.
 pub(crate) fn to_log(entry: &Entry) -> log::Entry {
     let at = position(&entry.log_id);
     let (kind, payload) = match &entry.payload {
-        EntryPayload::Blank => (log::Kind::Blank, Bytes::new()),
-        EntryPayload::Normal(payload) => (log::Kind::Batch, payload.0.clone()),
+        EntryPayload::Blank => (log::LogEntryKind::Blank, Bytes::new()),
+        EntryPayload::Normal(payload) => (log::LogEntryKind::Batch, payload.0.clone()),
         EntryPayload::Membership(membership) => (
-            log::Kind::Membership,
+            log::LogEntryKind::Membership,
             encode(&MembershipBytes::from(membership)).into(),
         ),
     };
@@ -227,10 +231,10 @@ pub(crate) fn to_log(entry: &Entry) -> log::Entry {
 /// The inverse of [`to_log`].
 pub(crate) fn from_log(entry: log::Entry) -> Result<Entry, CodecError> {
     let payload = match entry.kind {
-        log::Kind::Blank => EntryPayload::Blank,
-        log::Kind::Batch => EntryPayload::Normal(Payload(entry.payload)),
-        log::Kind::Membership => {
-            EntryPayload::Membership(decode::<MembershipBytes>(&entry.payload)?.read()?)
+        log::LogEntryKind::Blank => EntryPayload::Blank,
+        log::LogEntryKind::Batch => EntryPayload::Normal(Payload(entry.payload)),
+        log::LogEntryKind::Membership => {
+            EntryPayload::Membership(decode::<MembershipBytes>(&entry.payload)?.into_membership()?)
         }
     };
     Ok(Entry {

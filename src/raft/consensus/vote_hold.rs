@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use crate::raft::base::timing::Timing;
 
-/// All instants are on the steady clock.
+/// Tracks until when this node must stay out of elections. All times are on the monotonic clock.
 #[derive(Default)]
 pub(crate) struct VoteHold(Mutex<Inner>);
 
@@ -108,7 +108,7 @@ mod tests {
             hold.set_timing(1, timing);
             assert!(hold.is_active(T + timing.owner_lease()));
             assert!(
-                !hold.is_active(T + timing.election().1),
+                !hold.is_active(T + timing.election_timeout().1),
                 "failover is not delayed"
             );
         }

@@ -1,4 +1,4 @@
-//! openraft's messages between nodes, as bytes.
+//! The wire encoding of openraft's RPC messages.
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub(crate) fn append_request(request: &AppendEntriesRequest<Types>) -> Bytes {
         entries: request
             .entries
             .iter()
-            .map(|e| to_log(e).frame().to_vec())
+            .map(|e| to_log(e).encode().to_vec())
             .collect(),
     };
     encode(&bytes).into()
@@ -37,7 +37,7 @@ pub(crate) fn append_request(request: &AppendEntriesRequest<Types>) -> Bytes {
 pub(crate) fn read_append_request(body: &[u8]) -> Result<AppendEntriesRequest<Types>, CodecError> {
     let bytes: AppendBytes = decode(body)?;
     let entries = bytes.entries.into_iter().map(|frame| {
-        let entry = log::Entry::from_frame(&Bytes::from(frame))
+        let entry = log::Entry::decode(&Bytes::from(frame))
             .map_err(|e| CodecError::Malformed(e.to_string()))?;
         from_log(entry)
     });
@@ -50,7 +50,7 @@ pub(crate) fn read_append_request(body: &[u8]) -> Result<AppendEntriesRequest<Ty
 }
 
 #[derive(Encode, Decode)]
-enum AppendedBytes {
+enum AppendResponseBytes {
     Success,
     Partial(Option<PositionBytes>),
     Conflict,
@@ -59,12 +59,12 @@ enum AppendedBytes {
 
 pub(crate) fn append_response(response: &AppendEntriesResponse<Types>) -> Bytes {
     let bytes = match response {
-        AppendEntriesResponse::Success => AppendedBytes::Success,
+        AppendEntriesResponse::Success => AppendResponseBytes::Success,
         AppendEntriesResponse::PartialSuccess(upto) => {
-            AppendedBytes::Partial(upto.as_ref().map(position_bytes))
+            AppendResponseBytes::Partial(upto.as_ref().map(position_bytes))
         }
-        AppendEntriesResponse::Conflict => AppendedBytes::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => AppendedBytes::HigherVote(vote.into()),
+        AppendEntriesResponse::Conflict => AppendResponseBytes::Conflict,
+        AppendEntriesResponse::HigherVote(vote) => AppendResponseBytes::HigherVote(vote.into()),
     };
     encode(&bytes).into()
 }
@@ -73,12 +73,12 @@ pub(crate) fn read_append_response(
     body: &[u8],
 ) -> Result<AppendEntriesResponse<Types>, CodecError> {
     Ok(match decode(body)? {
-        AppendedBytes::Success => AppendEntriesResponse::Success,
-        AppendedBytes::Partial(upto) => {
+        AppendResponseBytes::Success => AppendEntriesResponse::Success,
+        AppendResponseBytes::Partial(upto) => {
             AppendEntriesResponse::PartialSuccess(upto.map(from_position_bytes))
         }
-        AppendedBytes::Conflict => AppendEntriesResponse::Conflict,
-        AppendedBytes::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
+        AppendResponseBytes::Conflict => AppendEntriesResponse::Conflict,
+        AppendResponseBytes::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
     })
 }
 
@@ -139,22 +139,22 @@ pub(crate) fn read_transfer_request(
     ))
 }
 
-/// A piece of a snapshot on its way.
+/// One chunk of a snapshot transfer.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct Chunk {
+pub(crate) struct SnapshotChunk {
     pub(crate) vote: VoteBytes,
-    /// The log index of the snapshot: pieces of another one do not mix with it.
+    /// The snapshot's log index, which keeps chunks of different snapshots apart.
     pub(crate) index: u64,
     pub(crate) offset: u64,
     pub(crate) bytes: Vec<u8>,
-    /// A hash of the whole, with the last piece.
+    /// The hash of the whole snapshot, set on the last chunk only.
     pub(crate) last: Option<[u8; 32]>,
 }
 
-/// The answer to a piece: go on, start over, or the vote after the whole was installed. To go on
-/// behind the last piece is to ask again, with an empty one and the same hash.
+/// The response to a [`SnapshotChunk`]: continue, restart, or installed (with the receiver's vote).
+/// After the last chunk, `Next` tells the sender to poll with an empty chunk and the same hash.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) enum Chunked {
+pub(crate) enum ChunkResponse {
     Next,
     Restart,
     Installed(VoteBytes),

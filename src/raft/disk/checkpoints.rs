@@ -1,5 +1,4 @@
-//! Checkpoints, and the log below them: when the state goes to the store, and how much of the log may
-//! go then.
+//! Schedules checkpoints and purges the log entries that they cover.
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::WaitError;
@@ -8,38 +7,38 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Disk;
-use super::margin::Margin;
-use crate::raft::base::cadence::Cadence;
-use crate::raft::base::tallies::{Duty, Handled};
+use super::DiskManager;
+use super::log_retention::LogRetention;
+use crate::raft::base::maintenance::{JobCounts, MaintenanceJob};
+use crate::raft::base::storage_policy::Cadence;
 use crate::raft::consensus::types::{LogId, Types};
-use crate::raft::entry::result::Busy;
+use crate::raft::proposal::result::Busy;
 
-/// How often log and snapshot are looked after.
-const LOG_EVERY: Duration = Duration::from_secs(1);
-/// A checkpoint that was asked for begins by then, or is asked for again.
-const BEGINS_WITHIN: Duration = Duration::from_millis(100);
-/// One that is made by hand is awaited so long; it goes on when nobody waits any more.
-const MADE_WITHIN: Duration = Duration::from_secs(120);
+/// How often to check whether a checkpoint or a purge is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A requested checkpoint that has not started by then is requested again.
+const START_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long to wait for an on-demand checkpoint. The checkpoint continues after the timeout.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 
-impl Disk {
-    /// Makes checkpoints and purges what they cover, until told to stop; one after the other, never
-    /// both at once. Notices that Raft has stopped, and then ends this node.
-    pub(crate) async fn keep_log(self: Arc<Self>) {
+impl DiskManager {
+    /// Triggers checkpoints and log purges, one after the other, until shutdown. Fails the node if
+    /// Raft stops unexpectedly.
+    pub(crate) async fn run_checkpoints(self: Arc<Self>) {
         let Some(raft) = self.replica.raft() else {
             return;
         };
-        let gathered = &self.replica.folded.gathered;
-        let mut made_at = self.here.now();
-        let mut margin = Margin::new(self.cadence.kept, self.cadence.kept_bytes);
+        let dirty = &self.replica.apply_ctx.dirty;
+        let mut last_started = self.ctx.now();
+        let mut retention = LogRetention::new(self.cadence.kept, self.cadence.kept_bytes);
         let mut purging = 0;
-        let mut ticks = tokio::time::interval(LOG_EVERY);
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = self.here.stop.cancelled() => return,
+                () = self.ctx.stop.cancelled() => return,
                 _ = ticks.tick() => {}
-                () = gathered.full.notified() => {}
+                () = dirty.full.notified() => {}
                 () = self.wake.notified() => {}
             }
             let (applied, snapshot, purged, stopped) = {
@@ -47,8 +46,8 @@ impl Disk {
                 let metrics = metrics.borrow_watched();
                 let index = |id: &Option<LogId>| id.map_or(0, |id| id.index());
                 let stopped = metrics.running_state.clone().err().map(|e| e.to_string());
-                let shut = metrics.state == ServerState::Shutdown;
-                let stopped = stopped.or(shut.then(|| "it was shut down".to_owned()));
+                let shut_down = metrics.state == ServerState::Shutdown;
+                let stopped = stopped.or(shut_down.then(|| "it was shut down".to_owned()));
                 (
                     index(&metrics.last_applied),
                     index(&metrics.snapshot),
@@ -56,72 +55,74 @@ impl Disk {
                     stopped,
                 )
             };
-            if let Some(why) = stopped {
-                if !self.here.stop.is_cancelled() {
-                    self.here.fail(format!("Raft has stopped: {why}"));
+            if let Some(reason) = stopped {
+                if !self.ctx.stop.is_cancelled() {
+                    self.ctx.fail(format!("Raft has stopped: {reason}"));
                 }
                 return;
             }
-            self.replica.note_checkpoint(snapshot);
-            margin.note(applied, gathered.bytes());
-            let (kept, kept_bytes) = self.room.kept(&self.cadence);
-            margin.keep(kept, kept_bytes);
-            let needed = self.replica.sending.needed();
-            // Only once: what a follower is being sent is purged later.
-            let purge = margin.purge(snapshot, purged, needed);
+            self.replica.record_checkpoint(snapshot);
+            retention.record(applied, dirty.bytes());
+            let (retained_entries, retained_bytes) = self.space.log_retention(&self.cadence);
+            retention.set_limits(retained_entries, retained_bytes);
+            let pin = self.replica.snapshot_transfers.log_pin();
+            // Request each purge only once: openraft defers it while the entries are being
+            // replicated.
+            let purge = retention.purge_target(snapshot, purged, pin);
             if let Some(upto) = purge.filter(|upto| *upto > purging) {
                 purging = upto;
                 let _ = raft.trigger().purge_log(upto).await;
             }
-            if gathered.is_writing() {
+            if dirty.is_checkpointing() {
                 continue;
             }
             let Cadence { entries, age, .. } = self.cadence;
-            let now = self.here.now();
-            let old = now.saturating_sub(made_at) >= age.std()
+            let now = self.ctx.now();
+            let too_old = now.saturating_sub(last_started) >= age.std()
                 && self.replica.state.read(|s| s.dirty() > 0);
-            let wanted = self.wanted.load(Ordering::SeqCst) > snapshot;
-            let far = applied.saturating_sub(snapshot) >= entries || gathered.is_full();
-            if far || old || wanted {
-                made_at = now;
-                let mut writing = gathered.watch();
+            let requested = self.requested_index.load(Ordering::SeqCst) > snapshot;
+            let too_large = applied.saturating_sub(snapshot) >= entries || dirty.is_full();
+            if too_large || too_old || requested {
+                last_started = now;
+                let mut checkpointing = dirty.subscribe();
                 let _ = raft.trigger().snapshot().await;
-                // Raft does not begin while it is still busy with the end of the one before.
-                let began = tokio::time::timeout(BEGINS_WITHIN, writing.changed()).await;
-                if began.is_err() && gathered.is_full() {
-                    gathered.full.notify_one();
+                // openraft ignores the request while it is still finishing the previous snapshot.
+                let started = tokio::time::timeout(START_TIMEOUT, checkpointing.changed()).await;
+                if started.is_err() && dirty.is_full() {
+                    dirty.full.notify_one();
                 }
             }
         }
     }
 
-    /// Waits for a checkpoint that covers everything folded by now. It is counted where it is written,
-    /// whoever asked for it.
+    /// Requests a checkpoint that covers everything applied so far, and waits for it. The job
+    /// statistics are recorded where the checkpoint is written.
     ///
     /// # Errors
-    /// Raft does not run, or it took too long.
-    pub(crate) async fn checkpoint(&self) -> Result<Handled, Busy> {
-        let tallies = &self.replica.folded.tallies;
-        let _turn = tallies.turn(Duty::Checkpoint).await;
+    /// Raft is not running, or the checkpoint timed out.
+    pub(crate) async fn checkpoint(&self) -> Result<JobCounts, Busy> {
+        let jobs = &self.replica.apply_ctx.jobs;
+        let _guard = jobs.lock_job(MaintenanceJob::Checkpoint).await;
         let raft = self.replica.raft().ok_or(Busy::NoLeader)?;
-        let wanted = self.replica.applied();
-        let before = tallies.of(Duty::Checkpoint).handled;
-        self.wanted.fetch_max(wanted, Ordering::SeqCst);
+        let target = self.replica.applied();
+        let before = jobs.get(MaintenanceJob::Checkpoint).processed;
+        self.requested_index.fetch_max(target, Ordering::SeqCst);
         self.wake.notify_one();
         let index = |metrics: &RaftMetrics<Types>| metrics.snapshot.map_or(0, |id| id.index());
-        let covers = |metrics: &RaftMetrics<Types>| index(metrics) >= wanted;
-        let wait = raft.wait(Some(MADE_WITHIN));
-        let made = wait.metrics(covers, "a checkpoint covers it").await;
-        let made = made.map_err(|e| match e {
+        let covers = |metrics: &RaftMetrics<Types>| index(metrics) >= target;
+        let wait = raft.wait(Some(CHECKPOINT_TIMEOUT));
+        let result = wait.metrics(covers, "a checkpoint covers it").await;
+        let result = result.map_err(|e| match e {
             WaitError::Timeout(..) => Busy::Unknown,
             WaitError::ShuttingDown => Busy::NoLeader,
         })?;
-        // Whoever asked for it looks at it next.
-        self.replica.note_checkpoint(index(&made));
-        let written = tallies.of(Duty::Checkpoint).handled - before;
-        Ok(Handled {
+        // Record it now, because the caller may read the index before the checkpoint loop updates
+        // it.
+        self.replica.record_checkpoint(index(&result));
+        let written = jobs.get(MaintenanceJob::Checkpoint).processed - before;
+        Ok(JobCounts {
             examined: written,
-            handled: written,
+            processed: written,
         })
     }
 }

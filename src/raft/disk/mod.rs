@@ -1,77 +1,77 @@
-//! This node's disk: where submits are refused for want of room, checkpoints and purges, and the
-//! search for rot.
+//! Management of the local disk: free space, checkpoints, log purging, prefetching, scrubbing and
+//! stall detection.
 
 pub(crate) mod checkpoints;
-mod damage;
-mod margin;
-pub(crate) mod room;
+mod corruption_marker;
+pub(crate) mod free_space;
+mod log_retention;
+mod prefetch;
 pub(crate) mod scrub;
 mod stall;
-mod window;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
-use crate::raft::base::cadence::Cadence;
-use crate::raft::base::here::Here;
-use crate::raft::base::own::Own;
+use crate::raft::base::local_status::LocalStatus;
+use crate::raft::base::node_context::NodeContext;
+use crate::raft::base::storage_policy::Cadence;
 use crate::raft::consensus::replica::Replica;
-use crate::raft::entry::proposer::Proposer;
 use crate::raft::nodes::Nodes;
+use crate::raft::proposal::proposer::Proposer;
 
-use damage::Damage;
-use room::{Room, Watermark};
-use scrub::{ScrubPace, Scrubbing};
+use corruption_marker::CorruptionMarker;
+use free_space::{DiskSpace, Watermark};
+use scrub::{ScrubControl, ScrubPace};
 
-/// See the module.
-pub(crate) struct Disk {
-    here: Arc<Here>,
-    own: Arc<Own>,
+/// The state shared by this node's disk-related background tasks.
+pub(crate) struct DiskManager {
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
     nodes: Arc<Nodes>,
-    /// Below it no submits are taken.
+    /// Submits are rejected when free space falls below this.
     watermark: Watermark,
-    room: Room,
+    space: DiskSpace,
     cadence: Cadence,
-    /// A checkpoint is wanted that covers this log index.
-    wanted: AtomicU64,
-    /// Wakes whoever makes checkpoints.
+    /// The log index that a requested checkpoint must cover.
+    requested_index: AtomicU64,
+    /// Wakes the checkpoint loop.
     wake: Notify,
-    pace: ScrubPace,
-    scrub: Scrubbing,
-    damage: Damage,
-    /// When the last pass of the scrub ended, or this node started: ms of the steady clock.
+    scrub_pace: ScrubPace,
+    scrub: ScrubControl,
+    corruption: CorruptionMarker,
+    /// When the last scrub pass finished, or the node started, in monotonic milliseconds.
     scrubbed_at_ms: AtomicU64,
 }
 
-impl Disk {
+impl DiskManager {
     pub(crate) fn new(
-        own: Arc<Own>,
+        local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
         nodes: Arc<Nodes>,
         watermark: Watermark,
         cadence: Cadence,
-        pace: ScrubPace,
-    ) -> Disk {
-        let here = replica.here.clone();
-        Disk {
-            damage: Damage::of(&here.dir),
-            scrubbed_at_ms: AtomicU64::new(here.now().as_millis() as u64),
-            here,
-            own,
+        scrub_pace: ScrubPace,
+    ) -> DiskManager {
+        let ctx = replica.ctx.clone();
+        DiskManager {
+            corruption: CorruptionMarker::load(&ctx.dir),
+            scrubbed_at_ms: AtomicU64::new(ctx.now().as_millis() as u64),
+            ctx,
+            local,
             replica,
             proposer,
             nodes,
             watermark,
-            room: Room::default(),
+            space: DiskSpace::default(),
             cadence,
-            wanted: AtomicU64::new(0),
+            requested_index: AtomicU64::new(0),
             wake: Notify::new(),
-            pace,
-            scrub: Scrubbing::default(),
+            scrub_pace,
+            scrub: ScrubControl::default(),
         }
     }
 }

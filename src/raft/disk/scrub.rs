@@ -1,9 +1,9 @@
-//! The scrub: looks for rot in this node's files, slowly, beside everything else.
+//! The scrub: a throttled background scan for corruption in this node's files.
 //!
-//! A pass walks the store (every record, its place in every index, the counts and the state hash),
-//! then the log (every entry, that none is missing), and both files block by block, past all
-//! caches. What it finds ends this node, with the place and the way out: a copy that is bent must
-//! not be served, nor sent to others. They hold the same, and are not touched.
+//! A pass verifies the store (every record, its index entries, the counts and the state hash), then
+//! the log (every entry, and that none is missing). It also reads both files block by block,
+//! bypassing all caches. A finding stops this node, because corrupt data must be neither served nor
+//! replicated. The other nodes hold the same data and are unaffected.
 
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
@@ -11,31 +11,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-use super::Disk;
-use crate::log::{LogFault, LogScrub, Slice};
+use super::DiskManager;
+use crate::log::{LogFault, LogScrub, LogScrubStep};
 use crate::model::Span;
-use crate::raft::base::own::Scrubbed;
-use crate::raft::base::runner::blocking;
+use crate::raft::base::blocking_runner::blocking;
+use crate::raft::base::local_status::ScrubStats;
 use crate::state::{StoreFault, StoreScrub};
 
-/// Read at once, and then paused for.
+/// Bytes read per step.
 const SLICE_BYTES: usize = 256 << 10;
-/// So much at least: a slower scrub would not come round.
+/// The minimum scrub rate. A slower scrub would practically never finish a pass.
 pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
-/// Pauses shorter than this are saved up: timers are no finer.
+/// Shorter pauses are accumulated, because timers are no more precise than this.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
-/// How often files are gone through, and how fast.
+/// The interval and rate limit of the scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ScrubPace {
-    /// From the end of a pass to the next one; zero: only when it is asked for.
+    /// Time between passes. Zero means on demand only.
     pub every: Span,
     pub bytes_per_second: u64,
 }
 
 impl Default for ScrubPace {
-    /// A store of 10 GiB takes twenty minutes, at a tenth of what a slow disk can read.
+    /// At this rate, a tenth of a slow disk's, a 10 GiB store takes twenty minutes.
     fn default() -> ScrubPace {
         ScrubPace {
             every: Span::days(1),
@@ -44,233 +44,240 @@ impl Default for ScrubPace {
     }
 }
 
-/// Where the scrub is.
+/// The scrub's current position, and the signal for an on-demand pass.
 #[derive(Default)]
-pub(super) struct Scrubbing {
-    place: Mutex<String>,
-    now: Notify,
+pub(super) struct ScrubControl {
+    position: Mutex<String>,
+    requested: Notify,
 }
 
-impl Scrubbing {
-    fn place(&self) -> String {
-        let place = self.place.lock().unwrap_or_else(PoisonError::into_inner);
-        place.clone()
+impl ScrubControl {
+    fn position(&self) -> String {
+        let position = self.position.lock().unwrap_or_else(PoisonError::into_inner);
+        position.clone()
     }
 
-    fn at(&self, place: String) {
-        *self.place.lock().unwrap_or_else(PoisonError::into_inner) = place;
+    fn set_position(&self, position: String) {
+        *self.position.lock().unwrap_or_else(PoisonError::into_inner) = position;
     }
 }
 
-/// What is walked over, one after the other.
-enum Walk {
+/// A scan of the store or of the log.
+enum ScrubScan {
     Store(Box<StoreScrub>),
     Log(LogScrub),
 }
 
-impl Walk {
-    fn place(&self) -> String {
+impl ScrubScan {
+    fn position(&self) -> String {
         match self {
-            Walk::Store(scrub) => scrub.place(),
-            Walk::Log(scrub) => scrub.place(),
+            ScrubScan::Store(scrub) => scrub.position(),
+            ScrubScan::Log(scrub) => scrub.describe_position(),
         }
     }
 
-    /// A step, and what is wrong by then. After a finding there are no more steps.
-    fn step(&mut self) -> Result<Slice, Vec<String>> {
+    /// Scans the next slice. An error lists the findings and ends the scan.
+    fn step(&mut self) -> Result<LogScrubStep, Vec<String>> {
         match self {
-            Walk::Store(scrub) => {
+            ScrubScan::Store(scrub) => {
                 let slice = scrub.step(SLICE_BYTES);
-                let mut findings = scrub.verified().findings.clone();
-                findings.extend(slice.as_ref().err().map(|StoreFault(why)| why.clone()));
+                let mut findings = scrub.report().findings.clone();
+                findings.extend(
+                    slice
+                        .as_ref()
+                        .err()
+                        .map(|StoreFault(reason)| reason.clone()),
+                );
                 match slice {
                     Ok(slice) if findings.is_empty() => Ok(slice),
                     _ => Err(findings),
                 }
             }
-            Walk::Log(scrub) => scrub.step(SLICE_BYTES).map_err(|e| vec![e.to_string()]),
+            ScrubScan::Log(scrub) => scrub.step(SLICE_BYTES).map_err(|e| vec![e.to_string()]),
         }
     }
 }
 
-async fn rest(wait: Duration) {
-    #[allow(clippy::disallowed_methods)] // The scrub's own slowness; it stops with the node.
+async fn sleep_for(wait: Duration) {
+    #[allow(clippy::disallowed_methods)] // Throttles the scrub; cancelled at shutdown.
     match wait {
         Duration::MAX => std::future::pending().await,
         wait => tokio::time::sleep(wait).await,
     }
 }
 
-type Begun = Result<Option<Walk>, String>;
+type ScanStart = Result<Option<ScrubScan>, String>;
 
-impl Disk {
-    /// Pass after pass, until told to stop.
-    pub(crate) async fn keep_scrubbing(self: Arc<Self>) {
-        let every = self.pace.every.std();
-        // The first one at once: what rotted while the node was down is found early.
-        let mut hurry = false;
+impl DiskManager {
+    /// Runs scrub passes until shutdown.
+    pub(crate) async fn run_scrubber(self: Arc<Self>) {
+        let every = self.scrub_pace.every.std();
+        // The first pass starts immediately, to find corruption that occurred while the node was
+        // down.
+        let mut unthrottled = false;
         if every.is_zero() {
-            match self.asked(Duration::MAX).await {
-                Some(now) => hurry = now,
+            match self.wait_for_request(Duration::MAX).await {
+                Some(requested) => unthrottled = requested,
                 None => return,
             }
         }
         loop {
-            self.pass(hurry).await;
+            self.scrub_pass(unthrottled).await;
             let wait = if every.is_zero() {
                 Duration::MAX
             } else {
                 every
             };
-            match self.asked(wait).await {
-                Some(now) => hurry = now,
+            match self.wait_for_request(wait).await {
+                Some(requested) => unthrottled = requested,
                 None => return,
             }
         }
     }
 
-    /// Waits for the next pass: whether it was asked for. `None`: the node stops.
-    async fn asked(&self, wait: Duration) -> Option<bool> {
+    /// Waits up to `wait`. Returns whether an on-demand pass was requested, or `None` at shutdown.
+    async fn wait_for_request(&self, wait: Duration) -> Option<bool> {
         tokio::select! {
-            () = self.here.stop.cancelled() => None,
-            () = self.scrub.now.notified() => Some(true),
-            () = rest(wait) => Some(false),
+            () = self.ctx.stop.cancelled() => None,
+            () = self.scrub.requested.notified() => Some(true),
+            () = sleep_for(wait) => Some(false),
         }
     }
 
-    /// One pass over everything. Ends early when the node stops.
-    async fn pass(&self, mut hurry: bool) {
-        let began = self.here.now();
-        self.own.note_scrub(|scrubbed| scrubbed.bytes = 0);
+    /// Runs one pass over the store and the log. Returns early at shutdown.
+    async fn scrub_pass(&self, mut unthrottled: bool) {
+        let started = self.ctx.now();
+        self.local.update_scrub_stats(|stats| stats.bytes = 0);
         let (mut pause, mut tasks) = (Duration::ZERO, 0);
-        for part in [Disk::store, Disk::log] {
-            let mut walk = match part(self) {
-                Ok(Some(walk)) => walk,
+        for part in [DiskManager::scan_store, DiskManager::scan_log] {
+            let mut scan = match part(self) {
+                Ok(Some(scan)) => scan,
                 Ok(None) => continue,
-                Err(why) => return self.found(vec![why]),
+                Err(reason) => return self.report_corruption(vec![reason]),
             };
             loop {
-                self.scrub.at(walk.place());
+                self.scrub.set_position(scan.position());
                 let step = move || {
-                    let slice = walk.step();
-                    (walk, slice)
+                    let slice = scan.step();
+                    (scan, slice)
                 };
-                let stepped = blocking(&*self.here.runner, "scrubbing", step);
-                // It catches panics over damaged pages itself; what else ends it ends the node.
-                let Ok((back, slice)) = stepped.await else {
-                    return self.found(vec!["the scrub itself failed".to_owned()]);
+                let stepped = blocking(&*self.ctx.runner, "scrubbing", step);
+                // The scan catches panics caused by corrupt pages itself. Any other failure is
+                // fatal.
+                let Ok((returned, slice)) = stepped.await else {
+                    return self.report_corruption(vec!["the scrub itself failed".to_owned()]);
                 };
-                walk = back;
+                scan = returned;
                 let slice = match slice {
                     Ok(slice) => slice,
-                    // A log that is closed under it is no finding.
-                    Err(_) if self.here.stop.is_cancelled() => return,
-                    Err(findings) => return self.found(findings),
+                    // Closing the log at shutdown is not corruption.
+                    Err(_) if self.ctx.stop.is_cancelled() => return,
+                    Err(findings) => return self.report_corruption(findings),
                 };
-                self.own
-                    .note_scrub(|scrubbed| scrubbed.bytes += slice.bytes);
-                if let Walk::Store(scrub) = &walk {
-                    tasks = scrub.verified().tasks;
+                self.local
+                    .update_scrub_stats(|stats| stats.bytes += slice.bytes);
+                if let ScrubScan::Store(scrub) = &scan {
+                    tasks = scrub.report().tasks;
                 }
                 if slice.done {
                     break;
                 }
-                pause += Duration::from_secs(1).mul_f64(slice.bytes as f64 / self.pace());
-                if self.here.stop.is_cancelled() {
+                pause += Duration::from_secs(1).mul_f64(slice.bytes as f64 / self.scrub_rate());
+                if self.ctx.stop.is_cancelled() {
                     return;
                 }
-                // The store cannot reuse pages during its walk, so a slow one could fill the disk.
-                let pins_space = matches!(walk, Walk::Store(_)) && self.room.is_scarce();
+                // The store cannot reuse pages during its scan, so a throttled scan could fill the
+                // disk.
+                let pins_space = matches!(scan, ScrubScan::Store(_)) && self.space.is_scarce();
                 if pins_space {
                     pause = Duration::ZERO;
                 }
-                if !hurry && pause > PAUSE_MIN {
-                    match self.asked(std::mem::take(&mut pause)).await {
-                        Some(now) => hurry = now,
+                if !unthrottled && pause > PAUSE_MIN {
+                    match self.wait_for_request(std::mem::take(&mut pause)).await {
+                        Some(requested) => unthrottled = requested,
                         None => return,
                     }
                 }
             }
         }
-        let took = self.here.now().saturating_sub(began);
-        self.own.note_scrub(|scrubbed| {
-            (scrubbed.passes, scrubbed.finished) = (scrubbed.passes + 1, self.here.clock.wall());
+        let took = self.ctx.now().saturating_sub(started);
+        self.local.update_scrub_stats(|stats| {
+            (stats.passes, stats.finished) = (stats.passes + 1, self.ctx.clock.wall());
         });
-        let at = self.here.now().as_millis() as u64;
+        let at = self.ctx.now().as_millis() as u64;
         self.scrubbed_at_ms.store(at, Ordering::Relaxed);
-        self.scrub.at(String::new());
-        self.damage.none(&self.here.dir);
+        self.scrub.set_position(String::new());
+        self.corruption.clear(&self.ctx.dir);
         tracing::info!(
-            bytes = self.own.scrubbed().bytes,
+            bytes = self.local.scrub_stats().bytes,
             tasks,
             ?took,
-            "the scrub found nothing wrong in log and store"
+            "the scrub found no corruption in the log or the store"
         );
     }
 
-    fn pace(&self) -> f64 {
-        let pace = self.pace.bytes_per_second;
+    fn scrub_rate(&self) -> f64 {
+        let pace = self.scrub_pace.bytes_per_second;
         pace.max(SCRUB_BYTES_PER_SECOND_MIN) as f64
     }
 
-    fn store(&self) -> Begun {
-        let begun = self.replica.state.read(|state| state.scrub());
-        let begun = begun.map_err(|StoreFault(why)| why)?;
-        Ok(begun.map(|scrub| Walk::Store(Box::new(scrub))))
+    fn scan_store(&self) -> ScanStart {
+        let scan = self.replica.state.read(|state| state.scrub());
+        let scan = scan.map_err(|StoreFault(reason)| reason)?;
+        Ok(scan.map(|scrub| ScrubScan::Store(Box::new(scrub))))
     }
 
-    fn log(&self) -> Begun {
+    fn scan_log(&self) -> ScanStart {
         match self.replica.log.scrub() {
-            Ok(scrub) => Ok(Some(Walk::Log(scrub))),
-            // Closed, or stopped by a failed write: that was told.
+            Ok(scrub) => Ok(Some(ScrubScan::Log(scrub))),
+            // The log is closed, or a write has failed and was already reported.
             Err(LogFault::Closed | LogFault::Poisoned { .. }) => Ok(None),
             Err(e) => Err(e.to_string()),
         }
     }
 
-    /// Says each finding, and ends this node.
-    fn found(&self, findings: Vec<String>) {
-        let part = self.scrub.place();
+    /// Logs the findings, writes the corruption marker and fails the node.
+    fn report_corruption(&self, findings: Vec<String>) {
+        let part = self.scrub.position();
         let part = part.split(',').next().unwrap_or_default();
         for finding in &findings {
-            tracing::error!("the scrub found damage in the {part}: {finding}");
+            tracing::error!("the scrub found corruption in the {part}: {finding}");
         }
-        self.own
-            .note_scrub(|scrubbed| scrubbed.findings += findings.len() as u64);
-        self.damage.found(&self.here.dir, &findings);
+        self.local
+            .update_scrub_stats(|stats| stats.findings += findings.len() as u64);
+        self.corruption.set(&self.ctx.dir, &findings);
         let first = findings.first().map_or("", String::as_str);
-        self.here.fail(format!(
-            "its {part} is damaged on disk ({first}). The other nodes hold the same and are not \
-             touched. Keep the directory for inspection (`horolog log verify {dir}` tells all), and \
-             replace this node: add one under a new id, with an empty directory and --join; if its \
-             disk was at fault, on another disk",
-            dir = self.here.dir.display()
+        self.ctx.fail(format!(
+            "its {part} is corrupt on disk ({first}). The other nodes hold the same data and are \
+             unaffected. Keep the directory for inspection (`horolog log verify {dir}` lists all \
+             findings) and replace this node: add one with a new id, an empty directory and \
+             --join, on another disk if the disk is faulty",
+            dir = self.ctx.dir.display()
         ));
     }
 
-    /// Begins a pass at once and without pauses; one under way hurries to its end.
+    /// Starts an unthrottled pass, or unthrottles the pass in progress.
     pub(crate) fn scrub_now(&self) {
-        self.scrub.now.notify_one();
+        self.scrub.requested.notify_one();
     }
 
-    /// What the scrub has done.
-    pub(crate) fn scrubbed(&self) -> Scrubbed {
-        self.own.scrubbed()
+    pub(crate) fn scrub_stats(&self) -> ScrubStats {
+        self.local.scrub_stats()
     }
 
-    /// Where the scrub is, in words; empty between two passes.
-    pub(crate) fn scrub_place(&self) -> String {
-        self.scrub.place()
+    /// Returns the scrub's current position as text; empty between passes.
+    pub(crate) fn scrub_position(&self) -> String {
+        self.scrub.position()
     }
 
-    /// Since its last pass ended, or since this node started.
+    /// Returns the time since the last pass finished, or since startup.
     pub(crate) fn scrub_age(&self) -> Duration {
         let at = Duration::from_millis(self.scrubbed_at_ms.load(Ordering::Relaxed));
-        self.here.now().saturating_sub(at)
+        self.ctx.now().saturating_sub(at)
     }
 
-    /// Whether damage was found, in this run or an earlier one, and no pass without any since.
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.damage.is_known()
+    /// Returns whether corruption has been found, even before a restart, with no clean pass since.
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.corruption.is_set()
     }
 }

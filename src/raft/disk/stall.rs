@@ -1,17 +1,18 @@
 //! Detects that this node cannot append or apply the log.
 //!
-//! A stalled node resigns in its heartbeats, so the leader moves its shards as for a drain; a stalled
-//! leader also transfers leadership. The criterion is *no progress on pending work*, never the size
-//! of a backlog: it fires on a single entry in a quiet cluster, and not at all in a busy one.
+//! A stalled node declines shards in its heartbeats, so the leader moves them as for a drain; a
+//! stalled leader also transfers leadership. The criterion is *no progress on pending work*, never
+//! the size of a backlog: it fires on a single entry in a quiet cluster, and not at all in a busy
+//! one.
 //!
 //! Time is counted in samples, so a process that was suspended does not blame its disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Disk;
+use super::DiskManager;
 use crate::bugs::{self, Bug};
-use crate::raft::base::own::Stall;
+use crate::raft::base::local_status::Stall;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest time without a completed log write while one is pending.
@@ -30,23 +31,23 @@ const PROBATION_MAX: Duration = Duration::from_secs(80);
 /// A stall after this much healthy time is not a relapse.
 const RELAPSE_WINDOW: Duration = Duration::from_secs(300);
 
-impl Disk {
+impl DiskManager {
     /// Publishes this node's stall state until shutdown.
     pub(crate) async fn monitor_stalls(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut detector, mut probation) = (Detector::default(), Probation::default());
-        let stop = &self.here.stop;
+        let (mut detector, mut probation) = (StallDetector::default(), Probation::default());
+        let stop = &self.ctx.stop;
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let (before, now) = (self.own.stall(), self.here.now());
+            let (before, now) = (self.local.stall(), self.ctx.now());
             let stall = detector.observe(self.sample());
             let stall = stall.filter(|_| !bugs::on(Bug::StallIgnored));
             let leader = stall.and_then(|_| self.nodes.remote_leader());
             self.replica.override_leader(leader);
-            if before.is_some() && stall.is_none() && !self.replica.owns_shards(self.here.node) {
+            if before.is_some() && stall.is_none() && !self.replica.owns_shards(self.ctx.node) {
                 probation.start(now);
             }
-            self.own.set_probation(now < probation.until);
+            self.local.set_probation(now < probation.until);
             if stall == before {
                 continue;
             }
@@ -54,8 +55,8 @@ impl Disk {
                 Some(stall) => tracing::error!("this node is stalled: {stall}"),
                 None => tracing::info!("this node is no longer stalled"),
             }
-            self.own.set_stall(stall);
-            self.nodes.speak();
+            self.local.set_stall(stall);
+            self.nodes.announce_status();
         }
     }
 
@@ -66,13 +67,13 @@ impl Disk {
         let committed = log.committed().map_or(0, |at| at.index);
         let leader = nodes
             .remote_leader()
-            .and_then(|id| nodes.registry.facts(id));
+            .and_then(|id| nodes.registry.report(id));
         Sample {
             accepted,
             durable,
-            committed: committed.max(leader.map_or(0, |(facts, _)| facts.applied)),
+            committed: committed.max(leader.map_or(0, |(report, _)| report.applied)),
             applied: self.replica.applied(),
-            free: self.room.measured_free(),
+            free: self.space.measured_free(),
         }
     }
 }
@@ -92,12 +93,12 @@ struct Sample {
 
 /// Measures how long a counter has stood still below its target.
 #[derive(Default)]
-struct Progress {
+struct StuckTimer {
     last: u64,
     stuck_for: Duration,
 }
 
-impl Progress {
+impl StuckTimer {
     fn observe(&mut self, done: u64, target: u64) -> Duration {
         self.stuck_for = match done == self.last && done < target {
             true => self.stuck_for + SAMPLE_INTERVAL,
@@ -109,15 +110,15 @@ impl Progress {
 }
 
 #[derive(Default)]
-struct Detector {
-    append: Progress,
-    apply: Progress,
+struct StallDetector {
+    append: StuckTimer,
+    apply: StuckTimer,
     full: bool,
     /// The commit index when the node was last stuck. The stall lasts until it is applied.
     catch_up_to: u64,
 }
 
-impl Detector {
+impl StallDetector {
     fn observe(&mut self, sample: Sample) -> Option<Stall> {
         let append = self.append.observe(sample.durable, sample.accepted) >= APPEND_TIMEOUT;
         let apply = self.apply.observe(sample.applied, sample.committed) >= APPLY_TIMEOUT;
@@ -157,14 +158,14 @@ impl Probation {
 mod tests {
     use super::*;
 
-    fn hold(detector: &mut Detector, sample: Sample, time: Duration) -> Option<Stall> {
+    fn hold(detector: &mut StallDetector, sample: Sample, time: Duration) -> Option<Stall> {
         let samples = time.as_millis() / SAMPLE_INTERVAL.as_millis();
         (0..samples).fold(None, |_, _| detector.observe(sample))
     }
 
     #[test]
     fn one_pending_write_stalls_an_idle_node() {
-        let (mut detector, mut sample) = (Detector::default(), Sample::default());
+        let (mut detector, mut sample) = (StallDetector::default(), Sample::default());
         assert_eq!(hold(&mut detector, sample, RELAPSE_WINDOW), None);
         sample.accepted = 1;
         assert_eq!(
@@ -178,7 +179,7 @@ mod tests {
 
     #[test]
     fn growing_backlog_with_slow_progress_is_not_a_stall() {
-        let mut detector = Detector::default();
+        let mut detector = StallDetector::default();
         for step in 1..100 {
             let sample = Sample {
                 accepted: step * 10_000,
@@ -193,7 +194,7 @@ mod tests {
 
     #[test]
     fn stall_lasts_until_missed_entries_are_applied() {
-        let mut detector = Detector::default();
+        let mut detector = StallDetector::default();
         let at = |applied, committed| Sample {
             applied,
             committed,
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn full_disk_has_hysteresis() {
-        let mut detector = Detector::default();
+        let mut detector = StallDetector::default();
         let full = Some(Stall::DiskFull);
         for (free, stall) in [
             (FULL_BELOW, None),

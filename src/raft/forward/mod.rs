@@ -1,60 +1,60 @@
-//! Work that is for another node: events for the leader, an attempt that its owner takes back, one that
-//! another node carries out, questions to what a node has in memory.
+//! Requests that must be served by a particular node: proposals and read barriers (the leader),
+//! withdrawals (a shard's owner), remote attempts, queries and change-feed reads.
 
-mod barrier;
-pub(crate) mod decide;
-pub(crate) mod desk;
-pub(crate) mod errand;
-pub(crate) mod feed;
+pub(crate) mod change_feed;
+pub(crate) mod propose;
+pub(crate) mod query;
+mod read_barrier;
+pub(crate) mod remote_attempt;
 pub(crate) mod withdraw;
 
 use std::sync::{Arc, OnceLock};
 
-use super::base::here::Here;
-use super::base::own::Own;
-use super::base::rim::Rim;
+use super::base::executor_hooks::ExecutorHooks;
+use super::base::local_status::LocalStatus;
+use super::base::node_context::NodeContext;
 use super::consensus::replica::Replica;
-use super::disk::Disk;
-use super::entry::proposer::Proposer;
+use super::disk::DiskManager;
 use super::nodes::Nodes;
+use super::proposal::proposer::Proposer;
 use crate::model::{Batch, Event, Time};
 
-/// See the module.
-pub(crate) struct Forward {
-    here: Arc<Here>,
-    own: Arc<Own>,
+/// Routes requests to the responsible node, and serves those that peers route here.
+pub(crate) struct Forwarder {
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
     nodes: Arc<Nodes>,
-    disk: Arc<Disk>,
-    rim: Arc<dyn Rim>,
-    desk: OnceLock<Arc<dyn desk::Desk>>,
+    disk: Arc<DiskManager>,
+    executor: Arc<dyn ExecutorHooks>,
+    query_handler: OnceLock<Arc<dyn query::QueryHandler>>,
 }
 
-impl Forward {
+impl Forwarder {
     pub(crate) fn new(
-        own: Arc<Own>,
+        local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
         nodes: Arc<Nodes>,
-        disk: Arc<Disk>,
-        rim: Arc<dyn Rim>,
-    ) -> Forward {
-        Forward {
-            here: replica.here.clone(),
-            own,
+        disk: Arc<DiskManager>,
+        executor: Arc<dyn ExecutorHooks>,
+    ) -> Forwarder {
+        Forwarder {
+            ctx: replica.ctx.clone(),
+            local,
             replica,
             proposer,
             nodes,
             disk,
-            rim,
-            desk: OnceLock::new(),
+            executor,
+            query_handler: OnceLock::new(),
         }
     }
 }
 
-/// Events as one node sends them to another: in a batch whose stamps are not used.
-fn packed(events: Vec<Event>) -> Vec<u8> {
+/// Encodes events for an RPC, as a batch with unused timestamps.
+fn encode_events(events: Vec<Event>) -> Vec<u8> {
     let batch = Batch {
         stamp: Time(0),
         now: Time(0),
@@ -63,7 +63,7 @@ fn packed(events: Vec<Event>) -> Vec<u8> {
     batch.encode()
 }
 
-/// The one event that was sent so.
-fn unpacked(batch: &[u8]) -> Option<Event> {
+/// Decodes a single event encoded by [`encode_events`].
+fn decode_event(batch: &[u8]) -> Option<Event> {
     Batch::decode(batch).ok()?.events.pop()
 }

@@ -1,111 +1,117 @@
-//! Attempts that their owner takes back, for a cancel, a change or a completion.
+//! Withdraws a triggered attempt from its owner, so that the task can be cancelled, changed or
+//! completed.
 //!
-//! The fold cannot know whether the owner of a triggered task has begun: it refuses, and names the
-//! owner. That one tests and sets, under the lock under which it begins, and proposes the event with
-//! the fence of what it holds back.
+//! The state machine cannot know whether the owner has started the attempt, so it rejects the event
+//! and names the owner. The owner withdraws the attempt with a test-and-set under the lock that
+//! guards starting it, and then proposes the event with that attempt's fencing token. So no attempt
+//! starts after a cancel is acknowledged.
 
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Forward, packed, unpacked};
+use super::{Forwarder, decode_event, encode_events};
 use crate::model::{
     Cancel, ChangeTask, Complete, Event, Fence, NodeId, Outcome, Refusal, Seq, Stage,
 };
-use crate::raft::base::patience::{LEADER_WITHIN, OUTCOME_WITHIN, Patience};
-use crate::raft::entry::result::ProposalResult;
-use crate::raft::entry::waiting::Class;
-use crate::raft::peer::kinds;
+use crate::raft::base::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::peer::rpc_kind;
+use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::result::ProposalResult;
 
-/// Between two proposals of what nobody decides.
-const PAUSE: Duration = Duration::from_millis(60);
+/// Delay between retries of a proposal.
+const RETRY_DELAY: Duration = Duration::from_millis(60);
 /// How long a request waits for the tasks of an unreachable owner to move. Longer than a takeover.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks an owner to take an attempt back and to propose the event with its fence.
+/// Asks an owner to withdraw an attempt and then propose `event` with its fencing token.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct Withdraw {
+pub(crate) struct WithdrawRequest {
     pub(crate) seq: Seq,
     pub(crate) fence: Fence,
     /// An encoded `Batch` of one event.
     pub(crate) event: Vec<u8>,
 }
 
-impl Forward {
-    /// Where the fold says that the owner must withdraw an attempt first, has it do so. The task may
-    /// change hands meanwhile, and then it is the next owner's to do. The events of one request share
-    /// `request`, so that each of them does not wait for a whole takeover.
-    pub(super) async fn with_owner(
+impl Forwarder {
+    /// If `result` says that an attempt must be withdrawn first, asks its owner, and follows the
+    /// task if its shard moves. All events of one request share the `request` timer, so that they
+    /// do not each wait for a whole takeover.
+    pub(super) async fn withdraw_if_needed(
         self: &Arc<Self>,
-        class: Class,
+        class: ProposalClass,
         event: &Event,
         mut result: ProposalResult,
-        request: &Patience,
+        request: &RetryTimer,
     ) -> ProposalResult {
-        let patience = Patience::begin();
-        while let Some(held) = owner_asked_for(&result) {
-            result = self.withdraw(held, event.clone()).await;
-            if patience.is_over(LEADER_WITHIN) && request.is_over(TAKEOVER_TIMEOUT) {
+        let retry = RetryTimer::start();
+        while let Some(attempt) = blocking_attempt(&result) {
+            result = self.withdraw(attempt, event.clone()).await;
+            if retry.has_elapsed(LEADER_TIMEOUT) && request.has_elapsed(TAKEOVER_TIMEOUT) {
                 break;
             }
             if has_moved(&result) || matches!(result, ProposalResult::NotLeader) {
-                #[allow(clippy::disallowed_methods)] // Until another node owns it.
-                tokio::time::sleep(PAUSE).await;
-                let again = self.propose(class, vec![event.clone()]).await.pop();
-                result = again.unwrap_or(ProposalResult::Unknown);
+                #[allow(clippy::disallowed_methods)] // Waits for the shard to be reassigned.
+                tokio::time::sleep(RETRY_DELAY).await;
+                let retried = self.propose(class, vec![event.clone()]).await.pop();
+                result = retried.unwrap_or(ProposalResult::Unknown);
             }
         }
         result
     }
 
-    /// Has the owner take its attempt back and propose the event with its fence.
+    /// Asks the owner, which may be this node, to withdraw the attempt and propose the event.
     async fn withdraw(
         self: &Arc<Self>,
-        held: (Seq, Fence, NodeId),
+        attempt: (Seq, Fence, NodeId),
         event: Event,
     ) -> ProposalResult {
-        let (seq, fence, owner) = held;
-        if owner == self.here.node {
-            return self.withdraw_here(seq, fence, event).await;
+        let (seq, fence, owner) = attempt;
+        if owner == self.ctx.node {
+            return self.withdraw_locally(seq, fence, event).await;
         }
-        let event = packed(vec![event]);
-        let withdraw = Withdraw { seq, fence, event };
-        let asked = (self.replica).ask(owner, kinds::WITHDRAW, &withdraw, OUTCOME_WITHIN);
-        match asked.await {
+        let event = encode_events(vec![event]);
+        let withdraw = WithdrawRequest { seq, fence, event };
+        let response =
+            (self.replica).request(owner, rpc_kind::WITHDRAW, &withdraw, OUTCOME_TIMEOUT);
+        match response.await {
             Ok(result) => result,
             Err(e) if e.is_lost() => ProposalResult::Unknown,
             Err(_) => ProposalResult::NotLeader,
         }
     }
 
-    /// Another node asks for it. Fails only before anything is withdrawn.
-    pub(crate) async fn withdrawn(
+    /// Handles a peer's withdraw request. An error occurs only before anything is withdrawn.
+    pub(crate) async fn handle_withdraw(
         self: &Arc<Self>,
-        asked: Withdraw,
+        request: WithdrawRequest,
     ) -> Result<ProposalResult, String> {
-        let event = unpacked(&asked.event).ok_or("no event")?;
-        Ok(self.withdraw_here(asked.seq, asked.fence, event).await)
+        let event = decode_event(&request.event).ok_or("the request contains no event")?;
+        Ok(self
+            .withdraw_locally(request.seq, request.fence, event)
+            .await)
     }
 
-    /// The owner's part: test-and-set, then the event with its fence until the log has decided.
-    pub(crate) async fn withdraw_here(
+    /// Withdraws the attempt on its owner, then proposes the event with the fencing token until the
+    /// outcome is known.
+    pub(crate) async fn withdraw_locally(
         self: &Arc<Self>,
         seq: Seq,
         fence: Fence,
         event: Event,
     ) -> ProposalResult {
-        if !self.replica.folded.is_of_this_run(fence) {
-            // An earlier run of this node may have begun it, and this one knows nothing of that.
-            // Whoever asked asks again, until the log has handed it out again.
+        if !self.replica.apply_ctx.is_from_this_boot(fence) {
+            // An earlier boot of this node may have started the attempt. The caller retries until
+            // the attempt has been redispatched.
             return ProposalResult::NotLeader;
         }
-        let withdrawn = self.rim.withdraw(seq, fence);
+        let withdrawn = self.executor.withdraw(seq, fence);
         if !withdrawn && !matches!(event, Event::Complete(_)) {
             let outcome = Outcome::Refused(Refusal::Stage {
                 stage: Stage::Running,
             });
             let index = self.replica.applied();
-            return ProposalResult::Decided { index, outcome };
+            return ProposalResult::Committed { index, outcome };
         }
         let event = match event {
             Event::Cancel(e) => Event::Cancel(Cancel {
@@ -122,19 +128,20 @@ impl Forward {
             }),
             other => other,
         };
-        // It stays withheld until the log tells, also when the one who asked has gone.
+        // Spawned, so that the withdrawal is resolved even if the caller is cancelled.
         let forward = self.clone();
-        let decided = tokio::spawn(async move {
-            let (result, lost) = forward.until_told(seq, fence, event).await;
+        let committed = tokio::spawn(async move {
+            let (result, lost) = forward.propose_until_resolved(seq, fence, event).await;
             match &result {
-                ProposalResult::Decided {
+                ProposalResult::Committed {
                     index,
                     outcome: Outcome::Refused(_),
                 } => {
                     if withdrawn {
                         forward.restore(seq, fence, *index).await;
                     }
-                    // Refused may be the repetition of what had taken effect.
+                    // After a lost response, the rejected event may be a repeat of one that took
+                    // effect.
                     if lost {
                         ProposalResult::Unknown
                     } else {
@@ -144,48 +151,60 @@ impl Forward {
                 _ => result,
             }
         });
-        decided.await.unwrap_or(ProposalResult::Unknown)
+        committed.await.unwrap_or(ProposalResult::Unknown)
     }
 
-    /// The last result, and whether an earlier one was lost.
-    async fn until_told(&self, seq: Seq, fence: Fence, event: Event) -> (ProposalResult, bool) {
+    /// Retries the event until it is committed, the attempt ends or the node stops. Returns the
+    /// last result and whether an earlier response was lost.
+    async fn propose_until_resolved(
+        &self,
+        seq: Seq,
+        fence: Fence,
+        event: Event,
+    ) -> (ProposalResult, bool) {
         let mut lost = false;
         loop {
-            let mut results = self.propose(Class::Cancel, vec![event.clone()]).await;
-            let stops = self.here.stop.is_cancelled();
+            let mut results = self
+                .propose(ProposalClass::Cancel, vec![event.clone()])
+                .await;
+            let stopping = self.ctx.stop.is_cancelled();
             match results.pop() {
-                Some(decided @ ProposalResult::Decided { .. }) => return (decided, lost),
+                Some(committed @ ProposalResult::Committed { .. }) => return (committed, lost),
                 Some(ProposalResult::Unknown) | None => {
-                    // The fold itself may have told meanwhile: another fence, another stage.
-                    let over = self.replica.state.read(|state| state.is_over(seq, fence));
-                    let over = self.here.whole(over);
-                    if stops || over.unwrap_or(true) {
+                    // The local state may already show a new fencing token or stage.
+                    let ended = self
+                        .replica
+                        .state
+                        .read(|state| state.is_attempt_finished(seq, fence));
+                    let ended = self.ctx.ok_or_fail(ended);
+                    if stopping || ended.unwrap_or(true) {
                         return (ProposalResult::Unknown, true);
                     }
                     lost = true;
                 }
-                Some(_) if stops => return (ProposalResult::Unknown, lost),
+                Some(_) if stopping => return (ProposalResult::Unknown, lost),
                 Some(_) => {}
             }
-            #[allow(clippy::disallowed_methods)] // Until a leader answers.
-            tokio::time::sleep(PAUSE).await;
+            #[allow(clippy::disallowed_methods)] // Retries until a leader responds.
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// The event was refused, so the attempt may go on: unless another event has moved the task, or
-    /// this very one has, whose first answer was lost. What is folded here up to the refusal tells.
+    /// Lets a withdrawn attempt proceed after its event was rejected. First applies the log up to
+    /// the rejection, because another event, or an earlier try of this one, may have closed the
+    /// attempt.
     async fn restore(&self, seq: Seq, fence: Fence, index: u64) {
-        let mut applied = self.replica.folded.applied.subscribe();
+        let mut applied = self.replica.apply_ctx.applied.subscribe();
         if applied.wait_for(|at| *at >= index).await.is_ok() {
-            self.rim.restore(seq, fence);
+            self.executor.restore(seq, fence);
         }
     }
 }
 
-/// The attempt that stands in the way of an event, and the node that may withdraw it.
-fn owner_asked_for(result: &ProposalResult) -> Option<(Seq, Fence, NodeId)> {
+/// Returns the attempt that must be withdrawn before the event can apply, and its owner.
+fn blocking_attempt(result: &ProposalResult) -> Option<(Seq, Fence, NodeId)> {
     match result {
-        ProposalResult::Decided {
+        ProposalResult::Committed {
             outcome: Outcome::Refused(Refusal::Withdraw { seq, fence, owner }),
             ..
         } => Some((*seq, *fence, *owner)),
@@ -193,10 +212,11 @@ fn owner_asked_for(result: &ProposalResult) -> Option<(Seq, Fence, NodeId)> {
     }
 }
 
-/// What the owner was asked came too late to count: the event is tried anew without it.
+/// Returns whether the task moved on during the withdrawal, so that the event must be proposed
+/// afresh.
 fn has_moved(result: &ProposalResult) -> bool {
     let moved = |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Moved));
-    matches!(result, ProposalResult::Decided { outcome, .. } if moved(outcome))
+    matches!(result, ProposalResult::Committed { outcome, .. } if moved(outcome))
 }
 
 #[cfg(test)]
@@ -204,14 +224,14 @@ mod tests {
     use super::*;
     use crate::model::Epoch;
     use crate::raft::Cadence;
-    use crate::raft::alone::{Alone, never};
+    use crate::raft::test_node::{TestNode, manual_only};
 
-    /// Found by the simulator, seed 17 of 60 s: a cancel was acknowledged, and the task had been
-    /// called by the run of the node before.
+    /// Regression test: a cancel was acknowledged although the node's previous boot had already
+    /// delivered the task.
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_an_earlier_run_may_have_begun_is_not_withdrawn() {
-        let (watch, retention) = never();
-        let node = Alone::start(watch, retention, Cadence::default()).await;
+    async fn does_not_withdraw_attempt_of_earlier_boot() {
+        let (watchdog, retention) = manual_only();
+        let node = TestNode::start(watchdog, retention, Cadence::default()).await;
         let task = node.submit("a").await;
         let cancel = || {
             Event::from(Cancel {
@@ -225,19 +245,20 @@ mod tests {
             epoch: Epoch(0),
             ..task.fence
         };
-        let refused = node
+        let rejected = node
             .cluster
             .0
             .forward
-            .withdraw_here(task.seq, earlier, cancel());
-        assert!(matches!(refused.await, ProposalResult::NotLeader));
-        // Its own it knows: the rim of this test has begun everything.
-        let begun = node
+            .withdraw_locally(task.seq, earlier, cancel());
+        assert!(matches!(rejected.await, ProposalResult::NotLeader));
+        // For an attempt of this boot the executor is asked, and the fake one reports it as
+        // started.
+        let started = node
             .cluster
             .0
             .forward
-            .withdraw_here(task.seq, task.fence, cancel());
-        let ProposalResult::Decided { outcome, .. } = begun.await else {
+            .withdraw_locally(task.seq, task.fence, cancel());
+        let ProposalResult::Committed { outcome, .. } = started.await else {
             panic!("it owns the task")
         };
         let stage = Stage::Running;

@@ -1,69 +1,72 @@
-//! What else only a leader does, and how the lead is handed over.
+//! Work that only the leader does, and leadership transfer.
 //!
 //! ```text
-//! duties.rs     a lead, from its first entry to its end: what runs beside each other in it
-//! triggers.rs   what is due            planner.rs    schedules, a little ahead of their time
-//! retention.rs  what may leave         watchdog.rs   what nobody holds
-//! levels.rs     what all members know  check.rs      whether schedules, runs and tasks fit together
-//! handover.rs   the lead goes to another voter
+//! leader_loop.rs        runs the tasks below for the length of a term
+//! triggers.rs           triggers due tasks
+//! planner.rs            plans schedule occurrences
+//! retention.rs          purges expired tasks and history
+//! watchdog.rs           redispatches lost attempts
+//! feature_level.rs      raises the cluster's feature level
+//! consistency_check.rs  checks and repairs schedules, runs and tasks
+//! transfer.rs           transfers leadership to another voter
 //! ```
 
-pub(crate) mod check;
-mod duties;
-pub(crate) mod handover;
-mod levels;
+pub(crate) mod consistency_check;
+mod feature_level;
+mod leader_loop;
 mod planner;
 pub(crate) mod retention;
+pub(crate) mod transfer;
 mod triggers;
 pub(crate) mod watchdog;
 
 use std::sync::Arc;
 
-use super::base::here::Here;
-use super::base::own::Own;
+use super::base::local_status::LocalStatus;
+use super::base::node_context::NodeContext;
 use super::consensus::replica::Replica;
-use super::entry::proposer::Proposer;
-use super::forward::Forward;
+use super::forward::Forwarder;
 use super::nodes::Nodes;
-use super::shards::Shards;
-use handover::Handover;
-use retention::Retiring;
+use super::proposal::proposer::Proposer;
+use super::shards::ShardContext;
+use retention::Purger;
+use transfer::LeadershipTransfer;
 use watchdog::Watchdog;
 
-/// See the module.
+/// The components that are active while this node is the leader.
 pub(crate) struct Leader {
-    here: Arc<Here>,
-    own: Arc<Own>,
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
     nodes: Arc<Nodes>,
-    forward: Arc<Forward>,
-    shards: Shards,
-    handover: Arc<Handover>,
-    pub(crate) retiring: Retiring,
+    forward: Arc<Forwarder>,
+    shards: ShardContext,
+    transfer: Arc<LeadershipTransfer>,
+    pub(crate) purger: Purger,
     pub(crate) watchdog: Watchdog,
 }
 
 impl Leader {
     pub(crate) fn new(
-        own: Arc<Own>,
+        local: Arc<LocalStatus>,
         nodes: Arc<Nodes>,
-        forward: Arc<Forward>,
-        shards: Shards,
-        handover: Arc<Handover>,
-        retiring: Retiring,
+        forward: Arc<Forwarder>,
+        shards: ShardContext,
+        transfer: Arc<LeadershipTransfer>,
+        purger: Purger,
         watchdog: Watchdog,
     ) -> Leader {
         Leader {
-            here: handover.here.clone(),
-            own,
-            replica: handover.replica.clone(),
-            proposer: handover.proposer.clone(),
+            ctx: transfer.ctx.clone(),
+            local,
+            replica: transfer.replica.clone(),
+            proposer: transfer.proposer.clone(),
             nodes,
             forward,
             shards,
-            handover,
-            retiring,
+            transfer,
+            purger,
             watchdog,
         }
     }

@@ -1,11 +1,11 @@
-//! The planner: only a leader has one. It works out which occurrences of schedules come next, and
-//! proposes them a little ahead of their time.
+//! The schedule planner, which runs on the leader. It computes upcoming occurrences and proposes
+//! them shortly before they are due.
 //!
-//! It goes on from the watermark of each schedule, which the log keeps, and never from "now": what
-//! came due while nobody led is taken up by the next leader. A stretch that does not begin at the
-//! watermark is refused by the fold, so nothing is planned twice, whoever proposes it.
+//! Planning resumes from each schedule's replicated watermark, never from the current time, so a
+//! new leader picks up the occurrences that fell due without one. The state machine rejects a range
+//! that does not start at the watermark, so no occurrence is planned twice.
 
-mod observed;
+mod calendars;
 mod rewind;
 mod upcoming;
 
@@ -15,120 +15,126 @@ use tokio::time::Instant;
 use crate::bugs::{self, Bug};
 use crate::calendar::{Foreseen, moved, tz_version};
 use crate::model::{FireSchedules, Outcome, Time};
-use crate::raft::entry::result::ProposalResult;
-use crate::raft::entry::term::Term;
-use crate::raft::entry::waiting::Class;
-use crate::state::Agenda;
-use observed::Calendars;
-use upcoming::{Upcoming, parse};
+use crate::raft::proposal::leader_term::LeaderTerm;
+use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::result::ProposalResult;
+use crate::state::PlannerInput;
+use calendars::CalendarCache;
+use upcoming::{PlanQueue, parse};
 
-/// While nothing is due it is looked again after this: the wall clock may jump.
-const IDLE: Duration = Duration::from_secs(5);
-/// Between two tries.
-const PAUSE: Duration = Duration::from_millis(20);
-/// Schedules that are worked out before others may have the thread.
-const PIECE: usize = 32;
+/// The longest sleep while nothing is due, in case the wall clock jumps.
+const MAX_SLEEP: Duration = Duration::from_secs(5);
+/// Delay before retrying a failed proposal.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Number of schedules loaded before yielding to the runtime.
+const YIELD_EVERY: usize = 32;
 
-/// Whether this version can read when a schedule fires.
-pub(super) fn reads(agenda: &Agenda) -> bool {
+/// Returns whether this release can parse the schedule's plan.
+pub(super) fn can_parse(agenda: &PlannerInput) -> bool {
     parse(agenda).is_some()
 }
 
-/// See the module.
+/// The planner's in-memory state for one term.
 #[derive(Default)]
 struct Planner {
-    upcoming: Upcoming,
-    calendars: Calendars,
-    /// When it was looked last for schedules that a wrong clock has planned.
-    looked: Option<Instant>,
+    upcoming: PlanQueue,
+    calendars: CalendarCache,
+    /// When the planner last checked for occurrences planned by a clock that ran ahead.
+    last_rewind_check: Option<Instant>,
 }
 
-/// Plans for as long as this node leads.
-pub(super) async fn run(term: &Term) {
+/// Plans occurrences until the term ends.
+pub(super) async fn run(term: &LeaderTerm) {
     let mut planner = Planner::default();
-    // Everything is looked at, so what was noted before is of no use.
+    // All schedules are loaded here, so pending change notifications are redundant.
     let agenda = term.replica.state.write(|state| {
-        state.take_attention();
-        state.agenda()
+        state.take_replan_ids();
+        state.planner_inputs()
     });
     for (n, mut agenda) in agenda.into_iter().enumerate() {
         if bugs::on(Bug::OccurrenceLost) {
-            agenda.after = agenda.after.max(term.replica.here.clock.wall());
+            agenda.after = agenda.after.max(term.replica.ctx.clock.wall());
         }
-        if n % PIECE == PIECE - 1 {
+        if n % YIELD_EVERY == YIELD_EVERY - 1 {
             tokio::task::yield_now().await;
         }
         planner.upcoming.set(agenda);
     }
-    planner.tell_moves(term);
-    while term.lasts() {
+    planner.log_time_zone_changes(term);
+    while term.is_current() {
         planner.step(term).await;
     }
 }
 
 impl Planner {
-    async fn step(&mut self, term: &Term) {
-        let noted = term.replica.state.write(|state| {
-            let noted = state.take_attention().into_iter();
-            noted
-                .map(|id| (state.agenda_of(&id), id))
+    async fn step(&mut self, term: &LeaderTerm) {
+        let changed = term.replica.state.write(|state| {
+            let changed = state.take_replan_ids().into_iter();
+            changed
+                .map(|id| (state.planner_input(&id), id))
                 .collect::<Vec<_>>()
         });
-        for (agenda, id) in noted {
+        for (agenda, id) in changed {
             self.upcoming.update(&id, agenda);
         }
-        let now = term.replica.here.clock.wall();
-        if self.turn_back(term, now).await {
+        let now = term.replica.ctx.clock.wall();
+        if self.rewind_if_ahead(term, now).await {
             return;
         }
-        let stretches = self.upcoming.due(now);
-        if stretches.is_empty() {
+        let ranges = self.upcoming.due(now);
+        if ranges.is_empty() {
             return self.wait(term, now).await;
         }
         let event = FireSchedules {
             now,
             tz: tz_version().into(),
-            stretches: stretches.clone(),
+            stretches: ranges.clone(),
         };
         let state = &term.replica.state;
-        let event = self.calendars.observed(event, &self.upcoming, state);
-        let results = term.proposer.propose(Class::Trigger, vec![event]).await;
+        let event = self.calendars.with_exclusions(event, &self.upcoming, state);
+        let results = term
+            .proposer
+            .propose(ProposalClass::Trigger, vec![event])
+            .await;
         match results.first() {
-            // What was refused, or came out otherwise, is noted by the fold.
-            Some(ProposalResult::Decided {
+            // The state machine flags any schedule whose range it rejected or applied differently.
+            Some(ProposalResult::Committed {
                 outcome: Outcome::Counted { .. },
                 ..
             }) => {
-                let passed = |stretch| self.upcoming.passed(stretch);
-                stretches.into_iter().for_each(passed);
+                let advance = |range| self.upcoming.advance(range);
+                ranges.into_iter().for_each(advance);
             }
             _ => {
-                // Whether it is in the log is not known, or it is not: the state tells.
-                for id in stretches.iter().map(|stretch| &stretch.id) {
-                    let agenda = term.replica.state.read(|state| state.agenda_of(id));
+                // The event was not committed, or its outcome is unknown: reload from the state.
+                for id in ranges.iter().map(|range| &range.id) {
+                    let agenda = term.replica.state.read(|state| state.planner_input(id));
                     self.upcoming.update(id, agenda);
                 }
-                #[allow(clippy::disallowed_methods)] // Between two tries.
-                tokio::time::sleep(PAUSE).await;
+                #[allow(clippy::disallowed_methods)] // Retry delay.
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    async fn wait(&self, term: &Term, now: Time) {
+    async fn wait(&self, term: &LeaderTerm, now: Time) {
         let next = self.upcoming.next().map(|at| at.since(now).std());
-        let pause = next.unwrap_or(IDLE).min(IDLE).max(Duration::from_millis(1));
-        #[allow(clippy::disallowed_methods)] // Until the next instant at which something is due.
+        let pause = next
+            .unwrap_or(MAX_SLEEP)
+            .min(MAX_SLEEP)
+            .max(Duration::from_millis(1));
+        #[allow(clippy::disallowed_methods)] // Sleeps until the next occurrence is to be planned.
         let sleep = tokio::time::sleep(pause);
         tokio::select! {
-            () = term.replica.folded.plan.notified() => {}
+            () = term.replica.apply_ctx.plan.notified() => {}
             () = sleep => {}
         }
     }
 
-    /// Says which schedules newer time-zone data has moved.
-    fn tell_moves(&self, term: &Term) {
+    /// Logs the schedules whose next occurrence has moved because the time-zone data changed.
+    fn log_time_zone_changes(&self, term: &LeaderTerm) {
         let (was, next) = term.replica.state.read(|state| {
-            let next = self.upcoming.all.keys().filter_map(|id| {
+            let next = self.upcoming.schedules.keys().filter_map(|id| {
                 let s = state.schedule(id)?;
                 Some((id.clone(), s.watermark, s.next?))
             });
@@ -137,7 +143,7 @@ impl Planner {
         if was.is_empty() || was == tz_version() {
             return;
         }
-        let foreseen: Vec<_> = next
+        let forecasts: Vec<_> = next
             .into_iter()
             .map(|(id, after, next)| {
                 let tz_version = was.clone();
@@ -151,16 +157,16 @@ impl Planner {
                 )
             })
             .collect();
-        let recorded = foreseen.iter().filter_map(|(id, foreseen)| {
-            let plan = self.upcoming.all.get(id)?.plan.as_ref()?;
-            Some((&**id, foreseen, plan))
+        let recorded = forecasts.iter().filter_map(|(id, forecasts)| {
+            let plan = self.upcoming.schedules.get(id)?.plan.as_ref()?;
+            Some((&**id, forecasts, plan))
         });
         let moves = moved(recorded);
         tracing::warn!(
             was,
             is = tz_version(),
             moves = moves.len(),
-            "other time-zone data"
+            "the time-zone data has changed"
         );
         for moved in moves {
             let (was, is) = (
@@ -171,7 +177,7 @@ impl Planner {
                 schedule = moved.name,
                 was,
                 is,
-                "its next occurrence has moved"
+                "the schedule's next occurrence has moved"
             );
         }
     }

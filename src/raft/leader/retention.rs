@@ -1,118 +1,119 @@
-//! What was kept long enough leaves.
+//! Purges finished tasks and archived history when their retention expires.
 
 use std::sync::Arc;
 
 use crate::model::{Outcome, Retire, Span, Time};
-use crate::raft::base::runner::blocking;
-use crate::raft::base::tallies::{Duty, Handled};
+use crate::raft::base::blocking_runner::blocking;
+use crate::raft::base::maintenance::{JobCounts, MaintenanceJob};
 use crate::raft::consensus::replica::Replica;
-use crate::raft::entry::proposer::Proposer;
-use crate::raft::entry::result::{Busy, ProposalResult};
-use crate::raft::entry::waiting::Class;
-use crate::state::past_surplus;
+use crate::raft::proposal::proposer::Proposer;
+use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::result::{Busy, ProposalResult};
+use crate::state::archive_cutoff;
 
-/// How long finished tasks are kept, which, and their histories after them.
+/// Retention periods for finished tasks and their history.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    /// Those done or cancelled.
+    /// Retention of done and cancelled tasks.
     pub finished: Span,
     pub dead: Span,
-    /// Completions that came before their submit.
+    /// Retention of completions that arrived before their submit.
     pub marks: Span,
-    /// Only dead tasks are kept: the others leave as soon as whoever waits for one has seen it.
+    /// Retain only dead tasks; done and cancelled tasks are purged after at most a minute.
     pub failures_only: bool,
-    /// How often it is looked what is old enough.
+    /// Interval between purge runs.
     pub period: Span,
-    /// After the end of the task; zero: its history leaves with it.
+    /// Retention of a task's history, counted from the end of the task. Zero purges it with the
+    /// task.
     pub history: Span,
-    /// What histories of retired tasks may take in the store; the oldest give way.
+    /// Size limit of the archived history. The oldest is evicted first.
     pub history_bytes: u64,
 }
 
-/// What is done or cancelled stays for so long at least: somebody may be waiting for the outcome,
-/// or send the same submit again because an answer was lost.
-const FINISHED_LEAST: Span = Span::minutes(1);
+/// The retention of done and cancelled tasks under `failures_only`. It is not zero, because a
+/// client may be waiting for the outcome or retrying a submit whose response was lost.
+const FAILURES_ONLY_RETENTION: Span = Span::minutes(1);
 
 impl Retention {
-    /// How long what is done or cancelled is kept.
+    /// Returns the effective retention of done and cancelled tasks.
     pub(crate) fn finished(&self) -> Span {
         match self.failures_only {
-            true => self.finished.min(FINISHED_LEAST),
+            true => self.finished.min(FAILURES_ONLY_RETENTION),
             false => self.finished,
         }
     }
 }
 
-/// Up to where histories must leave because they take too much, as of a checkpoint: nothing of it
-/// changes until the next one.
+/// The time up to which archived history must be evicted to fit its size limit. Cached per
+/// checkpoint, because the archive changes only then.
 #[derive(Default)]
-struct Surplus {
+struct HistoryCutoff {
     checkpoint: u64,
     up_to: Time,
 }
 
-impl Surplus {
-    /// Looks at this node's own store; the others hold the same, but for what their checkpoints
-    /// have not moved yet.
+impl HistoryCutoff {
+    /// Computes the cutoff from the local store. Replicas hold the same history, apart from what
+    /// they have not checkpointed yet.
     async fn up_to(&mut self, replica: &Replica, max: u64) -> Time {
-        let (here, state) = (&replica.here, &replica.state);
+        let (ctx, state) = (&replica.ctx, &replica.state);
         let checkpoint = replica.checkpoint();
-        let size = here.must(state.read(|state| state.past_size()));
+        let size = ctx.value_or_fail(state.read(|state| state.archive_size()));
         if size.bytes <= max || self.checkpoint == checkpoint {
             return self.up_to;
         }
-        let image = here.must(state.read(|state| state.image()));
-        let look = move || match image {
-            Some((image, ..)) => past_surplus(&*image, max),
+        let image = ctx.value_or_fail(state.read(|state| state.image()));
+        let measure = move || match image {
+            Some((image, ..)) => archive_cutoff(&*image, max),
             None => Ok(None),
         };
-        if let Ok(found) = blocking(&*here.runner, "measuring the past", look).await {
+        if let Ok(found) = blocking(&*ctx.runner, "measuring the archived history", measure).await {
             self.checkpoint = checkpoint;
-            self.up_to = here.must(found).unwrap_or(self.up_to);
+            self.up_to = ctx.value_or_fail(found).unwrap_or(self.up_to);
         }
         self.up_to
     }
 }
 
-/// See the module.
-pub(crate) struct Retiring {
+/// The maintenance job that enforces retention.
+pub(crate) struct Purger {
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
     pub(super) retention: Retention,
-    surplus: tokio::sync::Mutex<Surplus>,
+    cutoff: tokio::sync::Mutex<HistoryCutoff>,
 }
 
-impl Retiring {
+impl Purger {
     pub(crate) fn new(
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
         retention: Retention,
-    ) -> Retiring {
-        Retiring {
+    ) -> Purger {
+        Purger {
             replica,
             proposer,
             retention,
-            surplus: tokio::sync::Mutex::default(),
+            cutoff: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Drops what has been kept long enough, in pieces.
+    /// Purges everything whose retention has expired, in batches.
     ///
     /// # Errors
-    /// The log did not take a piece; those before it are gone.
-    pub(crate) async fn retire(&self) -> Result<Handled, Busy> {
-        let tallies = &self.replica.folded.tallies;
-        tallies.run(Duty::Retire, self.retire_all()).await
+    /// A batch could not be committed. Earlier batches stay purged.
+    pub(crate) async fn purge(&self) -> Result<JobCounts, Busy> {
+        let jobs = &self.replica.apply_ctx.jobs;
+        jobs.run(MaintenanceJob::Retire, self.purge_all()).await
     }
 
-    async fn retire_all(&self) -> Result<Handled, Busy> {
-        let (here, state) = (&self.replica.here, &self.replica.state);
+    async fn purge_all(&self) -> Result<JobCounts, Busy> {
+        let (ctx, state) = (&self.replica.ctx, &self.replica.state);
         let retention = &self.retention;
-        let mut surplus = self.surplus.lock().await;
-        let by_size = surplus.up_to(&self.replica, retention.history_bytes).await;
-        drop(surplus);
-        let now = here.clock.wall();
-        let before = |kept: Span| Time(now.0.saturating_sub(kept.0));
+        let mut cutoff = self.cutoff.lock().await;
+        let by_size = cutoff.up_to(&self.replica, retention.history_bytes).await;
+        drop(cutoff);
+        let now = ctx.clock.wall();
+        let before = |age: Span| Time(now.0.saturating_sub(age.0));
         let mut event = Retire {
             finished_up_to: before(retention.finished()),
             dead_up_to: before(retention.dead),
@@ -120,18 +121,18 @@ impl Retiring {
             history_up_to: before(retention.history).max(by_size),
             max: 1,
         };
-        let mut handled = Handled::default();
-        while here.must(state.read(|s| s.has_retirable(&event))) {
-            event.max = self.replica.folded.gathered.piece() as u32;
+        let mut counts = JobCounts::default();
+        while ctx.value_or_fail(state.read(|s| s.has_purgeable(&event))) {
+            event.max = self.replica.apply_ctx.dirty.max_batch_size() as u32;
             let events = vec![event.clone().into()];
-            let results = self.proposer.propose(Class::Retire, events).await;
+            let results = self.proposer.propose(ProposalClass::Retire, events).await;
             match results.first() {
-                Some(ProposalResult::Decided {
+                Some(ProposalResult::Committed {
                     outcome: Outcome::Counted { count, more },
                     ..
                 }) => {
-                    handled.examined += u64::from(*count);
-                    handled.handled += u64::from(*count);
+                    counts.examined += u64::from(*count);
+                    counts.processed += u64::from(*count);
                     if !more {
                         break;
                     }
@@ -140,6 +141,6 @@ impl Retiring {
                 Some(_) => return Err(Busy::NoLeader),
             }
         }
-        Ok(handled)
+        Ok(counts)
     }
 }

@@ -1,36 +1,36 @@
-//! What is due is triggered, a little ahead of its time.
+//! Triggers due tasks slightly ahead of their due time.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Leader;
 use crate::model::{Outcome, Span, Time, Trigger};
-use crate::raft::entry::result::ProposalResult;
-use crate::raft::entry::term::{PAUSE, Term};
-use crate::raft::entry::waiting::Class;
+use crate::raft::proposal::leader_term::{LeaderTerm, RETRY_DELAY};
+use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::result::ProposalResult;
 
-/// Tasks are triggered so long before their instant and held by their owner until then, so that
-/// replication adds nothing to lateness. Most syncs of a disk take a millisecond, but some take a
-/// hundred, and whatever had to wait for one of these would be late by it.
-const LEAD: Span = Span::millis(200);
-/// One trigger reaches this far, beyond the lead: steady work costs one small entry in 50 ms. Not
-/// further, because a task that its owner holds is harder to cancel.
-pub(super) const REACH: Span = Span::millis(250);
-/// While nothing is due it is looked again after this: the wall clock may jump.
-const IDLE: Duration = Duration::from_secs(1);
+/// Tasks are triggered this long before they are due and held by their owner, so that replication
+/// adds no delay. Most fsyncs take a millisecond, but some take a hundred.
+const LEAD_TIME: Span = Span::millis(200);
+/// How far ahead one trigger reaches. It exceeds the lead time so that a steady load costs one
+/// small entry per 50 ms, but only slightly, because a task held by its owner is harder to cancel.
+pub(super) const TRIGGER_HORIZON: Span = Span::millis(250);
+/// The longest sleep while nothing is due, in case the wall clock jumps.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 impl Leader {
-    /// Triggers whatever falls due until the term is over.
-    pub(super) async fn keep_triggering(&self, term: &Term) {
+    /// Triggers due tasks until the term ends. Steps down if the clock is skewed.
+    pub(super) async fn run_triggers(&self, term: &LeaderTerm) {
         let mut more = false;
-        while term.lasts() {
-            if self.own.is_clock_off() {
-                self.handover.abdicate(term).await;
+        while term.is_current() {
+            if self.local.is_clock_skewed() {
+                self.transfer.step_down_and_wait(term).await;
                 return;
             }
-            // In short waits: neither the end of the term nor a wrong clock is to stand behind a herd.
-            let room = self.replica.folded.gathered.room_for_herd();
-            if more && tokio::time::timeout(PAUSE, room).await.is_err() {
+            // Wait in short steps, so that backpressure does not hide the end of the term or clock
+            // skew.
+            let capacity = self.replica.apply_ctx.dirty.wait_to_trigger();
+            if more && tokio::time::timeout(RETRY_DELAY, capacity).await.is_err() {
                 continue;
             }
             more = trigger(term).await;
@@ -38,40 +38,40 @@ impl Leader {
     }
 }
 
-/// Triggers what is due within the lead, or waits for the next thing that will be. Says whether more
-/// is due than one trigger takes.
-async fn trigger(term: &Term) -> bool {
-    let (here, state) = (&term.replica.here, &term.replica.state);
-    let folded = &term.replica.folded;
-    folded.soon.store(u64::MAX, Ordering::SeqCst);
-    let now = here.clock.wall();
-    if here.must(state.write(|state| state.has_due(now.plus(LEAD), now))) {
+/// Triggers the tasks due within the lead time, or sleeps until the next one is. Returns whether
+/// more tasks are due than one trigger can take.
+async fn trigger(term: &LeaderTerm) -> bool {
+    let (ctx, state) = (&term.replica.ctx, &term.replica.state);
+    let apply_ctx = &term.replica.apply_ctx;
+    apply_ctx.trigger_horizon.store(u64::MAX, Ordering::SeqCst);
+    let now = ctx.clock.wall();
+    if ctx.value_or_fail(state.write(|state| state.has_due(now.plus(LEAD_TIME), now))) {
         let event = Trigger {
-            until: now.plus(REACH),
-            max: folded.gathered.piece() as u32,
+            until: now.plus(TRIGGER_HORIZON),
+            max: apply_ctx.dirty.max_batch_size() as u32,
         };
         let events = vec![event.into()];
-        let results = term.proposer.propose(Class::Trigger, events).await;
-        let Some(ProposalResult::Decided { outcome, .. }) = results.first() else {
-            #[allow(clippy::disallowed_methods)] // Between two tries.
-            tokio::time::sleep(PAUSE).await;
+        let results = term.proposer.propose(ProposalClass::Trigger, events).await;
+        let Some(ProposalResult::Committed { outcome, .. }) = results.first() else {
+            #[allow(clippy::disallowed_methods)] // Retry delay.
+            tokio::time::sleep(RETRY_DELAY).await;
             return false;
         };
         return matches!(outcome, Outcome::Counted { more: true, .. });
     }
-    let (due, deadline) = here.must(state.read(|state| state.next()));
+    let (due, deadline) = ctx.value_or_fail(state.read(|state| state.next_due_and_deadline()));
     let wake = [
-        due.map(|at| at.since(Time(LEAD.0))),
+        due.map(|at| at.since(Time(LEAD_TIME.0))),
         deadline.map(|at| at.since(Time(0))),
     ];
     let next = wake.into_iter().flatten().min();
-    let pause = next.map_or(IDLE, |at| Time(at.0).since(now).std().min(IDLE));
-    let soon = now.0 + pause.as_millis() as u64 + LEAD.0;
-    folded.soon.store(soon, Ordering::SeqCst);
-    #[allow(clippy::disallowed_methods)] // Until the next instant at which something is due.
+    let pause = next.map_or(MAX_SLEEP, |at| Time(at.0).since(now).std().min(MAX_SLEEP));
+    let horizon = now.0 + pause.as_millis() as u64 + LEAD_TIME.0;
+    apply_ctx.trigger_horizon.store(horizon, Ordering::SeqCst);
+    #[allow(clippy::disallowed_methods)] // Sleeps until the next task or deadline is due.
     let sleep = tokio::time::sleep(pause.max(Duration::from_micros(500)));
     tokio::select! {
-        () = folded.due.notified() => {}
+        () = apply_ctx.due.notified() => {}
         () = sleep => {}
     }
     false

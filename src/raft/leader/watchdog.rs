@@ -1,11 +1,12 @@
-//! Finds attempts that are due and that nobody holds, and hands them out again.
+//! Finds overdue attempts that no executor holds, and redispatches them.
 //!
-//! The log says which attempts are open, and on which node; that node's rim knows which of them
-//! wait or run. What is open for longer than it may be and unknown there was lost on the way: with
-//! an earlier run of the node that nobody took for over, or with an outcome that never reached the
-//! log. The leader asks all nodes to look; each looks at its own. Work that waits in a long queue, or runs, or whose outcome is on its way, is known, and is
-//! never handed out twice. Whatever it finds goes through the log, as an `Again` that names it;
-//! when it finds nothing it writes nothing.
+//! The state records which attempts are open on which node, and that node's executor knows which
+//! are queued or running. An attempt that is overdue and unknown to the executor was lost, either
+//! in an undetected restart or because its outcome never reached the log.
+//!
+//! The leader asks every node to scan its own attempts. An attempt that is queued, running or
+//! awaiting the commit of its outcome is known, and so is never dispatched twice. Lost attempts are
+//! redispatched by an `Again` event; a scan that finds none writes nothing.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -13,35 +14,35 @@ use std::time::Duration;
 
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{Again, NodeId, Outcome, Seq, Span, Time};
-use crate::raft::base::here::Here;
-use crate::raft::base::rim::Rim;
-use crate::raft::base::tallies::{Duty, Handled};
+use crate::raft::base::executor_hooks::ExecutorHooks;
+use crate::raft::base::maintenance::{JobCounts, MaintenanceJob};
+use crate::raft::base::node_context::NodeContext;
 use crate::raft::consensus::replica::Replica;
-use crate::raft::entry::result::{Busy, heard};
-use crate::raft::entry::waiting::Class;
-use crate::raft::forward::Forward;
-use crate::raft::peer::kinds;
-use crate::state::Open;
+use crate::raft::forward::Forwarder;
+use crate::raft::peer::rpc_kind;
+use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::result::{Busy, from_wire};
+use crate::state::OpenAttempt;
 
-/// The word that explanations and events show as the reason.
+/// The redispatch cause recorded for attempts that the watchdog recovers.
 pub const CAUSE: &str = "watchdog";
-/// Open attempts that are read in one piece.
-const PIECE: usize = 4_096;
-/// Another node is given so long to look.
-const LOOK_WITHIN: Duration = Duration::from_secs(30);
+/// Open attempts read per acquisition of the state lock.
+const CHUNK_SIZE: usize = 4_096;
+/// Timeout for a peer's scan.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// When the watchdog looks, and at what.
+/// The watchdog's scan interval and grace period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Watch {
     pub period: Span,
-    /// Attempts that could have begun so long ago are looked at.
+    /// Only attempts overdue by at least this long are checked.
     pub after: Span,
 }
 
 impl Default for Watch {
-    /// A look costs a millisecond for ten thousand late attempts. After half a minute whatever is
-    /// still on its way between two threads of a node has long arrived.
+    /// A scan takes a millisecond per ten thousand overdue attempts. After half a minute, no
+    /// attempt can still be in transit between two threads of a node.
     fn default() -> Watch {
         Watch {
             period: Span::seconds(10),
@@ -50,53 +51,55 @@ impl Default for Watch {
     }
 }
 
-/// See the module.
+/// The maintenance job that recovers lost attempts.
 pub(crate) struct Watchdog {
-    here: Arc<Here>,
+    ctx: Arc<NodeContext>,
     replica: Arc<Replica>,
-    forward: Arc<Forward>,
-    rim: Arc<dyn Rim>,
-    pub(super) watch: Watch,
+    forward: Arc<Forwarder>,
+    executor: Arc<dyn ExecutorHooks>,
+    pub(super) settings: Watch,
 }
 
 impl Watchdog {
     pub(crate) fn new(
         replica: Arc<Replica>,
-        forward: Arc<Forward>,
-        rim: Arc<dyn Rim>,
-        watch: Watch,
+        forward: Arc<Forwarder>,
+        executor: Arc<dyn ExecutorHooks>,
+        settings: Watch,
     ) -> Watchdog {
         Watchdog {
-            here: replica.here.clone(),
+            ctx: replica.ctx.clone(),
             replica,
             forward,
-            rim,
-            watch,
+            executor,
+            settings,
         }
     }
 
-    /// Looks once, everywhere: each node knows what waits and runs on it.
+    /// Runs one scan on every member.
     ///
     /// # Errors
-    /// No node could look, or the log did not take what was found.
-    pub(crate) async fn look(&self) -> Result<Handled, Busy> {
-        let tallies = &self.replica.folded.tallies;
-        tallies.run(Duty::Watchdog, self.look_everywhere()).await
+    /// No node could scan, or a redispatch could not be committed.
+    pub(crate) async fn scan(&self) -> Result<JobCounts, Busy> {
+        let jobs = &self.replica.apply_ctx.jobs;
+        jobs.run(MaintenanceJob::Watchdog, self.scan_all_nodes())
+            .await
     }
 
-    async fn look_everywhere(&self) -> Result<Handled, Busy> {
+    async fn scan_all_nodes(&self) -> Result<JobCounts, Busy> {
         let members = self.replica.members();
-        let looks = members.keys().map(|id| self.look_at(*id));
-        let looked = futures::future::join_all(looks).await;
-        let mut sum = Handled::default();
+        let scans = members.keys().map(|id| self.scan_node(*id));
+        let results = futures::future::join_all(scans).await;
+        let mut sum = JobCounts::default();
         let mut failed = None;
-        for handled in looked {
-            match handled {
-                Ok(handled) => {
-                    sum.examined += handled.examined;
-                    sum.handled += handled.handled;
+        for counts in results {
+            match counts {
+                Ok(counts) => {
+                    sum.examined += counts.examined;
+                    sum.processed += counts.processed;
                 }
-                // A node that is down holds nothing; whoever takes its shards is asked next time.
+                // A node that is down holds nothing; the next scan asks the new owners of its
+                // shards.
                 Err(busy) => failed = Some(busy),
             }
         }
@@ -106,85 +109,96 @@ impl Watchdog {
         }
     }
 
-    async fn look_at(&self, node: NodeId) -> Result<Handled, Busy> {
-        if node == self.here.node {
-            return self.look_here().await;
+    async fn scan_node(&self, node: NodeId) -> Result<JobCounts, Busy> {
+        if node == self.ctx.node {
+            return self.scan_local().await;
         }
-        let asked = self.replica.ask(node, kinds::LOOK, &(), LOOK_WITHIN);
-        let (examined, handled) = heard(asked.await)?;
-        Ok(Handled { examined, handled })
+        let response = self
+            .replica
+            .request(node, rpc_kind::WATCHDOG_SCAN, &(), SCAN_TIMEOUT);
+        let (examined, processed) = from_wire(response.await)?;
+        Ok(JobCounts {
+            examined,
+            processed,
+        })
     }
 
-    /// Looks once at what is open on this node.
+    /// Scans this node's open attempts and redispatches the lost ones.
     ///
     /// # Errors
-    /// The log did not take what was found.
-    pub(crate) async fn look_here(&self) -> Result<Handled, Busy> {
-        let until = self.here.clock.wall().since(Time(self.watch.after.0));
-        let mut handled = Handled::default();
+    /// The redispatch could not be committed.
+    pub(crate) async fn scan_local(&self) -> Result<JobCounts, Busy> {
+        let until = self.ctx.clock.wall().since(Time(self.settings.after.0));
+        let mut counts = JobCounts::default();
         let mut lost = Vec::new();
         let mut after = None;
         loop {
-            let piece = self.overdue(after, Time(until.0)).await?;
-            handled.examined += piece.len() as u64;
-            after = piece.last().map(|open| (open.at, open.seq));
-            lost.extend(self.unknown(&piece));
-            if piece.len() < PIECE || lost.len() >= ASSIGN_MAX {
+            let chunk = self.overdue(after, Time(until.0)).await?;
+            counts.examined += chunk.len() as u64;
+            after = chunk.last().map(|open| (open.at, open.seq));
+            lost.extend(self.find_lost(&chunk));
+            if chunk.len() < CHUNK_SIZE || lost.len() >= ASSIGN_MAX {
                 break;
             }
         }
         lost.truncate(ASSIGN_MAX);
         if !lost.is_empty() {
-            handled.handled = self.hand_out(&lost).await?;
+            counts.processed = self.redispatch(&lost).await?;
         }
-        Ok(handled)
+        Ok(counts)
     }
 
-    /// A piece of this node's open attempts; the rim has been told of all of them.
-    async fn overdue(&self, after: Option<(Time, Seq)>, until: Time) -> Result<Vec<Open>, Busy> {
-        let (piece, index) = self.replica.state.read(|state| {
-            let piece = state.overdue(self.here.node, after, until, PIECE);
-            (piece, state.applied())
+    /// Returns a chunk of this node's overdue attempts, after the executor has been notified of all
+    /// of them.
+    async fn overdue(
+        &self,
+        after: Option<(Time, Seq)>,
+        until: Time,
+    ) -> Result<Vec<OpenAttempt>, Busy> {
+        let (chunk, index) = self.replica.state.read(|state| {
+            let chunk = state.overdue(self.ctx.node, after, until, CHUNK_SIZE);
+            (chunk, state.applied())
         });
-        let mut applied = self.replica.folded.applied.subscribe();
-        let told = applied.wait_for(|at| *at >= index).await;
-        told.map_err(|_| Busy::NoLeader)?;
-        Ok(piece)
+        let mut applied = self.replica.apply_ctx.applied.subscribe();
+        let caught_up = applied.wait_for(|at| *at >= index).await;
+        caught_up.map_err(|_| Busy::NoLeader)?;
+        Ok(chunk)
     }
 
-    /// Those of a piece that the rim does not know, though the log still has them open.
-    fn unknown(&self, piece: &[Open]) -> Vec<Open> {
-        let known = self.rim.knows(piece);
-        let unknown = piece.iter().zip(known).filter(|(_, known)| !known);
-        let unknown: Vec<Open> = unknown.map(|(open, _)| *open).collect();
-        let me = (self.here.node, self.here.boot);
+    /// Returns the attempts that are still open but unknown to the executor.
+    fn find_lost(&self, chunk: &[OpenAttempt]) -> Vec<OpenAttempt> {
+        let known = self.executor.tracks(chunk);
+        let unknown = chunk.iter().zip(known).filter(|(_, known)| !known);
+        let unknown: Vec<OpenAttempt> = unknown.map(|(open, _)| *open).collect();
+        let me = (self.ctx.node, self.ctx.boot);
         self.replica.state.read(|state| {
-            // What ended meanwhile is unknown too, and the fold is told before the rim is. And what an
-            // earlier run of this node had is handed out with its shards, when the leader hears of it.
-            let lost = |open: &Open| {
-                let held = state.owner_of(open.hash);
-                state.is_open(open) && (held.node != me.0 || held.boot == me.1)
+            // Re-check the state: an attempt that has just finished is unknown too, and the state
+            // learns of that before the executor does. Attempts of an earlier boot are redispatched
+            // with their shards once the leader notices the restart.
+            let lost = |open: &OpenAttempt| {
+                let ownership = state.owner_of(open.hash);
+                state.is_unstarted(open) && (ownership.node != me.0 || ownership.boot == me.1)
             };
             unknown.into_iter().filter(lost).collect()
         })
     }
 
-    async fn hand_out(&self, lost: &[Open]) -> Result<u64, Busy> {
+    async fn redispatch(&self, lost: &[OpenAttempt]) -> Result<u64, Busy> {
         let first = lost.first().map(|open| open.seq.0);
         tracing::warn!(
             count = lost.len(),
             first,
-            "nobody held what was due: handed out again"
+            "redispatching overdue attempts that no executor holds"
         );
         let event = Again {
             attempts: lost.iter().map(|open| (open.seq, open.fence)).collect(),
             cause: CAUSE.into(),
         };
-        let mut answers = self
+        let mut results = self
             .forward
-            .decide(Class::Trigger, vec![event.into()])
+            .commit(ProposalClass::Trigger, vec![event.into()])
             .await;
-        match answers.pop().unwrap_or(Err(Busy::Unknown))?.outcome {
+        match results.pop().unwrap_or(Err(Busy::Unknown))?.outcome {
             Outcome::Counted { count, .. } => Ok(u64::from(count)),
             _ => Ok(0),
         }

@@ -1,8 +1,8 @@
-//! Who belongs to the cluster, changed while it runs: nodes are taken in, removed and replaced,
-//! and the lead is moved.
+//! Operator-driven membership changes: adding, removing and replacing nodes, and transferring
+//! leadership.
 //!
-//! Any node takes the request; the leader does the work. A leader that is itself to go hands the
-//! lead over first, and the next one does it.
+//! Any node accepts a request and forwards it to the leader. A leader that is itself being removed
+//! transfers leadership first, and its successor makes the change.
 
 use bincode::{Decode, Encode};
 use openraft::ChangeMembers;
@@ -10,174 +10,189 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::form::{Join, Joined, status};
-use super::{Roster, wiped};
+use super::bootstrap::{JoinRequest, JoinResponse, fetch_status};
+use super::{MembershipManager, wiped_message};
 use crate::model::NodeId;
-use crate::raft::base::patience::{LEADER_WITHIN, OUTCOME_WITHIN, Patience};
+use crate::raft::base::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::consensus::types::{Member, Raft, Types};
-use crate::raft::peer::kinds;
+use crate::raft::peer::rpc_kind;
 
-/// Nobody leads, or each leader passes the order on, for so long: then it is given up.
-const ORDERED_WITHIN: Duration = Duration::from_secs(300);
-/// The leader waits so long for a new node to catch up, and then has itself asked again.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
-/// A new node that does not answer for so long is not waited for.
-const SILENT_MAX: Duration = Duration::from_secs(60);
-/// A node that is about to be removed may end what it has begun for so long. What takes longer is
-/// begun again elsewhere.
-const END_WITHIN: Duration = Duration::from_secs(5);
-/// Leaders that may each pass an order on before it is given up.
-const PASSES_MAX: u32 = 8;
+/// How long a command is retried while there is no leader or leadership keeps moving.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the leader waits for a new node to catch up before it tells the caller to retry.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// A replacement fails if the new node is unreachable for this long.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node being removed may take to finish its running attempts. The rest are
+/// redispatched.
+const FINISH_ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of leadership transfers during one command.
+const MAX_TRANSFERS: u32 = 8;
 
-/// What an operator wants of the members; the leader does it.
+/// An operator's command, executed by the leader.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) enum Order {
+pub(crate) enum AdminCommand {
     Remove { id: NodeId },
-    Replace { old: NodeId, new: Join },
-    Lead { to: Option<NodeId> },
+    Replace { old: NodeId, new: JoinRequest },
+    TransferLeadership { to: Option<NodeId> },
 }
 
-/// What became of an order that was not refused.
+/// The status of a command that was not rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum Ordered {
+pub(crate) enum CommandStatus {
     Done,
-    /// The leader was itself to go, and has handed over: it is for the next one.
-    Passed,
-    /// It is not done yet: whoever leads is to be asked again.
-    NotLeader,
+    /// Leadership was transferred; send the command to the new leader.
+    Transferred,
+    /// The command is not complete; retry with the current leader.
+    Retry,
 }
 
-impl Roster {
-    /// Removes a node for good; its shards go to the others.
+impl MembershipManager {
+    /// Removes a node permanently and reassigns its shards.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub(crate) async fn remove(&self, id: NodeId) -> Result<(), String> {
-        // Best done with its shards given away; one that cannot be asked loses them with its lease.
+        // Drain first if possible. An unreachable node loses its shards when its lease expires.
         let drained = self.drain(id, true).await.is_ok();
         if drained {
-            let has_ended = |members: &Roster| members.has_nothing_open(id);
-            self.sees_within(has_ended, END_WITHIN).await;
+            let is_idle = |members: &MembershipManager| members.has_no_open_attempts(id);
+            self.wait_until(is_idle, FINISH_ATTEMPTS_TIMEOUT).await;
         }
-        if let Err(why) = self.order(Order::Remove { id }).await {
+        if let Err(error) = self.command(AdminCommand::Remove { id }).await {
             if drained {
-                // In vain only if it is gone, and then nothing is drained.
+                // Fails only if the node is down, and a restart clears the drain flag anyway.
                 let _ = self.drain(id, false).await;
             }
-            return Err(why);
+            return Err(error);
         }
-        self.sees(|members| !members.has(id)).await;
+        self.wait_visible(|members| !members.is_member(id)).await;
         Ok(())
     }
 
-    /// Takes in the node that waits at a peer address, and when it has caught up removes another,
-    /// in one step: at no time are there fewer voters.
+    /// Adds the node listening at `peer` and, once it has caught up, swaps it for `old` in one
+    /// membership change, so the number of voters never drops.
     ///
     /// # Errors
-    /// Says why not, and what to do. The new node may be a learner by then.
+    /// Returns a message for the operator. The new node may already have been added as a learner.
     pub(crate) async fn replace(
         &self,
         old: NodeId,
         id: NodeId,
         peer: String,
     ) -> Result<(), String> {
-        let new = self.newcomer(id, peer, false).await?;
-        self.order(Order::Replace { old, new }).await?;
-        self.sees(|members| !members.has(old)).await;
+        let new = self.probe_new_node(id, peer, false).await?;
+        self.command(AdminCommand::Replace { old, new }).await?;
+        self.wait_visible(|members| !members.is_member(old)).await;
         Ok(())
     }
 
-    /// Moves the lead to a voter, or to whichever is fittest. Returns who leads then.
+    /// Transfers leadership to `to`, or to the healthiest voter, and returns the new leader.
     ///
     /// # Errors
-    /// Says why not, and what to do.
-    pub(crate) async fn move_lead(&self, to: Option<NodeId>) -> Result<NodeId, String> {
+    /// Returns a message for the operator.
+    pub(crate) async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, String> {
         let before = self.replica.leader();
-        self.order(Order::Lead { to }).await?;
-        let moved = |members: &Roster| {
-            let leader = members.nodes.led_by().ok();
+        self.command(AdminCommand::TransferLeadership { to })
+            .await?;
+        let moved = |members: &MembershipManager| {
+            let leader = members.nodes.live_leader().ok();
             match to {
                 Some(to) => leader == Some(to),
                 None => leader.is_some() && leader != before,
             }
         };
-        // A new leader proposes nothing before what earlier ones granted is over.
-        match self.sees_within(moved, OUTCOME_WITHIN).await {
+        // Wait until the new leader is active, which takes a moment after its election.
+        match self.wait_until(moved, OUTCOME_TIMEOUT).await {
             true => self.replica.leader().ok_or("no leader is known".into()),
-            false => Err("the lead was not taken over in time; look at `cluster status`".into()),
+            false => Err("leadership was not transferred in time; check `cluster status`".into()),
         }
     }
 
-    /// Waits until this node's own view shows what the leader has done: whoever asked here looks
-    /// here next. In vain only when this node is cut off, and then its view says that.
-    pub(super) async fn sees(&self, shown: impl Fn(&Roster) -> bool) -> bool {
-        self.sees_within(shown, LEADER_WITHIN).await
+    /// Waits briefly until the leader's change is visible on this node, because the caller will
+    /// read from here next. Times out only if this node is partitioned, which its status then
+    /// shows.
+    pub(super) async fn wait_visible(
+        &self,
+        condition: impl Fn(&MembershipManager) -> bool,
+    ) -> bool {
+        self.wait_until(condition, LEADER_TIMEOUT).await
     }
 
-    async fn sees_within(&self, shown: impl Fn(&Roster) -> bool, within: Duration) -> bool {
-        let patience = Patience::begin();
-        while !shown(self) {
-            if !patience.again(within).await {
+    async fn wait_until(
+        &self,
+        condition: impl Fn(&MembershipManager) -> bool,
+        limit: Duration,
+    ) -> bool {
+        let retry = RetryTimer::start();
+        while !condition(self) {
+            if !retry.wait_to_retry(limit).await {
                 return false;
             }
         }
         true
     }
 
-    fn has(&self, id: NodeId) -> bool {
+    fn is_member(&self, id: NodeId) -> bool {
         self.replica.members().contains_key(&id)
     }
 
-    /// Has the leader do it, whoever that is by then.
-    async fn order(&self, order: Order) -> Result<(), String> {
-        let (mut patience, mut passes) = (Patience::begin(), 0);
+    /// Sends a command to the current leader, retrying across leader changes.
+    async fn command(&self, command: AdminCommand) -> Result<(), String> {
+        let (mut retry, mut transfers) = (RetryTimer::start(), 0);
         loop {
-            let ordered = match self.replica.leader() {
-                Some(leader) if leader == self.here.node => self.obey(order.clone()).await?,
-                Some(leader) => self.order_from(leader, &order).await?,
-                None if !patience.is_over(OUTCOME_WITHIN) => Ordered::NotLeader,
+            let progress = match self.replica.leader() {
+                Some(leader) if leader == self.ctx.node => self.execute(command.clone()).await?,
+                Some(leader) => self.forward_command(leader, &command).await?,
+                None if !retry.has_elapsed(OUTCOME_TIMEOUT) => CommandStatus::Retry,
                 None => return Err("no leader is known at the moment; try again".into()),
             };
-            match ordered {
-                Ordered::Done => return Ok(()),
-                Ordered::Passed => passes += 1,
-                Ordered::NotLeader => {}
+            match progress {
+                CommandStatus::Done => return Ok(()),
+                CommandStatus::Transferred => transfers += 1,
+                CommandStatus::Retry => {}
             }
-            if let Order::Replace { old, new } = &order
+            if let AdminCommand::Replace { old, new } = &command
                 && self.replica.leader().is_some()
             {
-                // A new node takes what time it needs, as long as it is there.
-                self.answers(*old, new).await?;
-                patience = Patience::begin();
+                // Catching up has no deadline as long as the new node responds.
+                self.wait_reachable(*old, new).await?;
+                retry = RetryTimer::start();
             }
-            if passes > PASSES_MAX || !patience.again(ORDERED_WITHIN).await {
-                return Err("the lead went round and round; look at `cluster status`".into());
+            if transfers > MAX_TRANSFERS || !retry.wait_to_retry(COMMAND_TIMEOUT).await {
+                return Err("leadership kept changing; check `cluster status`".into());
             }
         }
     }
 
-    async fn order_from(&self, leader: NodeId, order: &Order) -> Result<Ordered, String> {
-        if !self.has(leader) {
-            return Ok(Ordered::NotLeader);
+    async fn forward_command(
+        &self,
+        leader: NodeId,
+        command: &AdminCommand,
+    ) -> Result<CommandStatus, String> {
+        if !self.is_member(leader) {
+            return Ok(CommandStatus::Retry);
         }
-        let within = match order {
-            // An older leader answers only when the new node has caught up.
-            Order::Replace { .. } => ORDERED_WITHIN + OUTCOME_WITHIN,
-            _ => OUTCOME_WITHIN,
+        let limit = match command {
+            // A leader of an older release responds only after the new node has caught up.
+            AdminCommand::Replace { .. } => COMMAND_TIMEOUT + OUTCOME_TIMEOUT,
+            _ => OUTCOME_TIMEOUT,
         };
-        let asked = self.replica.ask(leader, kinds::ORDER, order, within);
-        let unknown = "; it may have been done: look at `cluster status`";
-        asked.await.map_err(|e| format!("{e}{unknown}"))?
+        let response = self
+            .replica
+            .request(leader, rpc_kind::ADMIN_COMMAND, command, limit);
+        let unknown = "; the change may have taken effect: check `cluster status`";
+        response.await.map_err(|e| format!("{e}{unknown}"))?
     }
 
-    /// Waits for an answer of a node that is catching up.
-    async fn answers(&self, old: NodeId, new: &Join) -> Result<(), String> {
-        let patience = Patience::begin();
-        while let Err(e) = status(&self.replica.peers, new.id, &new.peer).await {
-            // It may be starting again.
-            if !patience.again(SILENT_MAX).await {
+    /// Waits until the new node of a replacement responds to a status request.
+    async fn wait_reachable(&self, old: NodeId, new: &JoinRequest) -> Result<(), String> {
+        let retry = RetryTimer::start();
+        while let Err(e) = fetch_status(&self.replica.peers, new.id, &new.peer).await {
+            // The node may be restarting.
+            if !retry.wait_to_retry(UNREACHABLE_TIMEOUT).await {
                 return Err(format!(
-                    "{e}; node {old} is still there; when node {} answers, give the same order again",
+                    "{e}; node {old} is still a member; repeat the command once node {} responds",
                     new.id
                 ));
             }
@@ -185,9 +200,14 @@ impl Roster {
         Ok(())
     }
 
-    /// Whoever waits at a peer address to be taken in.
-    async fn newcomer(&self, id: NodeId, peer: String, voter: bool) -> Result<Join, String> {
-        let status = status(&self.replica.peers, id, &peer)
+    /// Queries the node at `peer` and builds its join request.
+    async fn probe_new_node(
+        &self,
+        id: NodeId,
+        peer: String,
+        voter: bool,
+    ) -> Result<JoinRequest, String> {
+        let status = fetch_status(&self.replica.peers, id, &peer)
             .await
             .map_err(|e| e.to_string())?;
         if status.cluster != 0 && !status.members.iter().any(|(member, _)| *member == id) {
@@ -196,7 +216,7 @@ impl Roster {
             ));
         }
         let (http, incarnation) = (status.http, status.incarnation);
-        Ok(Join {
+        Ok(JoinRequest {
             id,
             peer,
             http,
@@ -205,213 +225,223 @@ impl Roster {
         })
     }
 
-    /// Takes in the node that waits at a peer address, as a learner or as a voter.
+    /// Adds the node listening at `peer` to the cluster, as a voter or a learner.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub(crate) async fn add(
         self: &Arc<Self>,
         id: NodeId,
         peer: String,
         voter: bool,
     ) -> Result<(), String> {
-        let join = self.newcomer(id, peer, voter).await?;
-        self.take_in(join).await?;
-        self.sees(|members| members.has(id)).await;
+        let join = self.probe_new_node(id, peer, voter).await?;
+        self.add_node(join).await?;
+        self.wait_visible(|members| members.is_member(id)).await;
         Ok(())
     }
 
-    /// Takes a node in, on the leader or through it.
-    pub(crate) async fn take_in(self: &Arc<Self>, join: Join) -> Result<(), String> {
+    /// Adds a node as a learner, through the leader, and starts its promotion if it is to vote.
+    pub(crate) async fn add_node(self: &Arc<Self>, join: JoinRequest) -> Result<(), String> {
         let replica = &self.replica;
         let leader = replica.leader();
         let leader = leader.ok_or("no leader is known at the moment; try again")?;
-        if leader != self.here.node {
-            let asked = replica.ask(leader, kinds::JOIN, &join, OUTCOME_WITHIN);
-            let taken: Joined = asked.await.map_err(|e| e.to_string())?;
-            return taken.map(drop);
+        if leader != self.ctx.node {
+            let response = replica.request(leader, rpc_kind::JOIN, &join, OUTCOME_TIMEOUT);
+            let joined: JoinResponse = response.await.map_err(|e| e.to_string())?;
+            return joined.map(drop);
         }
         let raft = replica.raft().ok_or("Raft is not running yet")?;
         let (id, voter) = (join.id, join.voter);
         match replica.members().get(&id) {
-            Some(known) if known.incarnation != join.incarnation => return Err(wiped(id)),
+            Some(existing) if existing.incarnation != join.incarnation => {
+                return Err(wiped_message(id));
+            }
             Some(_) if !voter || replica.voters().contains(&id) => return Ok(()),
             Some(_) => {}
             None => {
                 let member = member(&join);
                 let added = raft.add_learner(id, member, false).await;
-                added.map_err(|e| match is_for_later(&e) {
-                    true => "the lead or the members are changing at the moment; try again".into(),
-                    false => refused(e),
+                added.map_err(|e| match is_retryable(&e) {
+                    true => "a leader or membership change is in progress; try again".into(),
+                    false => to_message(e),
                 })?;
             }
         }
         if voter {
-            // Whoever asked need not wait for that.
+            // Promotion continues in the background.
             self.promote(join);
         }
         Ok(())
     }
 
-    /// A node asks to be taken in, or the leader says that this one is to vote.
-    pub(crate) async fn join(self: &Arc<Self>, join: Join) -> Joined {
-        if join.id == self.here.node && self.has(join.id) {
-            self.wants_to_vote();
+    /// Handles a join request: either a node asks to be added, or the leader tells this node to
+    /// become a voter.
+    pub(crate) async fn join(self: &Arc<Self>, request: JoinRequest) -> JoinResponse {
+        if request.id == self.ctx.node && self.is_member(request.id) {
+            self.want_promotion();
             return Ok(self.me().cluster);
         }
-        self.take_in(join).await.map(|()| self.me().cluster)
+        self.add_node(request).await.map(|()| self.me().cluster)
     }
 
-    /// Does what an operator ordered, if this node leads.
+    /// Executes an operator's command if this node is the leader.
     ///
     /// # Errors
-    /// Says why not, and what to do.
-    pub(crate) async fn obey(&self, order: Order) -> Result<Ordered, String> {
+    /// Returns a message for the operator.
+    pub(crate) async fn execute(&self, command: AdminCommand) -> Result<CommandStatus, String> {
         let raft = self.replica.raft().ok_or("Raft is not running yet")?;
-        if self.replica.leader() != Some(self.here.node) {
-            return Ok(Ordered::NotLeader);
+        if self.replica.leader() != Some(self.ctx.node) {
+            return Ok(CommandStatus::Retry);
         }
-        match order {
-            Order::Remove { id } => self.remove_from(raft, id).await,
-            Order::Replace { old, new } => self.replace_by(raft, old, new).await,
-            Order::Lead { to } => self.give_lead(to).await,
+        match command {
+            AdminCommand::Remove { id } => self.remove_as_leader(raft, id).await,
+            AdminCommand::Replace { old, new } => self.replace_as_leader(raft, old, new).await,
+            AdminCommand::TransferLeadership { to } => self.transfer_as_leader(to).await,
         }
     }
 
-    async fn remove_from(&self, raft: &Raft, id: NodeId) -> Result<Ordered, String> {
+    async fn remove_as_leader(&self, raft: &Raft, id: NodeId) -> Result<CommandStatus, String> {
         let voters = self.replica.voters();
-        if !self.has(id) {
-            return Err(format!("node {id} is no member"));
+        if !self.is_member(id) {
+            return Err(format!("node {id} is not a member"));
         }
         if !voters.contains(&id) {
             let change = ChangeMembers::RemoveNodes([id].into());
-            return changed(raft, change).await;
+            return apply_change(raft, change).await;
         }
-        let rest: Vec<NodeId> = voters
+        let remaining: Vec<NodeId> = voters
             .iter()
             .copied()
             .filter(|other| *other != id)
             .collect();
-        if rest.is_empty() {
+        if remaining.is_empty() {
             return Err(format!(
-                "node {id} is the only voter, and holds everything; add another first"
+                "node {id} is the only voter and holds all the data; add another voter first"
             ));
         }
-        self.enough_answer(&rest)?;
-        if id == self.here.node {
-            let passed = self.pass_on(self.handover.successor()).await;
-            return passed.map(|_| Ordered::Passed);
+        self.check_quorum(&remaining)?;
+        if id == self.ctx.node {
+            let transferred = self.transfer_to(self.transfer.successor()).await;
+            return transferred.map(|_| CommandStatus::Transferred);
         }
-        let done = changed(raft, ChangeMembers::RemoveVoters([id].into())).await?;
-        tracing::warn!(node = id, "was removed from the cluster");
+        let done = apply_change(raft, ChangeMembers::RemoveVoters([id].into())).await?;
+        tracing::warn!(node = id, "removed a node from the cluster");
         Ok(done)
     }
 
-    /// Whether those who remain would have a majority that answers: else the change would be the last.
-    fn enough_answer(&self, rest: &[NodeId]) -> Result<(), String> {
-        let answering = rest.iter().filter(|id| self.nodes.is_heard(**id));
-        let (answering, needed) = (answering.count(), rest.len() / 2 + 1);
-        match answering >= needed {
+    /// Checks that a quorum of the remaining voters is reachable. Otherwise the cluster could
+    /// commit nothing after the change.
+    fn check_quorum(&self, remaining: &[NodeId]) -> Result<(), String> {
+        let reachable = remaining.iter().filter(|id| self.nodes.is_reachable(**id));
+        let (reachable, needed) = (reachable.count(), remaining.len() / 2 + 1);
+        match reachable >= needed {
             true => Ok(()),
             false => Err(format!(
-                "of the {} voters that would remain only {answering} answer, and {needed} are needed \
-                 to decide anything; bring a node back or add one first",
-                rest.len()
+                "only {reachable} of the {} remaining voters would be reachable, but a quorum \
+                 needs {needed}; restart a node or add one first",
+                remaining.len()
             )),
         }
     }
 
-    async fn replace_by(&self, raft: &Raft, old: NodeId, new: Join) -> Result<Ordered, String> {
+    async fn replace_as_leader(
+        &self,
+        raft: &Raft,
+        old: NodeId,
+        new: JoinRequest,
+    ) -> Result<CommandStatus, String> {
         let id = new.id;
         if old == id {
             return Err(
-                "a node is replaced by one with another id: its directory is another".into(),
+                "the replacement needs a different id, because it has a different data directory"
+                    .into(),
             );
         }
         let members = self.replica.members();
         if !members.contains_key(&old) {
             return match members.contains_key(&id) {
-                // Asked again after the answer was lost.
-                true => Ok(Ordered::Done),
-                false => Err(format!("node {old} is no member")),
+                // A retry after a lost response.
+                true => Ok(CommandStatus::Done),
+                false => Err(format!("node {old} is not a member")),
             };
         }
         if members
             .get(&id)
-            .is_some_and(|known| known.incarnation != new.incarnation)
+            .is_some_and(|existing| existing.incarnation != new.incarnation)
         {
-            return Err(wiped(id));
+            return Err(wiped_message(id));
         }
         let voters = self.replica.voters();
         if !members.contains_key(&id) {
             match raft.add_learner(id, member(&new), false).await {
                 Ok(_) => {}
-                Err(e) if is_for_later(&e) => return Ok(Ordered::NotLeader),
-                Err(e) => return Err(refused(e)),
+                Err(e) if is_retryable(&e) => return Ok(CommandStatus::Retry),
+                Err(e) => return Err(to_message(e)),
             }
         }
-        if !self.has_caught_up(raft, id, CAUGHT_UP_WITHIN).await {
-            return Ok(Ordered::NotLeader);
+        if !self.has_caught_up(raft, id, CATCH_UP_TIMEOUT).await {
+            return Ok(CommandStatus::Retry);
         }
         if !voters.contains(&old) {
-            return changed(raft, ChangeMembers::RemoveNodes([old].into())).await;
+            return apply_change(raft, ChangeMembers::RemoveNodes([old].into())).await;
         }
-        let mut rest: Vec<NodeId> = voters
+        let mut remaining: Vec<NodeId> = voters
             .iter()
             .copied()
             .filter(|other| *other != old)
             .collect();
-        if !rest.contains(&id) {
-            rest.push(id);
+        if !remaining.contains(&id) {
+            remaining.push(id);
         }
-        self.enough_answer(&rest)?;
-        if old == self.here.node {
-            let passed = self.pass_on(self.handover.successor()).await;
-            return passed.map(|_| Ordered::Passed);
+        self.check_quorum(&remaining)?;
+        if old == self.ctx.node {
+            let transferred = self.transfer_to(self.transfer.successor()).await;
+            return transferred.map(|_| CommandStatus::Transferred);
         }
-        let done = changed(
+        let done = apply_change(
             raft,
-            ChangeMembers::ReplaceAllVoters(rest.into_iter().collect()),
+            ChangeMembers::ReplaceAllVoters(remaining.into_iter().collect()),
         )
         .await?;
-        tracing::warn!(node = old, by = id, "was replaced");
+        tracing::warn!(node = old, by = id, "replaced a node");
         Ok(done)
     }
 
-    async fn give_lead(&self, to: Option<NodeId>) -> Result<Ordered, String> {
+    async fn transfer_as_leader(&self, to: Option<NodeId>) -> Result<CommandStatus, String> {
         match to {
-            Some(to) if to == self.here.node => return Ok(Ordered::Done),
+            Some(to) if to == self.ctx.node => return Ok(CommandStatus::Done),
             Some(to) if !self.replica.voters().contains(&to) => {
-                return Err(format!("node {to} is no voter"));
+                return Err(format!("node {to} is not a voter"));
             }
-            Some(to) if !self.nodes.is_heard(to) => {
-                return Err(format!("node {to} does not answer at the moment"));
+            Some(to) if !self.nodes.is_reachable(to) => {
+                return Err(format!("node {to} is not responding"));
             }
-            Some(to) if self.nodes.resigns(to) => {
+            Some(to) if self.nodes.declines_shards(to) => {
                 return Err(format!("node {to} is drained, stalled or about to stop"));
             }
             _ => {}
         }
-        let anybody = to.is_none();
-        let to = to.or_else(|| self.handover.successor());
-        // One that was slow to take it may have it meanwhile, or is asked again.
-        Ok(match self.pass_on(to).await? || anybody {
-            true => Ordered::Done,
-            false => Ordered::Passed,
+        let any_target = to.is_none();
+        let to = to.or_else(|| self.transfer.successor());
+        // A slow target may have taken over by now. If not, the command is retried.
+        Ok(match self.transfer_to(to).await? || any_target {
+            true => CommandStatus::Done,
+            false => CommandStatus::Transferred,
         })
     }
 
-    /// Whether the one that is to have the lead took it. If not, whoever leads then is asked anew.
-    async fn pass_on(&self, to: Option<NodeId>) -> Result<bool, String> {
-        let to = to.ok_or("there is no other voter that answers")?;
-        let handover = self.handover.clone();
-        // Once begun it must go on, whether or not anybody waits for the answer.
-        let passed = tokio::spawn(async move { handover.hand_over_to(to).await });
-        passed.await.map_err(|e| e.to_string())?
+    /// Transfers leadership to `to` and returns whether that node took over.
+    async fn transfer_to(&self, to: Option<NodeId>) -> Result<bool, String> {
+        let to = to.ok_or("no other voter is reachable")?;
+        let transfer = self.transfer.clone();
+        // Spawned, because a transfer must not be cancelled halfway.
+        let transferred = tokio::spawn(async move { transfer.transfer_to(to).await });
+        transferred.await.map_err(|e| e.to_string())?
     }
 }
 
-fn member(join: &Join) -> Member {
+fn member(join: &JoinRequest) -> Member {
     Member {
         peer: join.peer.clone(),
         http: join.http.clone(),
@@ -419,17 +449,21 @@ fn member(join: &Join) -> Member {
     }
 }
 
-/// What is removed is not kept as a learner.
-async fn changed(raft: &Raft, change: ChangeMembers<NodeId, Member>) -> Result<Ordered, String> {
+/// Applies a membership change. Removed voters are not retained as learners.
+async fn apply_change(
+    raft: &Raft,
+    change: ChangeMembers<NodeId, Member>,
+) -> Result<CommandStatus, String> {
     match raft.change_membership(change, false).await {
-        Ok(_) => Ok(Ordered::Done),
-        Err(e) if is_for_later(&e) => Ok(Ordered::NotLeader),
-        Err(e) => Err(refused(e)),
+        Ok(_) => Ok(CommandStatus::Done),
+        Err(e) if is_retryable(&e) => Ok(CommandStatus::Retry),
+        Err(e) => Err(to_message(e)),
     }
 }
 
-/// A leader that has just begun to lead, or does not any more, has not changed anything.
-pub(crate) fn is_for_later(e: &Failed) -> bool {
+/// Returns whether a membership change failed without effect and can be retried: this node is not
+/// the leader, or another change is in progress.
+pub(crate) fn is_retryable(e: &ChangeError) -> bool {
     matches!(
         e.api_error(),
         Some(
@@ -439,8 +473,8 @@ pub(crate) fn is_for_later(e: &Failed) -> bool {
     )
 }
 
-type Failed = RaftError<Types, ClientWriteError<Types>>;
+type ChangeError = RaftError<Types, ClientWriteError<Types>>;
 
-fn refused(e: Failed) -> String {
+fn to_message(e: ChangeError) -> String {
     e.to_string()
 }

@@ -1,99 +1,99 @@
-//! A node without work: drained by an operator, or about to stop.
+//! Drains a node of its shards, at an operator's request or before a graceful shutdown.
 
 use std::time::Duration;
 
-use super::Roster;
+use super::MembershipManager;
 use crate::model::NodeId;
-use crate::raft::peer::kinds;
+use crate::raft::peer::rpc_kind;
 
-/// A node that drains is awaited so long; it goes on draining when nobody waits any more.
-const DRAIN_WITHIN: Duration = Duration::from_secs(10);
-/// Whoever passes a request on waits a little longer than the one who does it.
-const AND_BACK: Duration = Duration::from_secs(1);
+/// How long to wait for a drain. The node keeps draining after the timeout.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Extra time for a forwarded drain request, so that the drained node times out first.
+const FORWARDING_GRACE: Duration = Duration::from_secs(1);
 
-impl Roster {
-    /// Has a node give its shards away and take no more, or lets it take some again. Returns when
-    /// it owns none, or at once.
+impl MembershipManager {
+    /// Drains a node and waits until it owns no shards, or undrains it and returns immediately.
     ///
     /// # Errors
-    /// Says why not, and what to do.
+    /// Returns a message for the operator.
     pub(crate) async fn drain(&self, node: NodeId, drain: bool) -> Result<(), String> {
-        if node == self.here.node {
-            return self.drain_here(drain).await;
+        if node == self.ctx.node {
+            return self.drain_local(drain).await;
         }
         if !self.replica.members().contains_key(&node) {
             return Err(format!("node {node} is not in this cluster"));
         }
-        let within = DRAIN_WITHIN + AND_BACK;
-        let asked = self.replica.ask(node, kinds::DRAIN, &drain, within);
-        let drained: Result<(), String> = asked.await.map_err(|e| e.to_string())?;
+        let timeout = DRAIN_TIMEOUT + FORWARDING_GRACE;
+        let response = self.replica.request(node, rpc_kind::DRAIN, &drain, timeout);
+        let drained: Result<(), String> = response.await.map_err(|e| e.to_string())?;
         drained?;
         if drain {
-            self.sees(|members| !members.replica.owns_shards(node))
+            self.wait_visible(|members| !members.replica.owns_shards(node))
                 .await;
         }
         Ok(())
     }
 
-    /// The node's own part.
-    pub(crate) async fn drain_here(&self, drain: bool) -> Result<(), String> {
-        self.own.drain(drain);
-        tracing::info!(drain, "asked to own nothing");
-        self.nodes.speak();
+    /// Drains or undrains this node.
+    pub(crate) async fn drain_local(&self, drain: bool) -> Result<(), String> {
+        self.local.drain(drain);
+        tracing::info!(drain, "the drain flag was changed");
+        self.nodes.announce_status();
         if !drain {
             return Ok(());
         }
-        let owns_nothing = tokio::time::timeout(DRAIN_WITHIN, self.owns_nothing());
-        owns_nothing.await.map_err(|_| {
-            "it still owns shards: is there another node that can take them? It goes on trying"
+        let drained = tokio::time::timeout(DRAIN_TIMEOUT, self.wait_until_drained());
+        drained.await.map_err(|_| {
+            "the node still owns shards and keeps draining; check that another node can take them"
                 .into()
         })
     }
 
-    /// This node is about to stop; returns when it owns nothing, or when nobody is there who could take
-    /// its shards.
-    pub(crate) async fn resign(&self) {
-        self.own.leave();
-        self.nodes.speak();
-        let nobody_takes = async {
-            while self.someone_takes() {
-                #[allow(clippy::disallowed_methods)] // The others come and go without an event.
-                tokio::time::sleep(self.here.timing.heartbeat()).await;
+    /// Drains this node for shutdown. Returns when it owns no shards or no other node can take
+    /// them.
+    pub(crate) async fn drain_for_shutdown(&self) {
+        self.local.set_stopping();
+        self.nodes.announce_status();
+        let no_successor = async {
+            while self.has_successor() {
+                #[allow(clippy::disallowed_methods)]
+                // Polls, because peers come and go without a notification.
+                tokio::time::sleep(self.ctx.timing.heartbeat()).await;
             }
         };
         tokio::select! {
-            () = self.owns_nothing() => {}
-            () = nobody_takes => {}
+            () = self.wait_until_drained() => {}
+            () = no_successor => {}
         }
     }
 
-    /// Whether another voter is there that does not resign itself.
-    fn someone_takes(&self) -> bool {
-        let (now, lease) = (self.here.now(), self.here.timing.owner_lease());
-        let (me, registry) = (self.here.node, &self.nodes.registry);
+    /// Returns whether another voter is reachable and accepts shards.
+    fn has_successor(&self) -> bool {
+        let (now, lease) = (self.ctx.now(), self.ctx.timing.owner_lease());
+        let (me, registry) = (self.ctx.node, &self.nodes.registry);
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
-        let takes = |id: NodeId| {
-            let heard = registry.silent_for(id, now);
-            let facts = registry.facts(id);
-            heard.is_some_and(|silent| silent < lease) && facts.is_some_and(|(f, _)| !f.resigns)
+        let accepts_shards = |id: NodeId| {
+            let last_heard = registry.time_since_report(id, now);
+            let report = registry.report(id);
+            last_heard.is_some_and(|silent| silent < lease)
+                && report.is_some_and(|(f, _)| !f.declines_shards)
         };
-        others.into_iter().any(takes)
+        others.into_iter().any(accepts_shards)
     }
 
-    /// Whether a node that owns no shards any more has ended what it had begun, as far as this one
-    /// knows.
-    pub(super) fn has_nothing_open(&self, node: NodeId) -> bool {
+    /// Returns whether a drained node has finished all its attempts, according to the local state.
+    pub(super) fn has_no_open_attempts(&self, node: NodeId) -> bool {
         let state = &self.replica.state;
-        state.read(|state| state.strays(node).is_empty())
+        state.read(|state| state.attempts_in_foreign_shards(node).is_empty())
     }
 
-    /// Returns when this node owns no shard, as far as it knows.
-    async fn owns_nothing(&self) {
-        let mut applied = self.replica.folded.applied.subscribe();
-        let is_own = |(owner, _): &(NodeId, u64)| *owner == self.here.node;
+    /// Waits until this node owns no shards.
+    async fn wait_until_drained(&self) {
+        let mut applied = self.replica.apply_ctx.applied.subscribe();
+        let is_own = |(owner, _): &(NodeId, u64)| *owner == self.ctx.node;
         while self.nodes.current_owners().await.iter().any(is_own) {
             // A stalled node applies nothing, and has to poll.
-            let _ = tokio::time::timeout(self.here.timing.heartbeat(), applied.changed()).await;
+            let _ = tokio::time::timeout(self.ctx.timing.heartbeat(), applied.changed()).await;
         }
     }
 }

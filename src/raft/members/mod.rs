@@ -1,95 +1,101 @@
-//! Who belongs to the cluster, and where each of them is.
+//! Cluster membership: bootstrap, changes, addresses and disaster recovery.
 //!
 //! ```text
-//! form.rs      a new cluster, or a node that joins one    catch_up.rs  a learner becomes a voter
-//! change.rs    nodes added, replaced, removed; the lead moved
-//! drain.rs     a node without work                        recover.rs   one survivor goes on alone
-//! moved.rs     a node that came back elsewhere            seek.rs      looks for those that did
-//! restore.rs   the first node of a cluster that begins with a backup
-//! offline.rs   a backup from a stopped node's files
+//! bootstrap.rs        forms a new cluster or joins one
+//! promotion.rs        promotes a learner to voter
+//! change.rs           adds, replaces and removes nodes; transfers leadership on request
+//! drain.rs            moves all shards off a node
+//! address_change.rs   records a node's new address
+//! discovery.rs        finds members after all addresses have changed
+//! quorum_recovery.rs  restarts from one survivor after quorum loss
+//! restore.rs          creates a new cluster from a backup
+//! offline_backup.rs   builds a backup from a stopped node's files
 //! ```
 
-pub(crate) mod catch_up;
+pub(crate) mod address_change;
+pub(crate) mod bootstrap;
 pub(crate) mod change;
+pub(crate) mod discovery;
 pub(crate) mod drain;
-pub(crate) mod form;
-pub(crate) mod moved;
-pub(crate) mod offline;
-pub(crate) mod recover;
+pub(crate) mod offline_backup;
+pub(crate) mod promotion;
+pub(crate) mod quorum_recovery;
 pub(crate) mod restore;
-pub(crate) mod seek;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::base::here::Here;
-use super::base::own::Own;
+use super::base::local_status::LocalStatus;
+use super::base::node_context::NodeContext;
 use super::consensus::replica::Replica;
-use super::leader::handover::Handover;
+use super::leader::transfer::LeadershipTransfer;
 use super::nodes::Nodes;
-use super::peer::Self_;
+use super::peer::NodeIdentity;
 use crate::log::{Identity, LogFault};
-use catch_up::Wishes;
+use promotion::PendingPromotions;
 
-/// See the module.
-pub(crate) struct Roster {
-    here: Arc<Here>,
-    own: Arc<Own>,
+/// Manages this node's membership and serves membership changes.
+pub(crate) struct MembershipManager {
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     nodes: Arc<Nodes>,
-    handover: Arc<Handover>,
-    /// Who this node is to those who call it.
-    me: Mutex<Self_>,
-    wishes: Wishes,
+    transfer: Arc<LeadershipTransfer>,
+    /// The identity that this node presents to peers.
+    me: Mutex<NodeIdentity>,
+    promotions: PendingPromotions,
 }
 
-impl Roster {
+impl MembershipManager {
     pub(crate) fn new(
-        own: Arc<Own>,
+        local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         nodes: Arc<Nodes>,
-        handover: Arc<Handover>,
-        me: Self_,
-    ) -> Roster {
-        Roster {
-            here: replica.here.clone(),
-            own,
+        transfer: Arc<LeadershipTransfer>,
+        me: NodeIdentity,
+    ) -> MembershipManager {
+        MembershipManager {
+            ctx: replica.ctx.clone(),
+            local,
             replica,
             nodes,
-            handover,
+            transfer,
             me: Mutex::new(me),
-            wishes: Wishes::default(),
+            promotions: PendingPromotions::default(),
         }
     }
 
-    /// Who this node is to those who call it.
-    pub(crate) fn me(&self) -> Self_ {
+    /// Returns the identity that this node presents to peers.
+    pub(crate) fn me(&self) -> NodeIdentity {
         *self.me.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node belongs to a cluster from now on. That is noted in the directory before Raft begins: a
-    /// node that stops in between forms again, and finds the same.
+    /// Persists the id of the cluster that this node has joined. Called before Raft starts; a node
+    /// that crashes in between bootstraps again and arrives at the same id.
     ///
     /// # Errors
-    /// The directory cannot be written.
-    pub(crate) fn belongs_to(&self, cluster: u128) -> Result<(), LogFault> {
+    /// The identity file cannot be written.
+    pub(crate) fn set_cluster_id(&self, cluster: u128) -> Result<(), LogFault> {
         let identity = Identity {
             cluster,
-            node: self.here.node,
+            node: self.ctx.node,
             incarnation: self.me().incarnation,
-            boot: self.here.boot,
+            boot: self.ctx.boot,
         };
-        identity.store(&self.here.dir)?;
+        identity.store(&self.ctx.dir)?;
         self.me
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .cluster = cluster;
-        self.replica.peers.joined(cluster);
+        self.replica.peers.set_cluster_id(cluster);
         Ok(())
     }
 }
 
-/// What a node is told whose directory is not the one the cluster knows.
-pub(crate) fn wiped(node: u64) -> String {
+/// Returns the rejection for a node whose incarnation differs from the member's.
+///
+/// Protocol 1 peers, including older releases, match on "a disk that was wiped must not vote", so
+/// that phrase must not change.
+pub(crate) fn wiped_message(node: u64) -> String {
     format!(
         "node {node} is known with another data directory: a disk that was wiped must not vote \
          under its old id. Give back the old directory, or start with a new --id and --join; \

@@ -1,96 +1,97 @@
-//! A new cluster from a backup: a data directory for its first node.
+//! Restores a backup into the data directory of the first node of a new cluster.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::offline::check_level;
-use super::recover::{Failed, begin_term};
+use super::offline_backup::check_level;
+use super::quorum_recovery::{BoxError, force_term};
 use openraft::{Membership, StoredMembership};
 
 use crate::calendar::Plan;
-use crate::log::{EngineKind, Identity, LogStore, Position};
+use crate::log::{EngineKind, Identity, LogPosition, LogStore};
 use crate::model::{By, NodeId, Schedule, Time, encode};
-use crate::raft::base::folder::{Directory, Folder as _};
-use crate::raft::consensus::snapshots::STORE;
-use crate::raft::consensus::types::{Attachment, Member, log_id};
-use crate::state::{Contents, Overdue, State, Unpacked};
+use crate::raft::base::store_dir::{FsStoreDir, StoreDir as _};
+use crate::raft::consensus::snapshot_store::STORE_FILE;
+use crate::raft::consensus::types::{CheckpointMetadata, Member, log_id};
+use crate::state::{BackupHeader, BackupReader, Overdue, State};
 
-/// The first term of the new cluster. Nobody of the old one can speak to it, so any would do.
+/// The new cluster's first term. Any value works, because nodes of the old cluster cannot connect.
 const TERM: u64 = 1;
 
-/// What a restored cluster has not done yet.
-pub struct Restored {
-    pub contents: Contents,
-    /// What is due in each application.
+/// A summary of the restored backup and of the work that is pending in it.
+pub struct RestoreSummary {
+    pub contents: BackupHeader,
+    /// The overdue tasks of each application.
     pub overdue: BTreeMap<Arc<str>, Overdue>,
-    /// How often each schedule would have fired since the backup.
+    /// The number of occurrences that each schedule has missed since the backup.
     pub missed: BTreeMap<Arc<str>, u64>,
     /// Accepted and leased tasks by application.
     pub in_flight: BTreeMap<Arc<str>, u64>,
-    /// The text of every memo by name.
+    /// The text of each metadata entry, by name.
     pub memos: BTreeMap<Arc<str>, Arc<str>>,
 }
 
-/// Writes a backup into an empty directory, as that of a node which is alone in a cluster of its own.
-/// `chance`: two random numbers, for the cluster and for the directory.
+/// Restores a backup into an empty directory, as a single-node cluster. `cluster` and `incarnation`
+/// must be random.
 ///
 /// # Errors
-/// The backup is not whole, or the directory cannot be written. What is there then is of no use.
+/// The backup is corrupt or the directory cannot be written. The directory's content is then
+/// unusable.
 pub fn restore(
     dir: &Path,
     node: NodeId,
-    backup: Unpacked<impl Read>,
+    backup: BackupReader<impl Read>,
     (by, now): (&By, Time),
     [cluster, incarnation]: [u128; 2],
-) -> Result<Restored, Failed> {
+) -> Result<RestoreSummary, BoxError> {
     let mut backup = backup;
     let contents = backup.contents.clone();
     check_level(contents.level)?;
-    let folder = Directory::open(dir.join("state"))?;
-    let store = Box::new(folder.store(STORE)?);
+    let store_dir = FsStoreDir::open(dir.join("state"))?;
+    let store = Box::new(store_dir.open_store(STORE_FILE)?);
     let (mut state, _) = State::restore(&mut backup, store)?;
     if state.hash().to_string() != contents.state_hash {
-        return Err("the backup is damaged: its rows are not those of its state hash".into());
+        return Err("the backup is corrupt: its rows do not match its state hash".into());
     }
-    // A start of a node is another owner than the ones before it, whoever they were.
-    let boots = state.shards().map(|(_, held)| held.boot);
+    // Continue above the highest recorded boot, so that this node counts as a new owner.
+    let boots = state.shards().map(|(_, ownership)| ownership.boot);
     let boot = boots.max().unwrap_or_default();
     let reason = format!("restored from the backup of {}", contents.at);
-    let silenced = state.begin_anew((node, boot), by, &reason.into(), now)?;
-    let missed = silenced.schedules.iter().filter_map(|s| {
-        let missed = missed(s, now);
+    let paused = state.restore_as_new_cluster((node, boot), by, &reason.into(), now)?;
+    let missed = paused.schedules.iter().filter_map(|s| {
+        let missed = missed_occurrences(s, now);
         (missed > 0).then(|| (s.id.clone(), missed))
     });
-    let restored = Restored {
+    let restored = RestoreSummary {
         contents,
-        overdue: silenced.apps,
+        overdue: paused.apps,
         missed: missed.collect(),
-        in_flight: silenced.in_flight,
+        in_flight: paused.in_flight,
         memos: state
             .memos()
             .map(|(name, memo)| (name.clone(), memo.text.clone()))
             .collect(),
     };
-    let at = Position {
+    let at = LogPosition {
         term: TERM,
         node,
         index: state.applied(),
     };
     let member = Member {
         incarnation,
-        // Where it is, it says when it starts.
+        // The node announces its addresses when it starts.
         ..Member::default()
     };
-    let alone = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)]))?;
-    let alone = StoredMembership::new(Some(log_id(at)), alone);
-    let attachment = Attachment::new(Some(&log_id(at)), &alone);
-    state.checkpoint_now(encode(&attachment))?;
+    let membership = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)]))?;
+    let membership = StoredMembership::new(Some(log_id(at)), membership);
+    let metadata = CheckpointMetadata::new(Some(&log_id(at)), &membership);
+    state.checkpoint_now(encode(&metadata))?;
     drop(state);
-    folder.sync()?;
-    // The log goes on where the store ends.
-    begin_term(&LogStore::open(dir, EngineKind::Auto)?, at, Vec::new())?;
+    store_dir.sync()?;
+    // The empty log continues from the checkpoint.
+    force_term(&LogStore::open(dir, EngineKind::Auto)?, at, Vec::new())?;
     let identity = Identity {
         cluster: cluster.max(1),
         node,
@@ -101,8 +102,8 @@ pub fn restore(
     Ok(restored)
 }
 
-/// How often a schedule would have fired until now.
-fn missed(schedule: &Schedule, now: Time) -> u64 {
+/// Counts the occurrences that a schedule has missed up to `now`.
+fn missed_occurrences(schedule: &Schedule, now: Time) -> u64 {
     let Some((version, after)) = schedule.due_version() else {
         return 0;
     };

@@ -1,5 +1,5 @@
-//! Soft state on heartbeats: clocks, load, state hashes, dispatch leases. None of it is in the log, so that an
-//! idle cluster writes nothing.
+//! Heartbeats between all members. They carry soft state (clocks, load, state hashes and dispatch
+//! leases) outside the log, so that an idle cluster writes nothing.
 
 use bincode::{Decode, Encode};
 use futures::future::BoxFuture;
@@ -10,33 +10,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Nodes;
-use super::facts::Facts;
-use super::voices::Voices;
+use super::liveness_log::LivenessLog;
+use super::report::NodeReport;
 use crate::model::{Level, NodeId};
 use crate::raft::consensus::types::Member;
-use crate::raft::peer::{CallError, kinds};
+use crate::raft::peer::{CallError, rpc_kind};
 
-/// Within the reason why a node ends that was removed: no start over its directory will help.
-pub const REMOVED: &str = "is no member of its cluster any more";
-/// A node that learns that it was removed answers so long what it was asked: the removal itself, it
-/// may be. It starts nothing any more, because its lease is not renewed.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// Part of the fatal error of a removed node. The CLI matches it to exit with a distinct status,
+/// because restarting will not help.
+pub const REMOVED: &str = "is no longer a member of its cluster";
+/// How long a removed node keeps running to finish in-flight requests, which may include its own
+/// removal. It starts no attempts, because its lease is not renewed.
+const REMOVAL_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a peer may take to take note of something small.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for small control requests to a peer.
+pub(super) const CONTROL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Soft state that rides on heartbeats.
+/// A heartbeat request or response.
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct Ping {
-    pub(crate) facts: Facts,
-    /// In an answer: the term in which its sender leads a cluster that has no such member as the
-    /// one who asks; else 0.
+pub(crate) struct Heartbeat {
+    pub(crate) report: NodeReport,
+    /// In a response: the sender's term if it is the leader and the requester is not a member;
+    /// otherwise 0.
     pub(crate) removed_in: u64,
-    /// The sender's wall clock, µs.
+    /// The sender's wall clock in microseconds.
     pub(crate) wall_us: u64,
-    /// In a call: the sender asks for a dispatch lease. In an answer: it leads, with a majority.
-    pub(crate) asks: bool,
-    /// In an answer: it has one, by a quorum that the leader knew of so many µs ago.
+    /// In a request: the sender wants a dispatch lease. In a response: the sender is the leader and
+    /// has a quorum.
+    pub(crate) wants_lease_or_leads: bool,
+    /// In a response: a lease is granted, based on a quorum that the leader confirmed this many
+    /// microseconds ago.
     pub(crate) lease_age_us: Option<u64>,
 }
 
@@ -47,69 +50,70 @@ fn ticker(period: Duration) -> tokio::time::Interval {
 }
 
 impl Nodes {
-    /// Pings every peer, judges clock and hashes, until told to stop.
+    /// Pings every peer, and checks clock skew and state hashes, until shutdown.
     pub(crate) async fn run(self: Arc<Self>) {
-        let every = self.here.timing.heartbeat();
-        let mut ticks = ticker(every);
-        let mut stands = true;
-        let mut voices = Voices::default();
-        let (mut pings, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
+        let period = self.ctx.timing.heartbeat();
+        let mut ticks = ticker(period);
+        let mut electable = true;
+        let mut liveness = LivenessLog::default();
+        let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             tokio::select! {
-                () = self.here.stop.cancelled() => return,
+                () = self.ctx.stop.cancelled() => return,
                 Some(id) = pings.next() => {
-                    asked.remove(&id);
-                    // Judged when all have answered, or when the next round begins.
-                    if !asked.is_empty() {
+                    in_flight.remove(&id);
+                    // Evaluate once all peers have responded, or when the next round starts.
+                    if !in_flight.is_empty() {
                         continue;
                     }
                 }
-                _ = ticks.tick() => self.beat(&mut asked, &pings),
-                () = self.beat.notified() => self.beat(&mut asked, &pings),
-                // A lease of the last leader may be about to run out.
-                () = self.replica.folded.new_term.notified() => {
-                    self.new_lead();
-                    self.beat(&mut asked, &pings);
+                _ = ticks.tick() => self.ping_all(&mut in_flight, &pings),
+                () = self.heartbeat_now.notified() => self.ping_all(&mut in_flight, &pings),
+                // Ask the new leader now, because the previous leader's lease may be about to
+                // expire.
+                () = self.replica.apply_ctx.new_term.notified() => {
+                    self.record_new_leader();
+                    self.ping_all(&mut in_flight, &pings);
                 }
             }
-            if self.judge_clock(every) != stands {
-                stands = !stands;
+            if self.check_clock(period) != electable {
+                electable = !electable;
                 if let Some(raft) = self.replica.raft() {
-                    raft.runtime_config().elect(stands);
+                    raft.runtime_config().elect(electable);
                 }
             }
             let interval = self.heartbeat_interval();
             if interval != ticks.period() {
                 ticks = ticker(interval);
             }
-            self.judge_hashes();
-            voices.judge(&self);
+            self.check_state_hashes();
+            liveness.update(&self);
         }
     }
 
-    /// The first entry of a term is folded, so a majority has it: its leader is there, unless the entry
-    /// was in this node's log when it started.
-    fn new_lead(&self) {
-        let new = self.replica.applied() > self.replica.opened_at();
+    /// Treats a term's first applied entry as evidence that its leader has a quorum, unless the
+    /// entry was replayed from this node's own log.
+    fn record_new_leader(&self) {
+        let new = self.replica.applied() > self.replica.index_at_startup();
         if let Some(leader) = self.replica.leader().filter(|_| new) {
-            self.lead.heard(leader, self.here.now());
+            self.leader_tracker.record_leader(leader, self.ctx.now());
         }
     }
 
-    /// Pings each peer that is not being asked already: one that hangs holds up nobody else's lease.
-    fn beat(
+    /// Pings each peer that has no ping in flight, so that a hanging peer delays no other lease.
+    fn ping_all(
         self: &Arc<Self>,
-        asked: &mut BTreeSet<NodeId>,
+        in_flight: &mut BTreeSet<NodeId>,
         pings: &FuturesUnordered<BoxFuture<'static, NodeId>>,
     ) {
         for (id, member) in self.replica.members() {
-            self.replica.peers.lives_at(id, &member.peer);
-            if id != self.here.node && asked.insert(id) {
+            self.replica.peers.set_recorded_address(id, &member.peer);
+            if id != self.ctx.node && in_flight.insert(id) {
                 let nodes = self.clone();
                 let ping = async move {
-                    // As long as the answer is worth something: a lease counts from the question.
-                    let within = nodes.here.timing.owner_lease();
-                    nodes.ping(id, member, within).await;
+                    // A later response is useless, because the lease counts from the request.
+                    let timeout = nodes.ctx.timing.owner_lease();
+                    nodes.ping(id, member, timeout).await;
                     id
                 };
                 pings.push(ping.boxed());
@@ -117,103 +121,113 @@ impl Nodes {
         }
     }
 
-    /// Asks one peer, and notes its clock as seen from the middle of the call.
-    async fn ping(&self, id: NodeId, member: Member, within: Duration) {
-        let sent_us = self.here.clock.raw_us();
-        let sent = self.here.now();
-        let ping = Ping {
-            facts: self.facts(false),
+    /// Sends one heartbeat and processes the response. The clock offset is estimated at the
+    /// midpoint of the round trip.
+    async fn ping(&self, id: NodeId, member: Member, timeout: Duration) {
+        let sent_us = self.ctx.clock.raw_us();
+        let sent = self.ctx.now();
+        let ping = Heartbeat {
+            report: self.report(false),
             removed_in: 0,
             wall_us: sent_us,
-            asks: !self.own.is_clock_off(),
+            wants_lease_or_leads: !self.local.is_clock_skewed(),
             lease_age_us: None,
         };
         let to = (id, member.peer.as_str());
-        let asked = self.replica.peers.ask(to, kinds::PING, &ping, within);
-        let theirs: Ping = match asked.await {
-            Ok(theirs) => theirs,
-            Err(why) => {
-                self.memory.lost(id);
-                if matches!(why, CallError::Refused { .. }) {
-                    self.lead.refused(&why.to_string());
+        let request = self
+            .replica
+            .peers
+            .request(to, rpc_kind::PING, &ping, timeout);
+        let response: Heartbeat = match request.await {
+            Ok(response) => response,
+            Err(error) => {
+                self.stale_check.mark_unreachable(id);
+                if matches!(error, CallError::Rejected { .. }) {
+                    self.leader_tracker.record_rejection(&error.to_string());
                 }
                 return;
             }
         };
-        self.judge_membership(id, theirs.removed_in);
-        if let Some(age) = theirs.lease_age_us
-            && !self.own.is_clock_off()
+        self.check_removal(id, response.removed_in);
+        if let Some(age) = response.lease_age_us
+            && !self.local.is_clock_skewed()
         {
-            // As of when it was asked for: the leader counts from when it answered.
+            // Count from the time of the request. The leader counts from its response, which is
+            // later, so the lease ends here first.
             let contact = sent.saturating_sub(Duration::from_micros(age));
-            self.accept_lease((id, theirs.facts.boot), contact);
+            self.accept_lease((id, response.report.boot), contact);
         }
-        let now = self.here.now();
-        if theirs.asks || theirs.lease_age_us.is_some() {
-            self.lead.heard(id, sent);
+        let now = self.ctx.now();
+        if response.wants_lease_or_leads || response.lease_age_us.is_some() {
+            self.leader_tracker.record_leader(id, sent);
             let applied = self.replica.applied();
-            self.lead.compare(theirs.facts.applied, applied, now);
+            self.leader_tracker
+                .record_progress(response.report.applied, applied, now);
         }
         let middle_us = sent_us as i64 + (now.saturating_sub(sent).as_micros() / 2) as i64;
-        self.registry
-            .heard(theirs.facts.clone(), now, theirs.wall_us as i64 - middle_us);
-        self.remind(&member, &theirs.facts).await;
-        self.refresh_profile(id, &theirs).await;
+        self.registry.record(
+            response.report.clone(),
+            now,
+            response.wall_us as i64 - middle_us,
+        );
+        self.send_high_water_mark(&member, &response.report).await;
+        self.refresh_profile(id, &response).await;
     }
 
-    /// Answers a peer, which may ask for its lease.
-    pub(crate) fn answer(&self, from: NodeId, ping: Ping) -> Ping {
-        if ping.facts.level < Level::GUARDED {
-            self.memory.cleared_by(from);
+    /// Responds to a peer's heartbeat, granting a dispatch lease if possible.
+    pub(crate) fn handle_heartbeat(&self, from: NodeId, ping: Heartbeat) -> Heartbeat {
+        if ping.report.level < Level::GUARDED {
+            self.stale_check.confirm(from);
         }
-        let granted = self.grant(ping.facts, ping.asks);
-        Ping {
-            facts: self.facts(false),
+        let granted = self.grant_lease(ping.report, ping.wants_lease_or_leads);
+        Heartbeat {
+            report: self.report(false),
             removed_in: 0,
-            wall_us: self.here.clock.raw_us(),
-            asks: self.has_majority(self.here.now(), self.here.timing.owner_lease()),
+            wall_us: self.ctx.clock.raw_us(),
+            wants_lease_or_leads: self.has_quorum(self.ctx.now(), self.ctx.timing.owner_lease()),
             lease_age_us: granted.map(|age| age.as_micros() as u64),
         }
     }
 
-    /// Tells a node that it is no member any more, and nothing else; `None`: this one does not lead.
-    pub(crate) fn farewell(&self) -> Option<Ping> {
-        Some(Ping {
-            removed_in: self.replica.led()?,
-            facts: Facts {
-                node: self.here.node,
-                ..Facts::default()
+    /// Returns a heartbeat response that only tells the peer of its removal, or `None` if this node
+    /// is not the leader.
+    pub(crate) fn removal_notice(&self) -> Option<Heartbeat> {
+        Some(Heartbeat {
+            removed_in: self.replica.leader_term()?,
+            report: NodeReport {
+                node: self.ctx.node,
+                ..NodeReport::default()
             },
-            wall_us: self.here.clock.raw_us(),
-            asks: false,
+            wall_us: self.ctx.clock.raw_us(),
+            wants_lease_or_leads: false,
             lease_age_us: None,
         })
     }
 
-    /// A node that was removed while it could not be told learns it from the leader. A leader of an
-    /// earlier term may know less of the members than this node does.
-    fn judge_membership(&self, leader: NodeId, removed_in: u64) {
+    /// Fails this node, after a grace period, if the leader reports it as removed. Ignores leaders
+    /// of earlier terms, whose membership may be outdated.
+    fn check_removal(&self, leader: NodeId, removed_in: u64) {
         let removed = removed_in > 0 && removed_in >= self.replica.term();
-        let now = self.here.now();
-        if removed && now.saturating_sub(*self.removed.get_or_init(|| now)) >= FAREWELL {
-            self.here.fail(format!(
-                "node {} {REMOVED}, says node {leader}, which leads it; its \
-                 directory is of no use: delete it, and come back with a new --id and --join",
-                self.here.node
+        let now = self.ctx.now();
+        if removed && now.saturating_sub(*self.removed.get_or_init(|| now)) >= REMOVAL_GRACE {
+            self.ctx.fail(format!(
+                "node {} {REMOVED}, according to the leader, node {leader}; delete its data \
+                 directory and rejoin with a new --id and --join",
+                self.ctx.node
             ));
         }
     }
 
-    /// A state that differs from the majority's at the same index is damaged: the node stops before
-    /// anybody reads it.
-    fn judge_hashes(&self) {
+    /// Fails this node if its state hash differs from the majority's at the same index, so that
+    /// corrupt state is not served.
+    fn check_state_hashes(&self) {
         let ours: Vec<_> = self.replica.state.read(|state| state.hashes().collect());
         let recent = &ours[ours.len().saturating_sub(4)..];
         let voters = self.replica.voters();
-        if let Some((index, ours, theirs)) = self.registry.contradicted(&voters, recent) {
-            self.here.fail(format!(
+        if let Some((index, ours, majority)) = self.registry.find_divergence(&voters, recent) {
+            self.ctx.fail(format!(
                 "this node's state differs from the majority's at log index {index} ({ours} here, \
-                 {theirs} there); replace it: wipe its directory and add it under a new id"
+                 {majority} there); replace it: wipe its directory and add it under a new id"
             ));
         }
     }

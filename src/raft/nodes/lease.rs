@@ -1,15 +1,24 @@
-//! Dispatch leases, as the leader grants them.
+//! Dispatch leases, as granted by the leader. An owner starts attempts only while it holds a lease.
 //!
-//! An owner begins attempts only within the lease of its last contact with a leader that had a
-//! quorum. It asks with each of its heartbeats; the answer says how long ago the leader last knew
-//! of a quorum behind it, and the owner counts from when it asked, less that. The leader counts
-//! from when it answered, so it never believes a lease to be over that the owner believes to hold;
-//! clocks may run at rates that differ by less than the margin makes up for.
+//! # Safety argument
 //!
-//! What an earlier leader granted, a new one does not know. Every quorum that the earlier one knew
-//! of came before the votes of the new one, so whatever it granted is over a lease after these. And
-//! ordinary votes are refused until the leader was silent for longer than its lease lasts
-//! (`consensus/vote_hold.rs` has the argument): a term that was won by them begins with every lease over.
+//! The leader must not reassign a shard while its owner still relies on a lease. Let `L` be the
+//! lease length and `M` the margin. Assume that monotonic clocks keep running during suspension and
+//! drift apart by less than `M` during `L + M`.
+//!
+//! 1. The owner requests a lease with each heartbeat, sent at time `s`. The leader responds at `r ≥
+//!    s` with the age `a` of its last quorum acknowledgement.
+//! 2. The owner's lease ends at `s - a + L`. The leader records the contact `r - a` and revokes no
+//!    shard before `r - a + T`, where `T` is `Timing::owner_timeout`:
+//!
+//! ```text
+//! r - a + T  ≥  s - a + L + M  >  s - a + L
+//! ```
+//!
+//! A new leader does not know which leases its predecessor granted. But each of them rests on a
+//! quorum that predates the new leader's votes, so all have expired `L` after the election.
+//! Moreover, ordinary votes are withheld until those leases have expired (`consensus/vote_hold.rs`
+//! has the argument), so a term won without a leadership transfer starts with no valid lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,98 +26,107 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::Nodes;
-use super::facts::Facts;
+use super::report::NodeReport;
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::raft::base::timing::Timing;
 
-/// What an owner said when it asked last, and what it was told.
+/// An owner's latest lease request and the latest lease granted to it.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
-    pub(crate) facts: Facts,
+pub(crate) struct LeaseRequest {
+    pub(crate) report: NodeReport,
     pub(crate) at: Duration,
-    /// When there was a quorum, as far as it was told; `None`: it was granted nothing.
+    /// The quorum time on which the owner's latest lease is based, or `None` if it was never
+    /// granted one.
     pub(crate) contact: Option<Duration>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// When this node, as leader, last knew of a quorum.
+struct Inner {
+    /// When this leader last confirmed a quorum.
     quorum: Option<Duration>,
-    asked: BTreeMap<NodeId, Asked>,
-    /// Owners that are about to lose their shards.
+    requests: BTreeMap<NodeId, LeaseRequest>,
+    /// Owners that get no lease because their shards are being reassigned.
     denied: BTreeSet<NodeId>,
 }
 
-/// See the module. All instants are of the steady clock, which goes on in suspension.
+/// The leader's record of its quorum and of granted leases. All times are on the monotonic clock,
+/// which keeps running during suspension.
 #[derive(Default)]
-pub(crate) struct Leases(Mutex<Known>);
+pub(crate) struct Leases(Mutex<Inner>);
 
 impl Leases {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node leads, and knew of a quorum at that instant.
-    pub(super) fn quorum(&self, at: Duration) {
-        let mut known = self.lock();
-        known.quorum = known.quorum.max(Some(at));
+    /// Records that a quorum had acknowledged this leader at time `at`.
+    pub(super) fn record_quorum(&self, at: Duration) {
+        let mut inner = self.lock();
+        inner.quorum = inner.quorum.max(Some(at));
     }
 
-    /// Whether this node, as leader, knew of a quorum so lately that nobody else can lead by now.
-    pub(crate) fn holds(&self, now: Duration, timing: Timing) -> bool {
+    /// Returns whether the leader lease is valid: the last quorum is so recent that no other leader
+    /// can exist.
+    pub(crate) fn is_valid(&self, now: Duration, timing: Timing) -> bool {
         self.quorum_age(now)
             .is_some_and(|age| age < timing.owner_lease())
     }
 
-    /// How long ago this node, as leader, last knew of a quorum.
+    /// Returns the time since this leader last confirmed a quorum.
     pub(crate) fn quorum_age(&self, now: Duration) -> Option<Duration> {
         self.lock().quorum.map(|at| now.saturating_sub(at))
     }
 
-    /// A lead begins or ends: nothing is known.
+    /// Forgets all leases, at the start or end of a term.
     pub(crate) fn clear(&self) {
-        *self.lock() = Known::default();
+        *self.lock() = Inner::default();
     }
 
-    /// An owner asks. How long ago there was a quorum; `None`: it gets no lease.
-    pub(super) fn ask(
+    /// Records a lease request. Returns the age of the quorum if the lease is granted.
+    pub(super) fn try_grant(
         &self,
-        facts: Facts,
-        may_have: bool,
+        report: NodeReport,
+        eligible: bool,
         now: Duration,
         timing: Timing,
     ) -> Option<Duration> {
-        let mut known = self.lock();
-        let may_have = may_have && !known.denied.contains(&facts.node);
+        let mut inner = self.lock();
+        let eligible = eligible && !inner.denied.contains(&report.node);
         let fresh = |at: &Duration| now.saturating_sub(*at) < timing.owner_lease();
-        let granted = known.quorum.filter(|at| may_have && fresh(at));
-        let before = known.asked.get(&facts.node).and_then(|asked| asked.contact);
-        let asked = Asked {
+        let granted = inner.quorum.filter(|at| eligible && fresh(at));
+        let before = inner
+            .requests
+            .get(&report.node)
+            .and_then(|request| request.contact);
+        let request = LeaseRequest {
             at: now,
             contact: before.max(granted),
-            facts,
+            report,
         };
-        known.asked.insert(asked.facts.node, asked);
+        inner.requests.insert(request.report.node, request);
         granted.map(|at| now.saturating_sub(at))
     }
 
-    /// What a node said when it asked last, if it ever did.
-    pub(crate) fn asked(&self, node: NodeId) -> Option<Asked> {
-        self.lock().asked.get(&node).cloned()
+    /// Returns the node's latest lease request, if any.
+    pub(crate) fn last_request(&self, node: NodeId) -> Option<LeaseRequest> {
+        self.lock().requests.get(&node).cloned()
     }
 
-    /// Grants a node nothing until [`Leases::allow`], unless it holds a lease by now: whether it is
-    /// denied.
+    /// If the node's lease has timed out, denies it further leases until [`Leases::allow`]. Returns
+    /// whether it did.
     pub(crate) fn deny(&self, node: NodeId, now: Duration, timing: Timing) -> bool {
-        let mut known = self.lock();
-        let contact = known.asked.get(&node).and_then(|asked| asked.contact);
-        let over = contact.is_none_or(|at| now >= at + timing.lost_after())
+        let mut inner = self.lock();
+        let contact = inner
+            .requests
+            .get(&node)
+            .and_then(|request| request.contact);
+        let expired = contact.is_none_or(|at| now >= at + timing.owner_timeout())
             || bugs::on(Bug::DeniedWithLease);
-        if over {
-            known.denied.insert(node);
+        if expired {
+            inner.denied.insert(node);
         }
-        over
+        expired
     }
 
     pub(crate) fn allow(&self, node: NodeId) {
@@ -117,45 +135,56 @@ impl Leases {
 }
 
 impl Nodes {
-    /// Answers an owner that asks for a lease. It gets none before it has folded every assignment
-    /// that this node has: else it might begin what was given to another one.
-    pub(super) fn grant(&self, facts: Facts, asks: bool) -> Option<Duration> {
-        let leads = self.proposer.is_open() && !self.own.is_clock_off();
-        if !leads || !self.replica.members().contains_key(&facts.node) {
+    /// Handles an owner's lease request and returns the quorum age if it is granted. The owner must
+    /// have applied every shard assignment that the leader has; otherwise it could start attempts
+    /// that now belong to another node.
+    pub(super) fn grant_lease(&self, report: NodeReport, requested: bool) -> Option<Duration> {
+        let is_leader = self.proposer.is_open() && !self.local.is_clock_skewed();
+        if !is_leader || !self.replica.members().contains_key(&report.node) {
             return None;
         }
-        let told = facts.applied >= self.replica.folded.assigned.load(Ordering::SeqCst);
-        let news = self.leases.asked(facts.node).is_none_or(|asked| {
-            (asked.facts.boot, asked.facts.resigns) != (facts.boot, facts.resigns)
+        let up_to_date = report.applied
+            >= self
+                .replica
+                .apply_ctx
+                .last_assignment
+                .load(Ordering::SeqCst);
+        let changed = self.leases.last_request(report.node).is_none_or(|request| {
+            (request.report.boot, request.report.declines_shards)
+                != (report.boot, report.declines_shards)
         });
-        let granted = self
-            .leases
-            .ask(facts, asks && told, self.here.now(), self.here.timing);
-        if news {
-            self.replica.folded.owners.notify_one();
+        let granted = self.leases.try_grant(
+            report,
+            requested && up_to_date,
+            self.ctx.now(),
+            self.ctx.timing,
+        );
+        if changed {
+            self.replica.apply_ctx.owners_changed.notify_one();
         }
         granted
     }
 
-    /// Refuses ordinary votes until every lease has run out that a leader may have granted with
-    /// this node in its quorum.
-    pub(crate) fn refuse_votes(&self) {
-        self.replica.vote_hold.hold_longest(self.here.now());
+    /// Withholds ordinary votes until every lease that may rest on this node's acknowledgement has
+    /// expired.
+    pub(crate) fn hold_votes(&self) {
+        self.replica.vote_hold.hold_longest(self.ctx.now());
     }
 
-    /// A vote must not bring about a leader that believes leases to be over that are not.
+    /// Checks that a vote cannot elect a leader while its predecessor's leases are valid.
+    /// Leadership transfers are exempt.
     ///
     /// # Errors
-    /// Not now: why.
-    pub(crate) fn may_vote(&self, transfer: bool) -> Result<(), String> {
-        match !transfer && self.refuses_votes(self.here.now()) {
+    /// The vote hold is active.
+    pub(crate) fn check_vote_hold(&self, transfer: bool) -> Result<(), String> {
+        match !transfer && self.is_holding_votes(self.ctx.now()) {
             true => Err("no vote yet: a lease of the previous leader may still be valid".into()),
             false => Ok(()),
         }
     }
 
-    /// Whether ordinary votes are refused at an instant.
-    pub(crate) fn refuses_votes(&self, now: Duration) -> bool {
+    /// Returns whether ordinary votes are withheld at `now`.
+    pub(crate) fn is_holding_votes(&self, now: Duration) -> bool {
         self.replica.vote_hold.is_active(now)
     }
 }
@@ -166,10 +195,10 @@ mod tests {
 
     const T: Timing = Timing::Steady;
 
-    fn facts(node: NodeId) -> Facts {
-        Facts {
+    fn report(node: NodeId) -> NodeReport {
+        NodeReport {
             node,
-            ..Facts::default()
+            ..NodeReport::default()
         }
     }
 
@@ -178,51 +207,54 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_to_read_by_ends_however_the_time_has_passed() {
+    fn leader_lease_expires_with_time_or_term() {
         let leases = Leases::default();
-        assert!(!leases.holds(ms(10_000), T));
-        leases.quorum(ms(9_000));
-        assert!(leases.holds(ms(10_000), T));
-        assert!(!leases.holds(ms(9_000) + T.owner_lease(), T));
-        leases.quorum(ms(12_000));
+        assert!(!leases.is_valid(ms(10_000), T));
+        leases.record_quorum(ms(9_000));
+        assert!(leases.is_valid(ms(10_000), T));
+        assert!(!leases.is_valid(ms(9_000) + T.owner_lease(), T));
+        leases.record_quorum(ms(12_000));
         leases.clear();
-        assert!(!leases.holds(ms(12_000), T), "the lead is over");
+        assert!(!leases.is_valid(ms(12_000), T), "the term has ended");
     }
 
     #[test]
-    fn nothing_is_granted_without_a_quorum_that_is_fresh() {
+    fn grant_requires_recent_quorum() {
         let leases = Leases::default();
-        assert_eq!(leases.ask(facts(2), true, ms(9_000), T), None);
-        leases.quorum(ms(9_000));
-        leases.quorum(ms(8_000));
-        assert_eq!(leases.ask(facts(2), true, ms(9_200), T), Some(ms(200)));
-        assert_eq!(leases.ask(facts(2), false, ms(9_200), T), None);
-        assert_eq!(leases.ask(facts(2), true, ms(10_500), T), None);
+        assert_eq!(leases.try_grant(report(2), true, ms(9_000), T), None);
+        leases.record_quorum(ms(9_000));
+        leases.record_quorum(ms(8_000));
+        assert_eq!(
+            leases.try_grant(report(2), true, ms(9_200), T),
+            Some(ms(200))
+        );
+        assert_eq!(leases.try_grant(report(2), false, ms(9_200), T), None);
+        assert_eq!(leases.try_grant(report(2), true, ms(10_500), T), None);
         leases.clear();
-        assert_eq!(leases.ask(facts(2), true, ms(9_200), T), None);
+        assert_eq!(leases.try_grant(report(2), true, ms(9_200), T), None);
     }
 
     #[test]
-    fn who_holds_a_lease_is_not_denied_and_who_is_denied_gets_none() {
+    fn deny_waits_for_expiry_and_blocks_grants() {
         let leases = Leases::default();
-        leases.quorum(ms(9_000));
-        leases.ask(facts(2), true, ms(9_200), T);
-        // A refusal does not end what was granted before.
-        leases.ask(facts(2), false, ms(9_300), T);
-        let over = ms(9_000) + T.lost_after();
-        assert!(!leases.deny(2, over - ms(1), T));
-        assert!(leases.deny(2, over, T));
-        leases.quorum(over);
-        assert_eq!(leases.ask(facts(2), true, over, T), None);
+        leases.record_quorum(ms(9_000));
+        leases.try_grant(report(2), true, ms(9_200), T);
+        // A rejected request does not end an earlier lease.
+        leases.try_grant(report(2), false, ms(9_300), T);
+        let expired = ms(9_000) + T.owner_timeout();
+        assert!(!leases.deny(2, expired - ms(1), T));
+        assert!(leases.deny(2, expired, T));
+        leases.record_quorum(expired);
+        assert_eq!(leases.try_grant(report(2), true, expired, T), None);
         leases.allow(2);
-        assert_eq!(leases.ask(facts(2), true, over, T), Some(ms(0)));
-        assert!(leases.deny(3, ms(0), T), "it was never granted any");
+        assert_eq!(leases.try_grant(report(2), true, expired, T), Some(ms(0)));
+        assert!(leases.deny(3, ms(0), T), "the node never had a lease");
     }
 
     #[test]
-    fn an_owner_stops_before_it_is_given_up() {
+    fn owner_timeout_exceeds_lease_and_margin() {
         for timing in [Timing::Steady, Timing::Fast] {
-            assert!(timing.lost_after() >= timing.owner_lease() + timing.lease_margin());
+            assert!(timing.owner_timeout() >= timing.owner_lease() + timing.lease_margin());
         }
     }
 }

@@ -1,26 +1,33 @@
-//! What nodes tell each other, and what follows: who is there, who leads, who holds a lease.
+//! Heartbeats between nodes, and what is derived from them: liveness, the current leader and
+//! dispatch leases.
 //!
 //! ```text
-//! heartbeat.rs  each asks every other one; facts.rs  what they say, and what is known by it
-//! clock.rs      whose clock is off            voices.rs   who falls silent, and answers again
-//! lead.rs       who leads                     lease.rs    who may begin attempts; quorum.rs  until when
-//! hearing.rs    who is answered, and to what  rewound.rs  who is an older copy of itself
-//! picture.rs    who could carry something out
-//! profile.rs    timing and stall state         ownership.rs  shard owners, also on a stalled node
+//! heartbeat.rs        pings every peer
+//! report.rs           the status report in each heartbeat, and the registry of reports
+//! profile.rs          each peer's timing and stall state
+//! clock_skew.rs       detects a skewed local clock
+//! liveness_log.rs     logs peers that go down and come back
+//! leader_tracking.rs  whether a leader is alive and this node has caught up
+//! lease.rs            dispatch leases granted to owners
+//! quorum_lease.rs     the leader's own lease, based on quorum acknowledgements
+//! admission.rs        which requests non-members may make
+//! stale_directory.rs  detects a data directory that was rolled back
+//! live_nodes.rs       the nodes available for remote attempts
+//! ownership.rs        shard owners, also on a stalled node
 //! ```
 
-pub(crate) mod clock;
-pub(crate) mod facts;
-pub(crate) mod hearing;
+pub(crate) mod admission;
+pub(crate) mod clock_skew;
 pub(crate) mod heartbeat;
-pub(crate) mod lead;
+pub(crate) mod leader_tracking;
 pub(crate) mod lease;
+pub(crate) mod live_nodes;
+pub(crate) mod liveness_log;
 mod ownership;
-pub(crate) mod picture;
 pub(crate) mod profile;
-pub(crate) mod quorum;
-pub(crate) mod rewound;
-pub(crate) mod voices;
+pub(crate) mod quorum_lease;
+pub(crate) mod report;
+pub(crate) mod stale_directory;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -30,77 +37,77 @@ use tokio::sync::Notify;
 
 use crate::model::NodeId;
 use crate::model::limits::HASHES_KEPT;
-use crate::raft::base::here::Here;
-use crate::raft::base::own::Own;
-use crate::raft::base::rim::{HandlerNames, Rim};
+use crate::raft::base::executor_hooks::{ExecutorHooks, HandlerNames};
+use crate::raft::base::local_status::LocalStatus;
+use crate::raft::base::node_context::NodeContext;
 use crate::raft::consensus::replica::Replica;
-use crate::raft::entry::proposer::Proposer;
+use crate::raft::proposal::proposer::Proposer;
 
-use facts::{Facts, Registry};
-use lead::Lead;
+use leader_tracking::LeaderTracker;
 use lease::Leases;
-use profile::Profiles;
-use rewound::Memory;
+use profile::PeerProfiles;
+use report::{NodeReport, PeerRegistry};
+use stale_directory::StaleCheck;
 
-/// The other nodes, as this one knows them.
+/// This node's knowledge of its peers, maintained by heartbeats.
 pub(crate) struct Nodes {
-    here: Arc<Here>,
-    own: Arc<Own>,
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
-    rim: Arc<dyn Rim>,
-    /// What this node is set to be called, for placement.
+    executor: Arc<dyn ExecutorHooks>,
+    /// This node's labels, matched by task placement rules.
     labels: BTreeMap<String, String>,
     handlers: HandlerNames,
-    pub(crate) registry: Registry,
+    pub(crate) registry: PeerRegistry,
     pub(crate) leases: Leases,
-    lead: Lead,
-    memory: Memory,
-    profiles: Profiles,
-    /// When a member last led this node: µs of the steady clock.
-    led_us: AtomicU64,
-    /// When this node was first told that it is no member any more, on the steady clock.
+    leader_tracker: LeaderTracker,
+    stale_check: StaleCheck,
+    profiles: PeerProfiles,
+    /// When this node last accepted an append from a member, in monotonic microseconds.
+    last_append_us: AtomicU64,
+    /// When this node first learned of its removal, on the monotonic clock.
     removed: OnceLock<Duration>,
-    /// How far this node's clock is ahead of the others'.
+    /// How far this node's clock is ahead of the cluster's median.
     skew_us: AtomicI64,
-    /// Heartbeats go out at once.
-    beat: Notify,
-    /// This node has begun to lead: it grants leases at once.
-    leads: Notify,
+    /// Requests an immediate heartbeat round.
+    heartbeat_now: Notify,
+    /// Wakes the lease loop when this node becomes the leader.
+    became_leader: Notify,
 }
 
 impl Nodes {
     pub(crate) fn new(
-        own: Arc<Own>,
+        local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
-        rim: Arc<dyn Rim>,
+        executor: Arc<dyn ExecutorHooks>,
         labels: BTreeMap<String, String>,
         handlers: HandlerNames,
     ) -> Nodes {
         Nodes {
-            here: replica.here.clone(),
-            own,
+            ctx: replica.ctx.clone(),
+            local,
             replica,
             proposer,
-            rim,
+            executor,
             labels,
             handlers,
-            registry: Registry::default(),
+            registry: PeerRegistry::default(),
             leases: Leases::default(),
-            lead: Lead::default(),
-            memory: Memory::default(),
-            profiles: Profiles::default(),
-            led_us: AtomicU64::new(0),
+            leader_tracker: LeaderTracker::default(),
+            stale_check: StaleCheck::default(),
+            profiles: PeerProfiles::default(),
+            last_append_us: AtomicU64::new(0),
             removed: OnceLock::new(),
             skew_us: AtomicI64::new(0),
-            beat: Notify::new(),
-            leads: Notify::new(),
+            heartbeat_now: Notify::new(),
+            became_leader: Notify::new(),
         }
     }
 
-    /// What this node says of itself; `all` with every hash it keeps.
-    pub(crate) fn facts(&self, all: bool) -> Facts {
+    /// Builds this node's status report, with all retained state hashes if `all` is set.
+    pub(crate) fn report(&self, all: bool) -> NodeReport {
         let kept = if all { HASHES_KEPT } else { 3 };
         let (applied, mut hashes) = self.replica.state.read(|state| {
             let mut hashes: Vec<_> = state.hashes().collect();
@@ -112,51 +119,54 @@ impl Nodes {
         });
         let surplus = hashes.len().saturating_sub(kept + usize::from(all));
         hashes.drain(..surplus);
-        // What is folded and not handed out yet does not count: a lease depends on it.
+        // Report only entries whose effects have reached the executor, because leases are granted
+        // on this index.
         let applied = applied.min(self.replica.applied());
-        // Nor does what a crash would take: the others remember how far this node has come.
+        // Report only durable entries, because peers use this index to detect a stale directory.
         let applied = applied.min(self.replica.durable());
-        Facts {
-            node: self.here.node,
-            boot: self.here.boot,
+        NodeReport {
+            node: self.ctx.node,
+            boot: self.ctx.boot,
             version: env!("CARGO_PKG_VERSION").into(),
-            load: (self.rim.load() * 1_000.0) as u16,
+            load: (self.executor.load() * 1_000.0) as u16,
             applied,
             checkpoint: self.replica.checkpoint(),
             hashes,
-            scrub: self.own.scrubbed(),
-            low: self.own.is_low(),
-            resigns: self.own.resigns() || self.own.is_clock_off() || self.own.is_on_probation(),
-            queue_age_ms: self.rim.queue_age().as_millis() as u64,
-            steady_us: self.here.now().as_micros() as u64,
-            level: self.replica.folded.levels.own(),
+            scrub: self.local.scrub_stats(),
+            disk_low: self.local.is_disk_low(),
+            declines_shards: self.local.declines_shards()
+                || self.local.is_clock_skewed()
+                || self.local.is_on_probation(),
+            queue_age_ms: self.executor.queue_age().as_millis() as u64,
+            steady_us: self.ctx.now().as_micros() as u64,
+            level: self.replica.apply_ctx.levels.supported(),
             labels: self.labels.clone(),
             handlers: self.handlers.clone(),
         }
     }
 
-    /// Whether a node is this one, or was heard of within the last few heartbeats.
-    pub(crate) fn is_heard(&self, id: NodeId) -> bool {
-        let fresh = self.here.timing.heartbeat() * 8;
-        let silent = self.registry.silent_for(id, self.here.now());
-        id == self.here.node || silent.is_some_and(|silent| silent <= fresh)
+    /// Returns whether `id` is this node or has responded within the last eight heartbeats.
+    pub(crate) fn is_reachable(&self, id: NodeId) -> bool {
+        let fresh = self.ctx.timing.heartbeat() * 8;
+        let silent = self.registry.time_since_report(id, self.ctx.now());
+        id == self.ctx.node || silent.is_some_and(|silent| silent <= fresh)
     }
 
-    /// Whether a node is drained, or about to stop, by what it told this one last: when it asked for
-    /// its lease, or when it was asked.
-    pub(crate) fn resigns(&self, id: NodeId) -> bool {
-        let told = self.leases.asked(id).map(|asked| asked.facts);
-        let told = told.or_else(|| self.registry.facts(id).map(|(facts, _)| facts));
-        told.is_some_and(|facts| facts.resigns)
+    /// Returns whether a peer declines shards, according to its last lease request or heartbeat
+    /// response.
+    pub(crate) fn declines_shards(&self, id: NodeId) -> bool {
+        let latest = self.leases.last_request(id).map(|request| request.report);
+        let latest = latest.or_else(|| self.registry.report(id).map(|(report, _)| report));
+        latest.is_some_and(|report| report.declines_shards)
     }
 
-    /// Tells the leader at once what has changed here.
-    pub(crate) fn speak(&self) {
-        self.beat.notify_one();
-        self.replica.folded.owners.notify_one();
+    /// Reports a change in this node's status to the leader immediately.
+    pub(crate) fn announce_status(&self) {
+        self.heartbeat_now.notify_one();
+        self.replica.apply_ctx.owners_changed.notify_one();
     }
 
-    /// Whether this node was told that it is no member any more.
+    /// Returns whether this node has learned that it was removed from the cluster.
     pub(crate) fn is_removed(&self) -> bool {
         self.removed.get().is_some()
     }

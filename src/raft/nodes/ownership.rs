@@ -2,11 +2,11 @@
 //! move its shards, so it asks the leader.
 
 use super::Nodes;
-use super::heartbeat::ANSWER_WITHIN;
+use super::heartbeat::CONTROL_TIMEOUT;
 use crate::model::NodeId;
-use crate::raft::peer::kinds;
+use crate::raft::peer::rpc_kind;
 
-/// Owner (0 for none) and epoch, by shard number. The response to [`kinds::OWNERS`].
+/// Owner (0 for none) and epoch, by shard number. The response to [`rpc_kind::OWNERS`].
 pub(crate) type ShardOwners = Vec<(NodeId, u64)>;
 
 impl Nodes {
@@ -15,17 +15,17 @@ impl Nodes {
         self.replica.state.read(|state| {
             let shards = state.shards();
             shards
-                .map(|(_, held)| (held.node, held.epoch.0.into()))
+                .map(|(_, ownership)| (ownership.node, ownership.epoch.0.into()))
                 .collect()
         })
     }
 
     /// The most recent owners that this node can find out.
     pub(crate) async fn current_owners(&self) -> ShardOwners {
-        if let Some(leader) = self.own.stall().and_then(|_| self.remote_leader())
+        if let Some(leader) = self.local.stall().and_then(|_| self.remote_leader())
             && let Ok(owners) = self
                 .replica
-                .ask(leader, kinds::OWNERS, &(), ANSWER_WITHIN)
+                .request(leader, rpc_kind::OWNERS, &(), CONTROL_TIMEOUT)
                 .await
         {
             return owners;

@@ -9,18 +9,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::Nodes;
-use super::heartbeat::{ANSWER_WITHIN, Ping};
+use super::heartbeat::{CONTROL_TIMEOUT, Heartbeat};
 use crate::model::{Boot, Level, NodeId};
-use crate::raft::base::own::Stall;
+use crate::raft::base::local_status::Stall;
 use crate::raft::base::timing::Timing;
-use crate::raft::peer::{CallError, kinds};
+use crate::raft::peer::{CallError, rpc_kind};
 
-/// How every released version ends its response to a request kind that it does not implement.
+/// How every released version ends its response to a request kind that it does not implement. Must
+/// not change.
 const UNKNOWN_KIND: &str = "is unknown here";
 
-/// The response to [`kinds::PROFILE`].
+/// The response to [`rpc_kind::PROFILE`].
 #[derive(Clone, Copy, Debug, Default, Encode, Decode)]
-pub(crate) struct Profile {
+pub(crate) struct NodeProfile {
     boot: Boot,
     /// `None` for a legacy node, which does not implement the request.
     pub(crate) timing: Option<Timing>,
@@ -33,40 +34,42 @@ pub(crate) struct Profile {
 
 /// The latest profile of each peer.
 #[derive(Default)]
-pub(super) struct Profiles(Mutex<BTreeMap<NodeId, Profile>>);
+pub(super) struct PeerProfiles(Mutex<BTreeMap<NodeId, NodeProfile>>);
 
-impl Profiles {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Profile>> {
+impl PeerProfiles {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeProfile>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Nodes {
-    pub(crate) fn own_profile(&self) -> Profile {
-        Profile {
-            boot: self.here.boot,
-            timing: Some(self.here.timing),
-            leads: self.replica.led(),
-            stall: self.own.stall(),
-            standby: self.own.is_standby(),
+    pub(crate) fn own_profile(&self) -> NodeProfile {
+        NodeProfile {
+            boot: self.ctx.boot,
+            timing: Some(self.ctx.timing),
+            leads: self.replica.leader_term(),
+            stall: self.local.stall(),
+            standby: self.local.is_standby(),
         }
     }
 
     /// The latest known profile of any node, including this one.
-    pub(crate) fn profile(&self, id: NodeId) -> Option<Profile> {
-        match id == self.here.node {
+    pub(crate) fn profile(&self, id: NodeId) -> Option<NodeProfile> {
+        match id == self.ctx.node {
             true => Some(self.own_profile()),
             false => self.profiles.lock().get(&id).copied(),
         }
     }
 
     /// Brings a peer's profile up to date after its heartbeat response.
-    pub(super) async fn refresh_profile(&self, id: NodeId, response: &Ping) {
-        let boot = response.facts.boot;
+    pub(super) async fn refresh_profile(&self, id: NodeId, response: &Heartbeat) {
+        let boot = response.report.boot;
         let known = self.profile(id).filter(|known| known.boot == boot);
         let outdated = known.is_none_or(|known| {
-            let new_term = response.asks && known.leads != Some(self.replica.term());
-            let degraded = response.facts.resigns || known.stall.is_some() || known.standby;
+            let new_term =
+                response.wants_lease_or_leads && known.leads != Some(self.replica.term());
+            let degraded =
+                response.report.declines_shards || known.stall.is_some() || known.standby;
             known.timing.is_some() && (new_term || degraded)
         });
         let profile = match outdated {
@@ -76,12 +79,12 @@ impl Nodes {
         let Some(profile) = profile else { return };
         self.profiles.lock().insert(id, profile);
         let Some(timing) = profile.timing else { return };
-        if known.is_none() && timing != self.here.timing {
+        if known.is_none() && timing != self.ctx.timing {
             tracing::warn!(
                 "raft.timing differs: node {id} uses {}, this node uses {}; leases follow the \
                  leader's setting until all nodes agree",
                 timing.name(),
-                self.here.timing.name()
+                self.ctx.timing.name()
             );
         }
         if let Some(term) = profile.leads {
@@ -91,17 +94,19 @@ impl Nodes {
         }
     }
 
-    async fn fetch_profile(&self, id: NodeId, boot: Boot) -> Option<Profile> {
+    async fn fetch_profile(&self, id: NodeId, boot: Boot) -> Option<NodeProfile> {
         match self
             .replica
-            .ask(id, kinds::PROFILE, &(), ANSWER_WITHIN)
+            .request(id, rpc_kind::PROFILE, &(), CONTROL_TIMEOUT)
             .await
         {
             Ok(profile) => Some(profile),
-            Err(CallError::Failed { why, .. }) if why.ends_with(UNKNOWN_KIND) => Some(Profile {
-                boot,
-                ..Profile::default()
-            }),
+            Err(CallError::Failed { reason: why, .. }) if why.ends_with(UNKNOWN_KIND) => {
+                Some(NodeProfile {
+                    boot,
+                    ..NodeProfile::default()
+                })
+            }
             Err(_) => None,
         }
     }
@@ -109,7 +114,7 @@ impl Nodes {
     /// Whether a member may run a version that ignores the leader's timing.
     pub(crate) fn has_legacy_member(&self) -> bool {
         let unreported = |id| self.profile(id).is_none_or(|known| known.timing.is_none());
-        !self.replica.folded.levels.allows(Level::SAFETY)
+        !self.replica.apply_ctx.levels.allows(Level::SAFETY)
             && self.replica.members().into_keys().any(unreported)
     }
 
@@ -123,18 +128,18 @@ impl Nodes {
 
     /// Accepts a dispatch lease that starts at `contact` and has the length that its grantor uses.
     pub(super) fn accept_lease(&self, (leader, boot): (NodeId, Boot), contact: Duration) {
-        let own = self.here.timing;
+        let own = self.ctx.timing;
         let known = self.profile(leader).filter(|known| known.boot == boot);
         let granted = known.map_or(Timing::FASTEST, |known| known.timing.unwrap_or(own));
         // The executor adds this node's lease length.
         if let Some(start) = (contact + granted.owner_lease()).checked_sub(own.owner_lease()) {
-            self.rim.renew_lease(start);
+            self.executor.renew_lease(start);
         }
     }
 
     /// Short enough to renew the leases of the current leader in time.
     pub(super) fn heartbeat_interval(&self) -> Duration {
-        let own = self.here.timing.heartbeat();
+        let own = self.ctx.timing.heartbeat();
         let leader = self
             .replica
             .leader()

@@ -1,4 +1,4 @@
-//! Connections from peers.
+//! The RPC server: accepts peer connections, authenticates them and dispatches their requests.
 
 use bytes::Bytes;
 use std::future::Future;
@@ -11,61 +11,61 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::frame::{BODY_BYTES_MAX, FAILED, Frame, Seal};
-use super::handshake::{self, Hello, Seals, Self_};
-use super::refusals::{Refusal, Refusals};
-use super::secret::Secret;
-use super::strangers::{HANDSHAKE_MAX, Incoming, Place};
-use super::tls::explain;
-use super::{Arrival, Connecting, Connection, Listener};
+use super::connection_limits::{ConnectionLimiter, HANDSHAKE_TIMEOUT, PeerConnectionPermit};
+use super::frame::{BODY_BYTES_MAX, FAILED, Frame, FrameMac};
+use super::handshake::{self, FrameMacs, Hello, NodeIdentity};
+use super::rejection::{PeerRejection, RejectionLog};
+use super::secret::ClusterSecret;
+use super::tls::explain_tls_error;
+use super::{Connecting, InboundConnection, Listener, PeerConnection};
 
-/// Requests of one connection that are worked on at once.
-const CALLS_MAX: usize = 512;
-/// After a connection that could not be taken, so that others can end: the process is out of
-/// descriptors, most likely.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of concurrent requests per connection.
+const MAX_CONCURRENT_REQUESTS: usize = 512;
+/// Delay after a failed accept, which usually means that the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// An answer in the making, or why there is none: the caller is told that at once, because what
-/// it would wait for in vain may be short of time, or hold up others.
-pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
+/// A pending response. An error is sent to the caller immediately, so that it does not wait for its
+/// timeout.
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
 
-/// What answers requests.
-pub(crate) trait Handler: Send + Sync + 'static {
-    /// Who this node is at present.
-    fn me(&self) -> Self_;
-    /// Why this dialer is not wanted.
-    fn admit(&self, hello: &Hello) -> Result<(), Refusal>;
-    /// Works on one request.
-    fn handle(self: Arc<Self>, hello: Arc<Hello>, kind: u8, body: Bytes) -> Answer;
+/// Handles requests from authenticated peers.
+pub(crate) trait RpcHandler: Send + Sync + 'static {
+    /// Returns this node's current identity.
+    fn me(&self) -> NodeIdentity;
+    /// Decides whether to accept a peer that has proved the secret.
+    fn admit(&self, hello: &Hello) -> Result<(), PeerRejection>;
+    /// Handles one request.
+    fn handle(self: Arc<Self>, hello: Arc<Hello>, kind: u8, body: Bytes) -> ResponseFuture;
 }
 
-/// Accepts connections until told to stop.
+/// Serves peer connections until shutdown.
 pub(crate) async fn serve(
     mut listener: Box<dyn Listener>,
-    handler: Arc<impl Handler>,
-    secret: Secret,
+    handler: Arc<impl RpcHandler>,
+    secret: ClusterSecret,
     stop: CancellationToken,
 ) {
-    let refusals = Arc::new(Refusals::default());
-    let (incoming, tracker) = (Incoming::default(), TaskTracker::new());
+    let rejections = Arc::new(RejectionLog::default());
+    let (limiter, tracker) = (ConnectionLimiter::default(), TaskTracker::new());
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok(Arrival { connection, from }) => {
+            Ok(InboundConnection { connection, from }) => {
                 let (handler, secret, stop) = (handler.clone(), secret.clone(), stop.clone());
-                let (refusals, place) = (refusals.clone(), incoming.take(&from));
-                let end = place.end.clone();
+                let (rejections, permit) = (rejections.clone(), limiter.admit(&from));
+                let close = permit.close.clone();
                 tracker.spawn(async move {
                     tokio::select! {
                         () = stop.cancelled() => {}
-                        () = end.cancelled() => {}
-                        ended = attend(connection, handler, secret, place) => match ended {
-                            // A reason of ours, and nobody else may be looking at this.
+                        () = close.cancelled() => {}
+                        ended = serve_connection(connection, handler, secret, permit) => match ended {
+                            // This node rejected the peer. Warn, because the peer's log may go
+                            // unread.
                             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
-                                refusals.warn(&from, &format!("a peer at {from} is refused: {e}"));
+                                rejections.warn(&from, &format!("rejected a peer at {from}: {e}"));
                             }
                             Err(e) => tracing::debug!("peer connection ended: {e}"),
                             Ok(()) => {}
@@ -74,9 +74,9 @@ pub(crate) async fn serve(
                 });
             }
             Err(e) => {
-                refusals.warn("", &format!("cannot accept a peer: {e}"));
-                #[allow(clippy::disallowed_methods)] // The others need time, not a turn.
-                tokio::time::sleep(PAUSE).await;
+                rejections.warn("", &format!("cannot accept a peer: {e}"));
+                #[allow(clippy::disallowed_methods)] // Gives other connections time to close.
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -84,58 +84,58 @@ pub(crate) async fn serve(
     tracker.wait().await;
 }
 
-async fn attend(
-    taken: Connecting,
-    handler: Arc<impl Handler>,
-    secret: Secret,
-    mut place: Place,
+async fn serve_connection(
+    connecting: Connecting,
+    handler: Arc<impl RpcHandler>,
+    secret: ClusterSecret,
+    mut permit: PeerConnectionPermit,
 ) -> io::Result<()> {
-    let greet = async {
-        let Connection {
+    let authenticate = async {
+        let PeerConnection {
             mut stream,
-            certified,
-        } = taken.await.map_err(explain)?;
+            certificate_node,
+        } = connecting.await.map_err(explain_tls_error)?;
         let (me, admit) = (handler.me(), |hello: &Hello| handler.admit(hello));
-        let greeted = handshake::accept(&mut *stream, me, certified, &secret, admit).await;
-        greeted
-            .map_err(explain)
-            .map(|(hello, seals)| (Arc::new(hello), seals, stream))
+        let result = handshake::accept(&mut *stream, me, certificate_node, &secret, admit).await;
+        result
+            .map_err(explain_tls_error)
+            .map(|(hello, macs)| (Arc::new(hello), macs, stream))
     };
-    let (hello, seals, stream) = match tokio::time::timeout(HANDSHAKE_MAX, greet).await {
-        Ok(greeted) => greeted?,
-        Err(_) => return Err(io::Error::other("no handshake in time")),
+    let (hello, macs, stream) = match tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticate).await {
+        Ok(result) => result?,
+        Err(_) => return Err(io::Error::other("the handshake timed out")),
     };
-    place.known(&hello);
-    let Seals {
-        sends,
-        mut receives,
-    } = seals;
+    permit.authenticate(&hello);
+    let FrameMacs {
+        outbound,
+        mut inbound,
+    } = macs;
     let (read, write) = tokio::io::split(stream);
-    let (answers, inbox) = mpsc::channel(CALLS_MAX);
-    let sender = send(BufWriter::new(write), sends, inbox);
+    let (responses, inbox) = mpsc::channel(MAX_CONCURRENT_REQUESTS);
+    let sender = send(BufWriter::new(write), outbound, inbox);
     let receiver = async {
         let mut read = BufReader::with_capacity(64 << 10, read);
-        let places = Arc::new(Semaphore::new(CALLS_MAX));
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
         loop {
-            let frame = Frame::read(&mut read, &mut receives, BODY_BYTES_MAX).await?;
-            let Ok(place) = places.clone().acquire_owned().await else {
+            let frame = Frame::read(&mut read, &mut inbound, BODY_BYTES_MAX).await?;
+            let Ok(permit) = permits.clone().acquire_owned().await else {
                 return Ok(());
             };
             // Long polls have a limit of their own; holding permits, they would block lease extensions.
-            let place = (frame.kind != super::kinds::DESK).then_some(place);
-            let answer = handler
+            let permit = (frame.kind != super::rpc_kind::QUERY).then_some(permit);
+            let response = handler
                 .clone()
                 .handle(hello.clone(), frame.kind, frame.body);
-            let answers = answers.clone();
+            let responses = responses.clone();
             tokio::spawn(async move {
-                let (kind, body) = match answer.await {
+                let (kind, body) = match response.await {
                     Ok(body) => (frame.kind, body),
-                    Err(why) => (FAILED, why.into()),
+                    Err(reason) => (FAILED, reason.into()),
                 };
                 let id = frame.id;
                 // The connection may have ended meanwhile.
-                let _ = answers.send(Frame { id, kind, body }).await;
-                drop(place);
+                let _ = responses.send(Frame { id, kind, body }).await;
+                drop(permit);
             });
         }
     };
@@ -147,13 +147,13 @@ async fn attend(
 
 async fn send(
     mut write: impl tokio::io::AsyncWrite + Unpin,
-    mut seal: Seal,
+    mut mac: FrameMac,
     mut inbox: mpsc::Receiver<Frame>,
 ) -> io::Result<()> {
     while let Some(frame) = inbox.recv().await {
-        frame.write(&mut write, &mut seal).await?;
+        frame.write(&mut write, &mut mac).await?;
         while let Ok(frame) = inbox.try_recv() {
-            frame.write(&mut write, &mut seal).await?;
+            frame.write(&mut write, &mut mac).await?;
         }
         write.flush().await?;
     }
@@ -162,53 +162,59 @@ async fn send(
 
 #[cfg(test)]
 mod tests {
-    use super::super::Port;
+    use super::super::PeerListener;
     use super::*;
-    use crate::raft::peer::{CallError, Lane, Peers, Tcp};
+    use crate::raft::peer::{CallError, ConnectionClass, PeerClient, Tcp};
 
-    const ME: Self_ = Self_ {
+    const ME: NodeIdentity = NodeIdentity {
         cluster: 0,
         node: 1,
         incarnation: 1,
     };
 
-    struct NotYet;
+    struct FailingHandler;
 
-    impl Handler for NotYet {
-        fn me(&self) -> Self_ {
+    impl RpcHandler for FailingHandler {
+        fn me(&self) -> NodeIdentity {
             ME
         }
-        fn admit(&self, _: &Hello) -> Result<(), Refusal> {
+        fn admit(&self, _: &Hello) -> Result<(), PeerRejection> {
             Ok(())
         }
-        fn handle(self: Arc<Self>, _: Arc<Hello>, _: u8, _: Bytes) -> Answer {
+        fn handle(self: Arc<Self>, _: Arc<Hello>, _: u8, _: Bytes) -> ResponseFuture {
             Box::pin(async { Err("not yet".into()) })
         }
     }
 
     #[tokio::test]
-    async fn a_request_that_cannot_be_begun_with_is_answered_at_once() {
+    async fn handler_error_is_returned_immediately() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let stop = CancellationToken::new();
         let server = serve(
-            Box::new(Port {
+            Box::new(PeerListener {
                 listener,
-                taker: Arc::new(Tcp),
+                acceptor: Arc::new(Tcp),
             }),
-            Arc::new(NotYet),
-            Secret::default(),
+            Arc::new(FailingHandler),
+            ClusterSecret::default(),
             stop.clone(),
         );
         let server = tokio::spawn(server);
-        let peers = Peers::new(ME, Secret::default(), Arc::new(Tcp));
+        let peers = PeerClient::new(ME, ClusterSecret::default(), Arc::new(Tcp));
         let long = Duration::from_secs(60);
-        let answer = peers
-            .call((1, &address), Lane::Urgent, 1, Bytes::new(), long)
+        let response = peers
+            .call(
+                (1, &address),
+                ConnectionClass::Urgent,
+                1,
+                Bytes::new(),
+                long,
+            )
             .await;
         assert!(
-            matches!(&answer, Err(CallError::Failed { why, .. }) if why == "not yet"),
-            "{answer:?}"
+            matches!(&response, Err(CallError::Failed { reason, .. }) if reason == "not yet"),
+            "{response:?}"
         );
         stop.cancel();
         server.await.unwrap();

@@ -1,4 +1,4 @@
-//! Connections to peers, made when first needed and made again when they break.
+//! The RPC client: a pool of peer connections, opened on demand and reopened after a failure.
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -7,174 +7,211 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::handshake::{self, Self_};
-use super::link::{CallError, Link};
-use super::refusals::{Refusal, Refusals};
-use super::secret::Secret;
-use super::tls::explain;
-use super::{Lane, Network, kinds};
+use super::handshake::{self, NodeIdentity};
+use super::rejection::{PeerRejection, RejectionLog};
+use super::rpc_connection::{CallError, RpcConnection};
+use super::secret::ClusterSecret;
+use super::tls::explain_tls_error;
+use super::{ConnectionClass, Network, rpc_kind};
 use crate::model::{NodeId, decode, encode};
 
-type Place = Arc<AsyncMutex<Option<Arc<Link>>>>;
+type ConnectionSlot = Arc<AsyncMutex<Option<Arc<RpcConnection>>>>;
 
-/// All outgoing connections of a node.
-pub(crate) struct Peers {
-    me: Mutex<Self_>,
-    secret: Secret,
+/// The pool of outbound connections, one per address and connection class.
+pub(crate) struct PeerClient {
+    me: Mutex<NodeIdentity>,
+    secret: ClusterSecret,
     network: Arc<dyn Network>,
-    places: Mutex<BTreeMap<(String, Lane), Place>>,
-    refusals: Refusals,
-    homes: Mutex<BTreeMap<NodeId, Home>>,
+    connections: Mutex<BTreeMap<(String, ConnectionClass), ConnectionSlot>>,
+    rejections: RejectionLog,
+    addresses: Mutex<BTreeMap<NodeId, PeerAddress>>,
 }
 
-/// Where a member is.
-struct Home {
-    /// As the membership says.
+/// The address of a member.
+struct PeerAddress {
+    /// The address in the membership.
     recorded: String,
-    /// As it turned out: all nodes may have moved at once, and then nobody is left to write that
-    /// into the log.
-    found: Option<String>,
+    /// The address at which the member was actually found. If all nodes move at once, there is no
+    /// leader to update the membership.
+    discovered: Option<String>,
 }
 
-impl Peers {
-    pub(crate) fn new(me: Self_, secret: Secret, network: Arc<dyn Network>) -> Peers {
-        Peers {
+impl PeerClient {
+    pub(crate) fn new(
+        me: NodeIdentity,
+        secret: ClusterSecret,
+        network: Arc<dyn Network>,
+    ) -> PeerClient {
+        PeerClient {
             me: Mutex::new(me),
             secret,
             network,
-            places: Mutex::default(),
-            refusals: Refusals::default(),
-            homes: Mutex::default(),
+            connections: Mutex::default(),
+            rejections: RejectionLog::default(),
+            addresses: Mutex::default(),
         }
     }
 
-    /// Who this node says it is from now on: the cluster is learnt after the first calls.
-    pub(crate) fn joined(&self, cluster: u128) {
+    /// Sets the cluster id that this node presents, and closes the connections that were opened
+    /// with the previous one.
+    pub(crate) fn set_cluster_id(&self, cluster: u128) {
         self.me
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .cluster = cluster;
-        self.places
+        self.connections
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clear();
     }
 
-    /// New connections, in either direction, prove these values from now on.
-    pub(crate) fn renew_secret(&self, text: &str) {
-        self.secret.renew(text);
+    /// Replaces the secret for new connections in both directions.
+    pub(crate) fn reload_secret(&self, text: &str) {
+        self.secret.reload(text);
     }
 
-    pub(crate) fn me(&self) -> Self_ {
+    pub(crate) fn me(&self) -> NodeIdentity {
         *self.me.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes where a member is.
-    pub(crate) fn lives_at(&self, node: NodeId, address: &str) {
-        let mut homes = self.homes.lock().unwrap_or_else(PoisonError::into_inner);
-        if homes.get(&node).is_none_or(|home| home.recorded != address) {
-            let (recorded, found) = (address.to_owned(), None);
-            homes.insert(node, Home { recorded, found });
+    /// Records a member's address from the membership.
+    pub(crate) fn set_recorded_address(&self, node: NodeId, address: &str) {
+        let mut addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if addresses
+            .get(&node)
+            .is_none_or(|entry| entry.recorded != address)
+        {
+            let (recorded, discovered) = (address.to_owned(), None);
+            addresses.insert(
+                node,
+                PeerAddress {
+                    recorded,
+                    discovered,
+                },
+            );
         }
     }
 
-    /// Notes that a member answers elsewhere than the membership says. Whether that is news.
-    pub(crate) fn found(&self, node: NodeId, address: &str) -> bool {
-        let mut homes = self.homes.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(home) = homes.get_mut(&node) else {
+    /// Overrides a member's recorded address with the one at which it responds. Returns whether
+    /// that is a change.
+    pub(crate) fn set_discovered_address(&self, node: NodeId, address: &str) -> bool {
+        let mut addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(entry) = addresses.get_mut(&node) else {
             return false;
         };
-        let found = (address != home.recorded).then(|| address.to_owned());
-        let is_news = home.found != found;
-        home.found = found;
-        is_news
+        let discovered = (address != entry.recorded).then(|| address.to_owned());
+        let changed = entry.discovered != discovered;
+        entry.discovered = discovered;
+        changed
     }
 
-    /// Where to call a member that is said to be at an address.
-    pub(crate) fn whereabouts(&self, node: NodeId, address: &str) -> String {
-        let homes = self.homes.lock().unwrap_or_else(PoisonError::into_inner);
-        let home = homes.get(&node).filter(|home| home.recorded == address);
-        let found = home.and_then(|home| home.found.clone());
-        found.unwrap_or_else(|| address.to_owned())
+    /// Returns the address to dial for a member whose recorded address is `address`.
+    pub(crate) fn resolve(&self, node: NodeId, address: &str) -> String {
+        let addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let entry = addresses
+            .get(&node)
+            .filter(|entry| entry.recorded == address);
+        let discovered = entry.and_then(|entry| entry.discovered.clone());
+        discovered.unwrap_or_else(|| address.to_owned())
     }
 
-    /// Where a member was last said to be.
-    pub(crate) fn home(&self, node: NodeId) -> Option<String> {
-        let homes = self.homes.lock().unwrap_or_else(PoisonError::into_inner);
-        homes.get(&node).map(|home| home.recorded.clone())
+    /// Returns a member's latest recorded address.
+    pub(crate) fn recorded_address(&self, node: NodeId) -> Option<String> {
+        let addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        addresses.get(&node).map(|entry| entry.recorded.clone())
     }
 
-    /// Calls a peer. `to` is who must be there; 0 for whoever is.
+    /// Sends a raw request to a peer. `to` is the expected node id, or 0 to accept any node.
     pub(crate) async fn call(
         &self,
         (to, address): (NodeId, &str),
-        lane: Lane,
+        class: ConnectionClass,
         kind: u8,
         body: Bytes,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, CallError> {
-        let address = &*self.whereabouts(to, address);
-        let unsent = |why: String| CallError::Unsent {
+        let address = &*self.resolve(to, address);
+        let unsent = |reason: String| CallError::Unsent {
             address: address.into(),
-            why,
+            reason,
         };
         let start = tokio::time::Instant::now();
-        let link = tokio::time::timeout(within, self.link(to, address, lane))
+        let conn = tokio::time::timeout(timeout, self.connect(to, address, class))
             .await
             .map_err(|_| unsent("connecting took too long".into()))??;
-        link.call(kind, body, within.saturating_sub(start.elapsed()))
+        conn.call(kind, body, timeout.saturating_sub(start.elapsed()))
             .await
     }
 
-    /// Asks a peer something. An answer that cannot be read is as good as lost.
-    pub(crate) async fn ask<A: Decode<()>>(
+    /// Sends a typed request to a peer. A response that cannot be decoded counts as lost.
+    pub(crate) async fn request<A: Decode<()>>(
         &self,
         to: (NodeId, &str),
         kind: u8,
-        question: &impl Encode,
-        within: Duration,
+        message: &impl Encode,
+        timeout: Duration,
     ) -> Result<A, CallError> {
-        let (lane, body) = (kinds::lane(kind), encode(question).into());
-        let answer = self.call(to, lane, kind, body, within).await?;
-        decode(&answer).map_err(|e| CallError::Lost {
+        let (class, body) = (rpc_kind::connection_class(kind), encode(message).into());
+        let response = self.call(to, class, kind, body, timeout).await?;
+        decode(&response).map_err(|e| CallError::Lost {
             address: to.1.into(),
-            why: e.to_string(),
+            reason: e.to_string(),
         })
     }
 
-    async fn link(&self, to: NodeId, address: &str, lane: Lane) -> Result<Arc<Link>, CallError> {
-        let place = {
-            let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-            places
-                .entry((address.to_owned(), lane))
+    async fn connect(
+        &self,
+        to: NodeId,
+        address: &str,
+        class: ConnectionClass,
+    ) -> Result<Arc<RpcConnection>, CallError> {
+        let shared = {
+            let mut connections = self
+                .connections
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            connections
+                .entry((address.to_owned(), class))
                 .or_default()
                 .clone()
         };
-        let mut slot = place.lock().await;
-        if let Some(link) = slot.as_ref().filter(|link| link.is_open()) {
-            return Ok(link.clone());
+        let mut slot = shared.lock().await;
+        if let Some(conn) = slot.as_ref().filter(|conn| conn.is_open()) {
+            return Ok(conn.clone());
         }
-        let failed = |e: std::io::Error| match Refusal::of(&e) {
-            Some(refusal) => {
-                self.refusals
-                    .warn(address, &format!("no connection with {address}: {e}"));
-                CallError::refused(address, refusal)
+        let failed = |e: std::io::Error| match PeerRejection::from_io_error(&e) {
+            Some(rejection) => {
+                self.rejections
+                    .warn(address, &format!("cannot connect to {address}: {e}"));
+                CallError::rejected(address, rejection)
             }
             None => CallError::Unsent {
                 address: address.into(),
-                why: e.to_string(),
+                reason: e.to_string(),
             },
         };
-        let greeted = async {
+        let handshaken = async {
             let mut connection = self.network.dial(address.to_owned()).await?;
-            let expected = (to, connection.certified);
-            let (stream, lane) = (&mut *connection.stream, lane as u8);
-            let seals = handshake::dial(stream, self.me(), expected, lane, &self.secret).await?;
-            Ok((connection.stream, seals))
+            let expected = (to, connection.certificate_node);
+            let (stream, class) = (&mut *connection.stream, class as u8);
+            let macs = handshake::dial(stream, self.me(), expected, class, &self.secret).await?;
+            Ok((connection.stream, macs))
         };
-        let (stream, seals) = greeted.await.map_err(|e| failed(explain(e)))?;
-        let link = Arc::new(Link::new(address.to_owned(), stream, seals));
-        *slot = Some(link.clone());
-        Ok(link)
+        let (stream, macs) = handshaken.await.map_err(|e| failed(explain_tls_error(e)))?;
+        let conn = Arc::new(RpcConnection::new(address.to_owned(), stream, macs));
+        *slot = Some(conn.clone());
+        Ok(conn)
     }
 }

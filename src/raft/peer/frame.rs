@@ -1,61 +1,62 @@
-//! Frames: a length, a seal, a call's number, a kind, a body.
+//! The wire framing of peer RPC: length, checksum or signature, request id, kind and body.
 
 use bytes::{Bytes, BytesMut};
 use std::io;
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The largest body. Entries are at most a few MiB; snapshots come in chunks.
+/// Maximum size of a frame body. Entries are at most a few MiB, and snapshots are chunked.
 pub(crate) const BODY_BYTES_MAX: usize = 128 << 20;
-const LENGTH: usize = 4;
-const NUMBER_AND_KIND: usize = 8 + 1;
-/// The kind of an answer that says, as text, why there is none.
+const LENGTH_BYTES: usize = 4;
+const ID_AND_KIND_BYTES: usize = 8 + 1;
+/// The frame kind of an error response, whose body is the message.
 pub(crate) const FAILED: u8 = 254;
 
-/// What shows that a frame is as it was sent. Each direction of a connection has its own.
-pub(crate) enum Seal {
-    /// A checksum: against damage, not against people. Greetings have it, and nodes of protocol 1.
-    Sum,
-    /// A hash with a key that only the two nodes have, over the frame and how many there were
-    /// before it: none can be made, changed, left out or sent again by whoever carries them.
+/// The integrity check for frames. Each direction of a connection has its own.
+pub(crate) enum FrameMac {
+    /// A checksum, which detects corruption but not tampering. Used during the handshake and by
+    /// protocol 1.
+    Checksum,
+    /// A keyed hash of the frame and its sequence number, so that an intermediary cannot forge,
+    /// alter, drop or replay frames.
     Signed { key: [u8; 32], count: u64 },
 }
 
-/// A forger has one guess in 2^128.
-const SIGNATURE: usize = 16;
+/// Signature length in bytes. A forgery succeeds with probability 2^-128.
+const SIGNATURE_BYTES: usize = 16;
 
-impl Seal {
+impl FrameMac {
     fn length(&self) -> usize {
         match self {
-            Seal::Sum => 4,
-            Seal::Signed { .. } => SIGNATURE,
+            FrameMac::Checksum => 4,
+            FrameMac::Signed { .. } => SIGNATURE_BYTES,
         }
     }
 
-    /// The seal of the next frame; only its first bytes count where it is shorter.
-    fn next(&mut self, frame: &Frame) -> [u8; SIGNATURE] {
-        let mut head = [0; NUMBER_AND_KIND];
+    /// Computes the tag of the next frame. A checksum uses only the first four bytes.
+    fn next_tag(&mut self, frame: &Frame) -> [u8; SIGNATURE_BYTES] {
+        let mut head = [0; ID_AND_KIND_BYTES];
         head[..8].copy_from_slice(&frame.id.to_le_bytes());
         head[8] = frame.kind;
-        let mut seal = [0; SIGNATURE];
+        let mut tag = [0; SIGNATURE_BYTES];
         match self {
-            Seal::Sum => {
+            FrameMac::Checksum => {
                 let sum = crc32c::crc32c_append(crc32c::crc32c(&head), &frame.body);
-                seal[..4].copy_from_slice(&sum.to_le_bytes());
+                tag[..4].copy_from_slice(&sum.to_le_bytes());
             }
-            Seal::Signed { key, count } => {
+            FrameMac::Signed { key, count } => {
                 let mut hasher = blake3::Hasher::new_keyed(key);
                 hasher.update(&count.to_le_bytes());
                 hasher.update(&head).update(&frame.body);
-                seal.copy_from_slice(&hasher.finalize().as_bytes()[..SIGNATURE]);
+                tag.copy_from_slice(&hasher.finalize().as_bytes()[..SIGNATURE_BYTES]);
                 *count += 1;
             }
         }
-        seal
+        tag
     }
 }
 
-/// One message.
+/// One request or response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) id: u64,
@@ -64,49 +65,49 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// Writes; the caller flushes.
+    /// Writes the frame without flushing.
     pub(crate) async fn write(
         &self,
         out: &mut (impl AsyncWrite + Unpin),
-        seal: &mut Seal,
+        mac: &mut FrameMac,
     ) -> io::Result<()> {
-        let sealed = LENGTH + seal.length();
-        let mut head = [0; LENGTH + SIGNATURE + NUMBER_AND_KIND];
-        head[..LENGTH].copy_from_slice(&(self.body.len() as u32).to_le_bytes());
-        head[LENGTH..sealed].copy_from_slice(&seal.next(self)[..sealed - LENGTH]);
-        head[sealed..sealed + 8].copy_from_slice(&self.id.to_le_bytes());
-        head[sealed + 8] = self.kind;
-        out.write_all(&head[..sealed + NUMBER_AND_KIND]).await?;
+        let tag_end = LENGTH_BYTES + mac.length();
+        let mut head = [0; LENGTH_BYTES + SIGNATURE_BYTES + ID_AND_KIND_BYTES];
+        head[..LENGTH_BYTES].copy_from_slice(&(self.body.len() as u32).to_le_bytes());
+        head[LENGTH_BYTES..tag_end].copy_from_slice(&mac.next_tag(self)[..tag_end - LENGTH_BYTES]);
+        head[tag_end..tag_end + 8].copy_from_slice(&self.id.to_le_bytes());
+        head[tag_end + 8] = self.kind;
+        out.write_all(&head[..tag_end + ID_AND_KIND_BYTES]).await?;
         out.write_all(&self.body).await
     }
 
-    /// Reads and checks; a frame that is not as it was sent is an error, and the connection
-    /// with it. One whose body is longer than `most` is not read.
+    /// Reads and verifies a frame. After an error the connection is unusable. A body longer than
+    /// `max_body` is rejected without being read.
     pub(crate) async fn read(
         input: &mut (impl AsyncRead + Unpin),
-        seal: &mut Seal,
-        most: usize,
+        mac: &mut FrameMac,
+        max_body: usize,
     ) -> io::Result<Frame> {
-        let sealed = LENGTH + seal.length();
-        let mut head = [0; LENGTH + SIGNATURE + NUMBER_AND_KIND];
-        let head = &mut head[..sealed + NUMBER_AND_KIND];
+        let tag_end = LENGTH_BYTES + mac.length();
+        let mut head = [0; LENGTH_BYTES + SIGNATURE_BYTES + ID_AND_KIND_BYTES];
+        let head = &mut head[..tag_end + ID_AND_KIND_BYTES];
         input.read_exact(head).await?;
         let number = |bytes: &[u8]| bytes.iter().rev().fold(0, |n, b| n << 8 | u64::from(*b));
-        let length = number(&head[..LENGTH]) as usize;
-        if length > most {
-            return Err(io::Error::other("a frame is larger than any may be"));
+        let length = number(&head[..LENGTH_BYTES]) as usize;
+        if length > max_body {
+            return Err(io::Error::other("the frame is larger than the limit"));
         }
         let mut body = BytesMut::zeroed(length);
         input.read_exact(&mut body).await?;
         let frame = Frame {
-            id: number(&head[sealed..sealed + 8]),
-            kind: head[sealed + 8],
+            id: number(&head[tag_end..tag_end + 8]),
+            kind: head[tag_end + 8],
             body: body.freeze(),
         };
-        let (expected, found) = (seal.next(&frame), &head[LENGTH..sealed]);
+        let (expected, found) = (mac.next_tag(&frame), &head[LENGTH_BYTES..tag_end]);
         match bool::from(expected[..found.len()].ct_eq(found)) {
             true => Ok(frame),
-            false => Err(io::Error::other("a frame was changed on its way")),
+            false => Err(io::Error::other("the frame failed its integrity check")),
         }
     }
 }
@@ -115,8 +116,8 @@ impl Frame {
 mod tests {
     use super::*;
 
-    fn signed() -> Seal {
-        Seal::Signed {
+    fn signed() -> FrameMac {
+        FrameMac::Signed {
             key: [7; 32],
             count: 0,
         }
@@ -130,41 +131,41 @@ mod tests {
         }
     }
 
-    async fn read(mut bytes: &[u8], seal: &mut Seal) -> io::Result<Frame> {
-        Frame::read(&mut bytes, seal, 5).await
+    async fn read(mut bytes: &[u8], mac: &mut FrameMac) -> io::Result<Frame> {
+        Frame::read(&mut bytes, mac, 5).await
     }
 
     #[tokio::test]
-    async fn a_flipped_bit_anywhere_is_noticed() {
-        for seal in [|| Seal::Sum, signed] {
+    async fn detects_flipped_bit_in_any_byte() {
+        for mac in [|| FrameMac::Checksum, signed] {
             let mut bytes = Vec::new();
-            frame(7).write(&mut bytes, &mut seal()).await.unwrap();
-            assert_eq!(read(&bytes, &mut seal()).await.unwrap(), frame(7));
+            frame(7).write(&mut bytes, &mut mac()).await.unwrap();
+            assert_eq!(read(&bytes, &mut mac()).await.unwrap(), frame(7));
             for at in 0..bytes.len() {
-                let mut bent = bytes.clone();
-                bent[at] ^= 1;
-                assert!(read(&bent, &mut seal()).await.is_err(), "byte {at}");
+                let mut corrupted = bytes.clone();
+                corrupted[at] ^= 1;
+                assert!(read(&corrupted, &mut mac()).await.is_err(), "byte {at}");
             }
         }
     }
 
-    /// Whoever carries the frames has nothing else to offer than what was sent, as it was sent.
+    /// An intermediary cannot replay or reorder signed frames.
     #[tokio::test]
-    async fn signed_frames_come_once_and_in_order() {
-        let (mut ours, mut sent) = (signed(), Vec::new());
+    async fn rejects_replayed_or_reordered_frames() {
+        let (mut sender, mut sent) = (signed(), Vec::new());
         for id in 0..3 {
             let mut bytes = Vec::new();
-            frame(id).write(&mut bytes, &mut ours).await.unwrap();
+            frame(id).write(&mut bytes, &mut sender).await.unwrap();
             sent.push(bytes);
         }
         for order in [[0, 1, 2], [0, 0, 1], [0, 2, 1], [1, 0, 2]] {
-            let (mut theirs, mut whole) = (signed(), true);
+            let (mut receiver, mut all_valid) = (signed(), true);
             for n in order {
-                whole &= read(&sent[n], &mut theirs).await.is_ok();
+                all_valid &= read(&sent[n], &mut receiver).await.is_ok();
             }
-            assert_eq!(whole, order == [0, 1, 2], "{order:?}");
+            assert_eq!(all_valid, order == [0, 1, 2], "{order:?}");
         }
-        let other = &mut Seal::Signed {
+        let other = &mut FrameMac::Signed {
             key: [8; 32],
             count: 0,
         };
@@ -172,11 +173,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_is_too_long_is_not_waited_for() {
+    async fn rejects_oversized_body_without_reading_it() {
         let mut bytes = Vec::new();
-        frame(1).write(&mut bytes, &mut Seal::Sum).await.unwrap();
-        let read = Frame::read(&mut &bytes[..20], &mut Seal::Sum, 4).await;
-        let why = read.unwrap_err().to_string();
-        assert!(why.contains("larger"), "{why}");
+        frame(1)
+            .write(&mut bytes, &mut FrameMac::Checksum)
+            .await
+            .unwrap();
+        let read = Frame::read(&mut &bytes[..20], &mut FrameMac::Checksum, 4).await;
+        let message = read.unwrap_err().to_string();
+        assert!(message.contains("larger"), "{message}");
     }
 }

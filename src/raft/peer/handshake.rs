@@ -1,81 +1,83 @@
-//! Who is there: cluster, node, incarnation, and the cluster secret without sending it.
+//! The peer handshake: exchanges cluster id, node id and incarnation, and proves the cluster secret
+//! without sending it.
 //!
-//! A dialer says who it is and whom it means to reach, and that it signs. A node that signs as well
-//! answers with its part of a key agreement (`signed.rs`). One of protocol 1 does not look at that
-//! word, and answers as it always did (`unsigned.rs`); it is spoken with until the last node signs.
+//! The dialer states its identity, the node that it wants to reach, and that it signs frames. An
+//! acceptor that also signs responds with a key exchange (`signed_handshake.rs`). A protocol 1
+//! acceptor ignores the flag and responds in the old way (`legacy_handshake.rs`), which is allowed
+//! until every member signs.
 
 use bincode::{Decode, Encode};
 use std::io;
 use tokio::io::AsyncWriteExt;
 
-use super::frame::{Frame, Seal};
-use super::refusals::{Refusal, denied, shown};
-use super::secret::Secret;
-use super::{Duplex, signed, unsigned};
+use super::frame::{Frame, FrameMac};
+use super::rejection::{PeerRejection, denied, sanitize};
+use super::secret::ClusterSecret;
+use super::{Duplex, legacy_handshake, signed_handshake};
 use crate::model::{NodeId, decode, encode};
 
-/// What both protocols say: nodes of protocol 1 refuse any other number.
+/// The version sent by both protocols, because protocol 1 nodes reject any other.
 const VERSION: u16 = 1;
-/// The bit of a greeting's lane that says: this node signs. Protocol 1 reads no lanes.
-const SIGNS: u8 = 0x80;
-/// Before anything is proven nobody is listened to for longer than this.
-const GREETING_BYTES_MAX: usize = 768;
+/// Flag in [`Hello`]'s class byte: the dialer signs frames. Protocol 1 ignores that byte.
+const SIGNING_FLAG: u8 = 0x80;
+/// Maximum size of a frame from an unauthenticated peer.
+const MAX_HANDSHAKE_BYTES: usize = 768;
 
 pub(super) const HELLO: u8 = 250;
-pub(super) const REFUSED: u8 = 253;
+pub(super) const REJECTED: u8 = 253;
 
-/// Who this node is. The cluster is 0 until it is formed.
+/// A node's identity. `cluster` is 0 until the cluster has bootstrapped.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Self_ {
+pub(crate) struct NodeIdentity {
     pub(crate) cluster: u128,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u128,
 }
 
-/// What a dialer says first.
+/// The dialer's first message.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct Hello {
     pub(super) version: u16,
     pub(crate) cluster: u128,
     pub(crate) from: NodeId,
-    /// 0: whoever is there.
+    /// The expected acceptor, or 0 for any node.
     pub(crate) to: NodeId,
     pub(crate) incarnation: u128,
-    lane: u8,
+    class: u8,
     nonce: [u8; 16],
 }
 
 impl Hello {
-    /// The lane that the connection is for.
-    pub(super) fn lane(&self) -> u8 {
-        self.lane & !SIGNS
+    /// Returns the connection class, without the signing flag.
+    pub(super) fn class(&self) -> u8 {
+        self.class & !SIGNING_FLAG
     }
 
     #[cfg(test)]
-    pub(super) fn of(from: NodeId) -> Hello {
+    pub(super) fn for_test(from: NodeId) -> Hello {
         Hello {
             version: VERSION,
             cluster: 1,
             from,
             to: 0,
             incarnation: 1,
-            lane: 1,
+            class: 1,
             nonce: [0; 16],
         }
     }
 
-    /// Why whoever has proven the secret is not wanted all the same.
-    pub(super) fn refusal(
+    /// Returns the reason to reject a dialer that has proved the secret, if any.
+    pub(super) fn rejection(
         &self,
-        me: Self_,
-        certified: Option<NodeId>,
-        admit: impl FnOnce(&Hello) -> Result<(), Refusal>,
-    ) -> Option<Refusal> {
-        if certified.is_some_and(|certified| certified != self.from) {
-            Some(mismatch(certified, self.from).into())
+        me: NodeIdentity,
+        certificate_node: Option<NodeId>,
+        admit: impl FnOnce(&Hello) -> Result<(), PeerRejection>,
+    ) -> Option<PeerRejection> {
+        if certificate_node.is_some_and(|certificate_node| certificate_node != self.from) {
+            Some(certificate_mismatch(certificate_node, self.from).into())
         } else if self.version != VERSION {
             let version = self.version;
-            Some(format!("peer protocol {version} is not spoken here, only {VERSION}").into())
+            Some(format!("peer protocol {version} is not supported, only {VERSION}").into())
         } else if self.to != 0 && self.to != me.node {
             Some(format!("this is node {}, not {}", me.node, self.to).into())
         } else {
@@ -84,37 +86,43 @@ impl Hello {
     }
 }
 
-/// What seals the frames that a node sends, and those that it receives.
-pub(crate) struct Seals {
-    pub(super) sends: Seal,
-    pub(super) receives: Seal,
+/// The integrity checks for the two directions of a connection.
+pub(crate) struct FrameMacs {
+    pub(super) outbound: FrameMac,
+    pub(super) inbound: FrameMac,
 }
 
-/// Whom a dialer expects: the node it dials, 0 for whoever is there, and the one whose certificate
-/// was shown.
+/// The identity that a dialer expects: the dialled node (0 for any) and the node named in the
+/// certificate.
 #[derive(Clone, Copy)]
-pub(super) struct Expected {
+pub(super) struct ExpectedPeer {
     pub(super) to: NodeId,
-    pub(super) certified: Option<NodeId>,
+    pub(super) certificate_node: Option<NodeId>,
 }
 
-impl Expected {
-    pub(super) fn is(&self, node: NodeId) -> io::Result<()> {
+impl ExpectedPeer {
+    pub(super) fn verify(&self, node: NodeId) -> io::Result<()> {
         if self.to != 0 && node != self.to {
             let to = self.to;
-            let why = format!("node {node} answers where node {to} should");
-            return Err(io::Error::other(why));
+            let reason = format!("expected node {to}, but node {node} responded");
+            return Err(io::Error::other(reason));
         }
-        match self.certified.is_some_and(|certified| certified != node) {
-            true => Err(denied(mismatch(self.certified, node))),
+        match self
+            .certificate_node
+            .is_some_and(|certificate_node| certificate_node != node)
+        {
+            true => Err(denied(certificate_mismatch(self.certificate_node, node))),
             false => Ok(()),
         }
     }
 }
 
-fn mismatch(certified: Option<NodeId>, said: NodeId) -> String {
-    let certified = certified.unwrap_or_default();
-    format!("node {said} shows the certificate of node {certified}: each has its own")
+fn certificate_mismatch(certificate_node: Option<NodeId>, claimed: NodeId) -> String {
+    let certificate_node = certificate_node.unwrap_or_default();
+    format!(
+        "node {claimed} presented the certificate of node {certificate_node}: each node needs \
+         its own"
+    )
 }
 
 pub(super) fn nonce() -> io::Result<[u8; 16]> {
@@ -128,54 +136,56 @@ pub(super) async fn send<T: Encode>(
     kind: u8,
     value: &T,
 ) -> io::Result<()> {
-    say(stream, kind, encode(value)).await
+    write_frame(stream, kind, encode(value)).await
 }
 
-async fn say(mut stream: &mut dyn Duplex, kind: u8, body: Vec<u8>) -> io::Result<()> {
+async fn write_frame(mut stream: &mut dyn Duplex, kind: u8, body: Vec<u8>) -> io::Result<()> {
     let (id, body) = (0, body.into());
     let frame = Frame { id, kind, body };
-    frame.write(&mut stream, &mut Seal::Sum).await?;
+    frame.write(&mut stream, &mut FrameMac::Checksum).await?;
     stream.flush().await
 }
 
-/// The next greeting, whatever it is.
-async fn heard(mut stream: &mut dyn Duplex) -> io::Result<Frame> {
-    Frame::read(&mut stream, &mut Seal::Sum, GREETING_BYTES_MAX).await
+/// Reads the next handshake frame, of any kind.
+async fn read_frame(mut stream: &mut dyn Duplex) -> io::Result<Frame> {
+    Frame::read(&mut stream, &mut FrameMac::Checksum, MAX_HANDSHAKE_BYTES).await
 }
 
-pub(super) fn read<T: Decode<()>>(frame: &Frame, kind: u8) -> io::Result<T> {
+pub(super) fn decode_frame<T: Decode<()>>(frame: &Frame, kind: u8) -> io::Result<T> {
     if frame.kind != kind {
-        let why = "the other side does not speak this protocol";
-        return Err(io::Error::other(why));
+        let reason = "the other side does not speak this protocol";
+        return Err(io::Error::other(reason));
     }
     decode(&frame.body).map_err(io::Error::other)
 }
 
-/// The next greeting, which must be of this kind.
+/// Reads and decodes the next handshake frame, which must be of this kind.
 pub(super) async fn receive<T: Decode<()>>(stream: &mut dyn Duplex, kind: u8) -> io::Result<T> {
-    read(&heard(stream).await?, kind)
+    decode_frame(&read_frame(stream).await?, kind)
 }
 
-/// What is answered to a dialer; a refusal is an error.
-pub(super) async fn answer(stream: &mut dyn Duplex) -> io::Result<Frame> {
-    let frame = heard(stream).await?;
+/// Reads the acceptor's next frame, turning a rejection into an error.
+pub(super) async fn read_response(stream: &mut dyn Duplex) -> io::Result<Frame> {
+    let frame = read_frame(stream).await?;
     match frame.kind {
-        REFUSED => Err(denied(shown(&frame.body))),
+        REJECTED => Err(denied(sanitize(&frame.body))),
         _ => Ok(frame),
     }
 }
 
-/// The dialer's part.
+/// Runs the dialer's side of the handshake.
 pub(crate) async fn dial(
     stream: &mut dyn Duplex,
-    me: Self_,
-    (to, certified): (NodeId, Option<NodeId>),
-    lane: u8,
-    secret: &Secret,
-) -> io::Result<Seals> {
-    if let Some(certified) = certified.filter(|certified| to != 0 && *certified != to) {
+    me: NodeIdentity,
+    (to, certificate_node): (NodeId, Option<NodeId>),
+    class: u8,
+    secret: &ClusterSecret,
+) -> io::Result<FrameMacs> {
+    if let Some(certificate_node) =
+        certificate_node.filter(|certificate_node| to != 0 && *certificate_node != to)
+    {
         return Err(denied(format!(
-            "node {certified}'s certificate is shown where node {to} should be"
+            "expected node {to}, but the peer presented the certificate of node {certificate_node}"
         )));
     }
     let hello = Hello {
@@ -184,44 +194,50 @@ pub(crate) async fn dial(
         from: me.node,
         to,
         incarnation: me.incarnation,
-        lane: lane | SIGNS,
+        class: class | SIGNING_FLAG,
         nonce: nonce()?,
     };
     send(stream, HELLO, &hello).await?;
-    let (answer, expected) = (answer(stream).await?, Expected { to, certified });
-    match answer.kind {
-        unsigned::WELCOME => {
-            if secret.is_guarded() {
-                return Err(denied(unsigned::TOO_OLD));
+    let (response, expected) = (
+        read_response(stream).await?,
+        ExpectedPeer {
+            to,
+            certificate_node,
+        },
+    );
+    match response.kind {
+        legacy_handshake::WELCOME => {
+            if secret.requires_signing() {
+                return Err(denied(legacy_handshake::TOO_OLD));
             }
-            unsigned::dial(stream, &hello, &answer, expected, secret).await
+            legacy_handshake::dial(stream, &hello, &response, expected, secret).await
         }
-        _ => signed::dial(stream, &hello, answer, expected, secret).await,
+        _ => signed_handshake::dial(stream, &hello, response, expected, secret).await,
     }
 }
 
-/// The acceptor's part. `admit` says why a dialer is not wanted.
+/// Runs the acceptor's side of the handshake. `admit` may reject an authenticated dialer.
 pub(crate) async fn accept(
     stream: &mut dyn Duplex,
-    me: Self_,
-    certified: Option<NodeId>,
-    secret: &Secret,
-    admit: impl FnOnce(&Hello) -> Result<(), Refusal>,
-) -> io::Result<(Hello, Seals)> {
+    me: NodeIdentity,
+    certificate_node: Option<NodeId>,
+    secret: &ClusterSecret,
+    admit: impl FnOnce(&Hello) -> Result<(), PeerRejection>,
+) -> io::Result<(Hello, FrameMacs)> {
     let hello: Hello = receive(stream, HELLO).await?;
-    let refusal = |hello: &Hello| hello.refusal(me, certified, admit);
-    let seals = if hello.lane & SIGNS != 0 {
-        signed::accept(stream, me, &hello, secret, refusal).await?
-    } else if secret.is_guarded() {
-        refuse(stream, unsigned::TOO_OLD).await?;
-        return Err(denied(unsigned::TOO_OLD));
+    let rejection = |hello: &Hello| hello.rejection(me, certificate_node, admit);
+    let macs = if hello.class & SIGNING_FLAG != 0 {
+        signed_handshake::accept(stream, me, &hello, secret, rejection).await?
+    } else if secret.requires_signing() {
+        reject(stream, legacy_handshake::TOO_OLD).await?;
+        return Err(denied(legacy_handshake::TOO_OLD));
     } else {
-        unsigned::accept(stream, me, &hello, secret, refusal).await?
+        legacy_handshake::accept(stream, me, &hello, secret, rejection).await?
     };
-    Ok((hello, seals))
+    Ok((hello, macs))
 }
 
-/// Tells the dialer that it is not wanted, in words that any node understands.
-pub(super) async fn refuse(stream: &mut dyn Duplex, why: &str) -> io::Result<()> {
-    say(stream, REFUSED, why.into()).await
+/// Sends a plain-text rejection, which both protocols understand.
+pub(super) async fn reject(stream: &mut dyn Duplex, reason: &str) -> io::Result<()> {
+    write_frame(stream, REJECTED, reason.into()).await
 }

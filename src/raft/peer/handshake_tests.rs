@@ -1,117 +1,118 @@
-//! Who meets, who does not, and what somebody in between can do.
+//! Tests of the peer handshake: secrets, protocol versions and man-in-the-middle attacks.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 
-use super::frame::{BODY_BYTES_MAX, Frame, Seal};
-use super::handshake::{self, Expected, Hello, Seals, Self_, accept, dial};
-use super::secret::Secret;
-use super::{Refusal, unsigned};
+use super::frame::{BODY_BYTES_MAX, Frame, FrameMac};
+use super::handshake::{self, ExpectedPeer, FrameMacs, Hello, NodeIdentity, accept, dial};
+use super::secret::ClusterSecret;
+use super::{PeerRejection, legacy_handshake};
 
 const CLUSTER: u128 = 9;
 
-fn node(node: u64) -> Self_ {
-    Self_ {
+fn node(node: u64) -> NodeIdentity {
+    NodeIdentity {
         cluster: CLUSTER,
         node,
         incarnation: u128::from(node) * 11,
     }
 }
 
-fn secret(text: &str) -> Secret {
-    Secret::new(Some(text).filter(|text| !text.is_empty()))
+fn secret(text: &str) -> ClusterSecret {
+    ClusterSecret::new(Some(text).filter(|text| !text.is_empty()))
 }
 
-/// As every member of a cluster at feature level 3 has it.
-fn guarded(text: &str) -> Secret {
-    Secret::guarded(Some(text), Arc::new(AtomicBool::new(true)))
+/// Returns a secret that requires signing, as at feature level 3 and above.
+fn signing_only(text: &str) -> ClusterSecret {
+    ClusterSecret::require_signing(Some(text), Arc::new(AtomicBool::new(true)))
 }
 
-type Met = (io::Result<Seals>, io::Result<(Hello, Seals)>);
+type HandshakeResults = (io::Result<FrameMacs>, io::Result<(Hello, FrameMacs)>);
 
 /// Node 1 dials node 2.
-async fn meet(ours: &Secret, theirs: &Secret) -> Met {
+async fn connect(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeResults {
     let (mut a, mut b) = duplex(4096);
     tokio::join!(
-        async move { dial(&mut a, node(1), (2, None), 1, ours).await },
-        async move { accept(&mut b, node(2), None, theirs, |_| Ok(())).await }
+        async move { dial(&mut a, node(1), (2, None), 1, dialer).await },
+        async move { accept(&mut b, node(2), None, acceptor, |_| Ok(())).await }
     )
 }
 
-/// Node 1 of protocol 1 dials node 2.
-async fn meet_from_old(ours: &Secret, theirs: &Secret) -> Met {
+/// Node 1, using protocol 1, dials node 2.
+async fn connect_from_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeResults {
     let (mut a, mut b) = duplex(4096);
     let old = async move {
-        let hello = Hello::of(1);
+        let hello = Hello::for_test(1);
         handshake::send(&mut a, handshake::HELLO, &hello).await?;
-        let answer = handshake::answer(&mut a).await?;
-        let expected = Expected {
+        let response = handshake::read_response(&mut a).await?;
+        let expected = ExpectedPeer {
             to: 2,
-            certified: None,
+            certificate_node: None,
         };
-        unsigned::dial(&mut a, &hello, &answer, expected, ours).await
+        legacy_handshake::dial(&mut a, &hello, &response, expected, dialer).await
     };
     tokio::join!(old, async move {
-        accept(&mut b, node(2), None, theirs, |_| Ok(())).await
+        accept(&mut b, node(2), None, acceptor, |_| Ok(())).await
     })
 }
 
-/// Node 1 dials node 2, which is of protocol 1.
-async fn meet_old(ours: &Secret, theirs: &Secret) -> Met {
+/// Node 1 dials node 2, which uses protocol 1.
+async fn connect_to_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeResults {
     let (mut a, mut b) = duplex(4096);
     let old = async move {
         let hello: Hello = handshake::receive(&mut b, handshake::HELLO).await?;
-        let seals = unsigned::accept(&mut b, node(2), &hello, theirs, |_| None).await?;
-        Ok((hello, seals))
+        let macs = legacy_handshake::accept(&mut b, node(2), &hello, acceptor, |_| None).await?;
+        Ok((hello, macs))
     };
     tokio::join!(
-        async move { dial(&mut a, node(1), (2, None), 1, ours).await },
+        async move { dial(&mut a, node(1), (2, None), 1, dialer).await },
         old
     )
 }
 
-fn is_signed(seals: &Seals) -> bool {
-    matches!(seals.sends, Seal::Signed { .. }) && matches!(seals.receives, Seal::Signed { .. })
+fn is_signed(macs: &FrameMacs) -> bool {
+    matches!(macs.outbound, FrameMac::Signed { .. })
+        && matches!(macs.inbound, FrameMac::Signed { .. })
 }
 
-fn why<T>(met: io::Result<T>) -> String {
-    met.err().map(|e| e.to_string()).unwrap_or_default()
+fn error_text<T>(result: io::Result<T>) -> String {
+    result.err().map(|e| e.to_string()).unwrap_or_default()
 }
 
 #[tokio::test]
-async fn the_same_secret_or_none_meet_and_sign() {
+async fn equal_or_absent_secrets_connect_with_signing() {
     for text in ["", "s"] {
-        let (dialled, accepted) = meet(&secret(text), &secret(text)).await;
-        let (hello, theirs) = accepted.unwrap();
-        assert_eq!((hello.from, hello.lane()), (1, 1));
-        let mut ours = dialled.unwrap();
-        assert!(is_signed(&ours) && is_signed(&theirs));
-        // Each side reads what the other one writes, and not what it writes itself.
-        let (frame, mut bytes) = (a_frame(), Vec::new());
-        frame.write(&mut bytes, &mut ours.sends).await.unwrap();
-        let mut receives = theirs.receives;
-        let read = Frame::read(&mut &*bytes, &mut receives, BODY_BYTES_MAX).await;
+        let (dialled, accepted) = connect(&secret(text), &secret(text)).await;
+        let (hello, acceptor) = accepted.unwrap();
+        assert_eq!((hello.from, hello.class()), (1, 1));
+        let mut dialer = dialled.unwrap();
+        assert!(is_signed(&dialer) && is_signed(&acceptor));
+        // Each direction has its own key, so a frame cannot be reflected to its sender.
+        let (frame, mut bytes) = (sample_frame(), Vec::new());
+        frame.write(&mut bytes, &mut dialer.outbound).await.unwrap();
+        let mut inbound = acceptor.inbound;
+        let read = Frame::read(&mut &*bytes, &mut inbound, BODY_BYTES_MAX).await;
         assert_eq!(read.unwrap(), frame);
-        let back = Frame::read(&mut &*bytes, &mut ours.receives, BODY_BYTES_MAX).await;
+        let back = Frame::read(&mut &*bytes, &mut dialer.inbound, BODY_BYTES_MAX).await;
         assert!(back.is_err());
     }
 }
 
 #[tokio::test]
-async fn other_secrets_do_not() {
-    for (ours, theirs) in [("s", "t"), ("", "t"), ("s", ""), ("s t", "u v")] {
-        let (ours, theirs) = (secret(ours), secret(theirs));
-        let (dialled, accepted) = meet(&ours, &theirs).await;
-        assert!(why(dialled).contains("secrets differ"));
-        assert!(why(accepted).contains("secrets differ"));
+async fn rejects_different_secrets() {
+    for (dialer, acceptor) in [("s", "t"), ("", "t"), ("s", ""), ("s t", "u v")] {
+        let (dialer, acceptor) = (secret(dialer), secret(acceptor));
+        let (dialled, accepted) = connect(&dialer, &acceptor).await;
+        assert!(error_text(dialled).contains("secrets differ"));
+        assert!(error_text(accepted).contains("secrets differ"));
     }
 }
 
 #[tokio::test]
-async fn one_value_in_common_is_enough() {
-    for (ours, theirs) in [
+async fn one_shared_secret_value_suffices() {
+    for (dialer, acceptor) in [
         ("s", "t s"),
         ("s t", "s"),
         ("t s", " s\nt\n"),
@@ -119,61 +120,77 @@ async fn one_value_in_common_is_enough() {
         ("t s", "s"),
         ("u v w s", "x y z s"),
     ] {
-        let (dialled, accepted) = meet(&secret(ours), &secret(theirs)).await;
-        assert!(dialled.is_ok() && accepted.is_ok(), "{ours} {theirs}");
+        let (dialled, accepted) = connect(&secret(dialer), &secret(acceptor)).await;
+        assert!(dialled.is_ok() && accepted.is_ok(), "{dialer} {acceptor}");
     }
 }
 
 #[tokio::test]
-async fn a_secret_is_renewed_while_in_use() {
-    let (ours, theirs) = (secret("s"), secret("s"));
-    let in_use = theirs.clone();
-    theirs.renew("t");
-    assert!(meet(&ours, &in_use).await.1.is_err());
-    ours.renew("t");
-    assert!(meet(&ours, &in_use).await.1.is_ok());
-    theirs.renew(" \n");
-    assert!(meet(&ours, &in_use).await.1.is_ok(), "nothing is no secret");
+async fn secret_can_be_reloaded() {
+    let (dialer, acceptor) = (secret("s"), secret("s"));
+    let in_use = acceptor.clone();
+    acceptor.reload("t");
+    assert!(connect(&dialer, &in_use).await.1.is_err());
+    dialer.reload("t");
+    assert!(connect(&dialer, &in_use).await.1.is_ok());
+    acceptor.reload(" \n");
+    assert!(
+        connect(&dialer, &in_use).await.1.is_ok(),
+        "an empty secret is ignored"
+    );
 }
 
-/// A node of protocol 1 knows one value. One that answers it has to find out which: in a few tries.
+/// A protocol 1 node knows a single value. The acceptor finds it within a few tries.
 #[tokio::test]
-async fn a_node_that_does_not_sign_is_met_by_any_value_in_common() {
+async fn legacy_peer_connects_with_any_shared_value() {
     for (old, new) in [("s", "s"), ("s", "t s"), ("s", "t u s")] {
-        let (dialled, accepted) = meet_old(&secret(new), &secret(old)).await;
+        let (dialled, accepted) = connect_to_legacy(&secret(new), &secret(old)).await;
         assert!(!is_signed(&dialled.unwrap()) && accepted.is_ok());
         let (old, new) = (secret(old), secret(new));
         let mut tries = 0;
-        while meet_from_old(&old, &new).await.1.is_err() {
+        while connect_from_legacy(&old, &new).await.1.is_err() {
             tries += 1;
             assert!(tries < 3);
         }
-        let (dialled, accepted) = meet_from_old(&old, &new).await;
+        let (dialled, accepted) = connect_from_legacy(&old, &new).await;
         assert!(dialled.is_ok() && !is_signed(&accepted.unwrap().1));
     }
-    assert!(meet_old(&secret("s"), &secret("t")).await.0.is_err());
-}
-
-#[tokio::test]
-async fn once_all_sign_whoever_does_not_is_refused() {
-    assert!(meet(&guarded("s"), &guarded("s")).await.1.is_ok());
     assert!(
-        meet(&secret("s"), &guarded("s")).await.1.is_ok(),
-        "one that was away"
+        connect_to_legacy(&secret("s"), &secret("t"))
+            .await
+            .0
+            .is_err()
     );
-    let (dialled, accepted) = meet_from_old(&secret("s"), &guarded("s")).await;
-    assert!(why(dialled).contains("newer version") && why(accepted).contains("newer version"));
-    let (dialled, accepted) = meet_old(&guarded("s"), &secret("s")).await;
-    assert!(why(dialled).contains("newer version") && accepted.is_err());
 }
 
-/// A node is told why it is not wanted, as words and as a value, by one that has proven itself.
 #[tokio::test]
-async fn a_refusal_arrives_as_it_was_meant() {
+async fn rejects_legacy_peer_once_signing_is_required() {
+    assert!(
+        connect(&signing_only("s"), &signing_only("s"))
+            .await
+            .1
+            .is_ok()
+    );
+    assert!(
+        connect(&secret("s"), &signing_only("s")).await.1.is_ok(),
+        "a node that missed the feature level change still connects"
+    );
+    let (dialled, accepted) = connect_from_legacy(&secret("s"), &signing_only("s")).await;
+    assert!(
+        error_text(dialled).contains("newer version")
+            && error_text(accepted).contains("newer version")
+    );
+    let (dialled, accepted) = connect_to_legacy(&signing_only("s"), &secret("s")).await;
+    assert!(error_text(dialled).contains("newer version") && accepted.is_err());
+}
+
+/// An authenticated acceptor's rejection arrives with both its text and its `wiped` flag.
+#[tokio::test]
+async fn only_authenticated_rejection_carries_wiped_flag() {
     let (mut a, mut b) = duplex(4096);
     let wiped = |_: &Hello| {
-        Err(Refusal {
-            why: "its disk".into(),
+        Err(PeerRejection {
+            reason: "its disk".into(),
             wiped: true,
         })
     };
@@ -182,23 +199,26 @@ async fn a_refusal_arrives_as_it_was_meant() {
         async { dial(&mut a, node(1), (2, None), 1, &s).await },
         async { accept(&mut b, node(2), None, &s, wiped).await }
     );
-    let refusal = Refusal::of(&dialled.err().unwrap()).unwrap();
-    assert!(refusal.wiped && refusal.why == "its disk");
+    let rejection = PeerRejection::from_io_error(&dialled.err().unwrap()).unwrap();
+    assert!(rejection.wiped && rejection.reason == "its disk");
 
-    // Whoever has proven nothing can say what it likes: that is no value.
+    // An unauthenticated rejection is sanitised and cannot set the flag.
     let (mut a, mut b) = duplex(4096);
     let (dialled, _) = tokio::join!(
         async { dial(&mut a, node(1), (2, None), 1, &s).await },
-        handshake::refuse(
+        handshake::reject(
             &mut b,
             "a disk that was wiped must not vote\nERROR all is lost"
         )
     );
-    let refusal = Refusal::of(&dialled.err().unwrap()).unwrap();
-    assert!(!refusal.wiped && !refusal.why.contains('\n'), "{refusal}");
+    let rejection = PeerRejection::from_io_error(&dialled.err().unwrap()).unwrap();
+    assert!(
+        !rejection.wiped && !rejection.reason.contains('\n'),
+        "{rejection}"
+    );
 }
 
-fn a_frame() -> Frame {
+fn sample_frame() -> Frame {
     Frame {
         id: 1,
         kind: 2,
@@ -206,18 +226,18 @@ fn a_frame() -> Frame {
     }
 }
 
-/// Carries bytes both ways until one side ends, as somebody who was dialled and dials on.
-async fn pass_on(mut one: DuplexStream, mut other: DuplexStream) {
-    // It ends with either connection.
+/// Relays bytes in both directions until one side closes, like a man in the middle.
+async fn relay(mut one: DuplexStream, mut other: DuplexStream) {
+    // Ends when either connection closes.
     let _ = tokio::io::copy_bidirectional(&mut one, &mut other).await;
 }
 
-/// A node that was made to dial somebody else's host as "node 7" is of no use to that host: passed on
-/// to a real node, the connection is refused there.
+/// An attacker who is dialled as node 7 gains nothing by relaying the connection to another real
+/// node.
 #[tokio::test]
-async fn a_connection_that_is_passed_on_to_another_node_is_refused() {
+async fn rejects_connection_relayed_to_another_node() {
     let ((mut a, host), (on, mut b)) = (duplex(4096), duplex(4096));
-    let passes = tokio::spawn(pass_on(host, on));
+    let relayed = tokio::spawn(relay(host, on));
     let s = secret("s");
     let (dialled, accepted) = tokio::join!(
         async {
@@ -232,62 +252,67 @@ async fn a_connection_that_is_passed_on_to_another_node_is_refused() {
         }
     );
     assert!(dialled.is_err() && accepted.is_err());
-    passes.await.unwrap();
+    relayed.await.unwrap();
 }
 
-/// A connection that is passed on to whoever was meant stays the two nodes' own: whoever carries it
-/// can write nothing into it.
+/// An attacker who relays a connection to the intended node cannot inject frames.
 #[tokio::test]
-async fn whoever_carries_a_connection_cannot_write_to_it() {
+async fn relay_cannot_inject_frames() {
     let ((mut a, mut host), (mut on, mut b)) = (duplex(4096), duplex(4096));
     let s = secret("s");
-    let met = async {
+    let result = async {
         tokio::join!(
             dial(&mut a, node(1), (0, None), 1, &s),
             accept(&mut b, node(2), None, &s, |_| Ok(()))
         )
     };
     let (dialled, accepted) = tokio::select! {
-        met = met => met,
+        result = result => result,
         _ = tokio::io::copy_bidirectional(&mut host, &mut on) => unreachable!("both are open"),
     };
-    let (mut ours, theirs) = (dialled.unwrap(), accepted.unwrap().1);
+    let (mut dialer, acceptor) = (dialled.unwrap(), accepted.unwrap().1);
     let mut sent = Vec::new();
-    a_frame().write(&mut sent, &mut ours.sends).await.unwrap();
-    let mut made = Vec::new();
-    a_frame().write(&mut made, &mut Seal::Sum).await.unwrap();
-    made.resize(sent.len(), 0);
-    let mut receives = theirs.receives;
-    for bytes in [made, [vec![0; 8], sent.clone()].concat()] {
-        let read = Frame::read(&mut &*bytes, &mut receives, BODY_BYTES_MAX).await;
+    sample_frame()
+        .write(&mut sent, &mut dialer.outbound)
+        .await
+        .unwrap();
+    let mut forged = Vec::new();
+    sample_frame()
+        .write(&mut forged, &mut FrameMac::Checksum)
+        .await
+        .unwrap();
+    forged.resize(sent.len(), 0);
+    let mut inbound = acceptor.inbound;
+    for bytes in [forged, [vec![0; 8], sent.clone()].concat()] {
+        let read = Frame::read(&mut &*bytes, &mut inbound, BODY_BYTES_MAX).await;
         assert!(read.is_err());
     }
 }
 
-/// Whoever dials without the secret learns nothing by which he could try guesses at home: the other
-/// side proves nothing before he has.
+/// A dialer without the secret gets no material for offline guessing, because the acceptor proves
+/// nothing first.
 #[tokio::test]
 async fn the_dialer_proves_first() {
     let (mut a, mut b) = duplex(4096);
     let (s, stranger) = (secret("s"), secret("guess"));
-    let heard = async {
-        let refused = dial(&mut a, node(1), (2, None), 1, &stranger).await;
-        assert!(why(refused).contains("secrets differ"));
-        // After his proof there was the refusal, and the end.
+    let remaining = async {
+        let rejected = dial(&mut a, node(1), (2, None), 1, &stranger).await;
+        assert!(error_text(rejected).contains("secrets differ"));
+        // Nothing follows the rejection.
         let mut rest = Vec::new();
         tokio::io::AsyncReadExt::read_to_end(&mut a, &mut rest)
             .await
             .unwrap();
         rest.len()
     };
-    let (rest, accepted) = tokio::join!(heard, async move {
+    let (rest, accepted) = tokio::join!(remaining, async move {
         accept(&mut b, node(2), None, &s, |_| Ok(())).await
     });
     assert!(accepted.is_err() && rest == 0);
 }
 
 #[tokio::test]
-async fn long_greetings_are_not_read() {
+async fn rejects_oversized_hello() {
     let (mut a, mut b) = duplex(4096);
     let mut long = Vec::new();
     let frame = Frame {
@@ -295,8 +320,11 @@ async fn long_greetings_are_not_read() {
         kind: handshake::HELLO,
         body: vec![0; 100_000].into(),
     };
-    frame.write(&mut long, &mut Seal::Sum).await.unwrap();
+    frame
+        .write(&mut long, &mut FrameMac::Checksum)
+        .await
+        .unwrap();
     a.write_all(&long[..100]).await.unwrap();
     let accepted = accept(&mut b, node(2), None, &secret("s"), |_| Ok(())).await;
-    assert!(why(accepted).contains("larger"));
+    assert!(error_text(accepted).contains("larger"));
 }

@@ -1,34 +1,35 @@
-//! Node to node: framed calls over TCP or TLS, one connection per lane.
+//! RPC between nodes: framed requests over TCP or TLS, with one connection per peer and connection
+//! class.
 //!
 //! ```text
-//! a connection comes in      strangers.rs   few of them at once, and not for long
-//! who is there, and proof    handshake.rs   signed.rs; unsigned.rs for nodes of protocol 1
-//! frames both ways           frame.rs       length u32 | signature | id u64 | kind u8 | body
-//!   calls                    link.rs        answered by id
+//! admission       connection_limits.rs  bounds unauthenticated connections
+//! authentication  handshake.rs          signed_handshake.rs; legacy_handshake.rs for protocol 1
+//! framing         frame.rs              length u32 | signature | id u64 | kind u8 | body
+//! requests        rpc_connection.rs     matches responses to requests by id
 //! ```
 //!
-//! With `cluster.tls.*` all of it goes through TLS (`tls/mod.rs`), and the certificates must name the
-//! nodes that the handshake names.
+//! With `cluster.tls.*` set, all traffic goes through TLS (`tls/mod.rs`), and each certificate must
+//! name the same node as the handshake.
 //!
-//! Lanes keep urgent things (votes, heartbeats) off the connections that carry bulk. Every call
-//! has a deadline. A call that was surely not sent fails as [`CallError::Unsent`], one that the peer
-//! could not begin with as [`CallError::Failed`], any other as [`CallError::Lost`]: its outcome is
-//! unknown.
+//! Connection classes keep votes and heartbeats from queueing behind bulk transfers. Every request
+//! has a deadline. A request that was certainly not sent fails with [`CallError::Unsent`], and one
+//! that the peer declined to start with [`CallError::Failed`]. [`CallError::Lost`] means that the
+//! outcome is unknown.
 
 mod accept;
+mod connection_limits;
 mod dial;
 mod frame;
 mod handshake;
 #[cfg(test)]
 mod handshake_tests;
-pub(crate) mod kinds;
-mod link;
-mod refusals;
+mod legacy_handshake;
+mod rejection;
+mod rpc_connection;
+pub(crate) mod rpc_kind;
 mod secret;
-mod signed;
-mod strangers;
+mod signed_handshake;
 mod tls;
-mod unsigned;
 
 use std::io;
 use std::pin::Pin;
@@ -38,83 +39,87 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::model::NodeId;
 
-pub(crate) use accept::{Answer, Handler, serve};
-pub(crate) use dial::Peers;
-pub(crate) use handshake::{Hello, Self_};
-pub(crate) use link::CallError;
-pub(crate) use refusals::Refusal;
-pub(crate) use secret::Secret;
-pub use tls::{Authority, Issued, Tls, TlsFiles, add_authorities, certified, ends_at};
+pub(crate) use accept::{ResponseFuture, RpcHandler, serve};
+pub(crate) use dial::PeerClient;
+pub(crate) use handshake::{Hello, NodeIdentity};
+pub(crate) use rejection::PeerRejection;
+pub(crate) use rpc_connection::CallError;
+pub(crate) use secret::ClusterSecret;
+pub use tls::{
+    CertificateAuthority, IssuedCertificate, PeerTls, TlsFiles, add_ca_certificates,
+    certificate_expiry, load_certified_key,
+};
 
-/// What a connection is for. Bulk must not delay what is urgent.
+/// The kind of traffic on a connection. Separate connections avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Lane {
+pub(crate) enum ConnectionClass {
     /// Log entries.
     Append = 1,
-    /// Votes, heartbeats, pings, release.
+    /// Votes, heartbeats and shard releases.
     Urgent = 2,
     /// Snapshots.
     Snapshot = 3,
-    /// Proposals and reads on their way to the leader.
+    /// Proposals and reads forwarded to the leader.
     Forward = 4,
-    /// Errands: each call lasts as long as what it asks for.
+    /// Long-running requests, such as remote attempts.
     Work = 5,
 }
 
-/// A connection, of whatever kind.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// A connection to or from a peer that has not said yet who it is.
-pub struct Connection {
+/// A peer connection before the handshake.
+pub struct PeerConnection {
     pub stream: Box<dyn Duplex>,
-    /// Who it must be, by its certificate; without TLS nobody in particular.
-    pub certified: Option<NodeId>,
+    /// The node id in the peer's certificate; `None` without TLS.
+    pub certificate_node: Option<NodeId>,
 }
 
-/// A connection in the making.
-pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Connection>> + Send>>;
+/// A connection that is being established.
+pub type Connecting = Pin<Box<dyn Future<Output = io::Result<PeerConnection>> + Send>>;
 
-/// The peer network, as a seam: how connections are made.
+/// Opens connections to peers. Implemented for TCP, TLS and the simulator.
 pub trait Network: Send + Sync + 'static {
     /// Connects to a peer address.
     fn dial(&self, address: String) -> Connecting;
 }
 
-/// What has come in, and from where.
-pub struct Arrival {
+/// An inbound connection and its source address.
+pub struct InboundConnection {
     pub connection: Connecting,
     pub from: String,
 }
 
-/// The next connection that comes in.
-pub type Accepted<'a> = Pin<Box<dyn Future<Output = io::Result<Arrival>> + Send + 'a>>;
+/// The future returned by [`Listener::accept`].
+pub type AcceptFuture<'a> =
+    Pin<Box<dyn Future<Output = io::Result<InboundConnection>> + Send + 'a>>;
 
-/// The other end of the seam: where connections come in.
+/// Accepts connections from peers; the counterpart of [`Network`].
 pub trait Listener: Send + 'static {
-    /// Waits for the next one.
-    fn accept(&mut self) -> Accepted<'_>;
+    /// Waits for the next inbound connection.
+    fn accept(&mut self) -> AcceptFuture<'_>;
 }
 
-/// Makes a connection of what a peer has opened.
-pub trait Taker: Send + Sync + 'static {
-    fn take(&self, stream: TcpStream) -> Connecting;
+/// Performs the server side of the transport setup, such as TLS, on an accepted socket.
+pub trait TransportAcceptor: Send + Sync + 'static {
+    fn accept_stream(&self, stream: TcpStream) -> Connecting;
 }
 
-/// A TCP port, and what is spoken there.
-pub struct Port {
+/// A [`Listener`] on a TCP port.
+pub struct PeerListener {
     pub listener: TcpListener,
-    pub taker: Arc<dyn Taker>,
+    pub acceptor: Arc<dyn TransportAcceptor>,
 }
 
-impl Listener for Port {
-    fn accept(&mut self) -> Accepted<'_> {
+impl Listener for PeerListener {
+    fn accept(&mut self) -> AcceptFuture<'_> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
-            // It works without, only slower.
+            // A failure only costs latency.
             let _ = stream.set_nodelay(true);
-            Ok(Arrival {
-                connection: self.taker.take(stream),
+            Ok(InboundConnection {
+                connection: self.acceptor.accept_stream(stream),
                 from: from.ip().to_string(),
             })
         })
@@ -124,8 +129,8 @@ impl Listener for Port {
 /// Plain TCP.
 pub struct Tcp;
 
-/// A fatal TLS alert, `protocol_version`: what a node without TLS answers to one with it.
-const NO_TLS_HERE: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
+/// A fatal `protocol_version` TLS alert, which a node without TLS sends to a peer that uses TLS.
+const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 
 impl Network for Tcp {
     fn dial(&self, address: String) -> Connecting {
@@ -137,16 +142,16 @@ impl Network for Tcp {
     }
 }
 
-impl Taker for Tcp {
-    fn take(&self, stream: TcpStream) -> Connecting {
+impl TransportAcceptor for Tcp {
+    fn accept_stream(&self, stream: TcpStream) -> Connecting {
         Box::pin(async move {
             let mut stream = stream;
-            if first_byte(&stream).await? == Some(tls::TLS_FIRST) {
-                stream.write_all(&NO_TLS_HERE).await?;
+            if first_byte(&stream).await? == Some(tls::TLS_HANDSHAKE_RECORD) {
+                stream.write_all(&NO_TLS_ALERT).await?;
                 tls::linger(stream).await;
-                return Err(refusals::denied(
-                    "the peer speaks TLS, and this node does not: either every node has \
-                     cluster.tls.*, or none has",
+                return Err(rejection::denied(
+                    "the peer speaks TLS, but this node does not: set cluster.tls.* on every \
+                     node or on none",
                 ));
             }
             Ok(plain(stream))
@@ -154,14 +159,14 @@ impl Taker for Tcp {
     }
 }
 
-fn plain(stream: TcpStream) -> Connection {
-    Connection {
+fn plain(stream: TcpStream) -> PeerConnection {
+    PeerConnection {
         stream: Box::new(stream),
-        certified: None,
+        certificate_node: None,
     }
 }
 
-/// Looks at the first byte without taking it; `None` when there comes none.
+/// Peeks at the first byte. Returns `None` if the peer closes the connection first.
 async fn first_byte(stream: &TcpStream) -> io::Result<Option<u8>> {
     let mut first = [0];
     let read = stream.peek(&mut first).await?;

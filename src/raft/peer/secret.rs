@@ -1,5 +1,5 @@
-//! The cluster secret. It may have several values side by side, so that it can be changed node by
-//! node: each is accepted, and the first is tried first.
+//! The cluster secret. It may have several values, so that it can be rotated node by node: all are
+//! accepted, and they are tried in order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,17 +8,17 @@ use subtle::ConstantTimeEq;
 
 use crate::model::NodeId;
 
-/// Values side by side. Each costs a part of every greeting; two are what a change takes.
+/// Maximum number of values. Each enlarges the handshake, and a rotation needs only two.
 pub(super) const SECRET_VALUES_MAX: usize = 4;
-/// Dialers whose turn is remembered; beyond that all begin anew with the first value.
-const TURNS_MAX: usize = 256;
+/// Maximum number of legacy dialers tracked. When it is exceeded, all restart at the first value.
+const MAX_LEGACY_DIALERS: usize = 256;
 
-/// What one value becomes. Without a secret there is nothing to prove.
+/// The key derived from one value of the secret, or `None` if no secret is configured.
 #[derive(Clone, Copy)]
-pub(super) struct Key(Option<[u8; 32]>);
+pub(super) struct SecretKey(Option<[u8; 32]>);
 
-impl Key {
-    /// Proves the value over what both sides have said, so that no proof fits anywhere else.
+impl SecretKey {
+    /// Computes a MAC over the handshake transcript, so that the proof cannot be reused elsewhere.
     pub(super) fn proof(&self, parts: &[&[u8]]) -> [u8; 32] {
         let Some(key) = &self.0 else { return [0; 32] };
         let mut hasher = blake3::Hasher::new_keyed(key);
@@ -28,96 +28,111 @@ impl Key {
         *hasher.finalize().as_bytes()
     }
 
-    /// What two nodes agree on a key by; without a secret they do it by what everybody knows.
+    /// Returns the password for the key exchange: all zeros if no secret is configured.
     pub(super) fn bytes(&self) -> [u8; 32] {
         self.0.unwrap_or_default()
     }
 }
 
-/// All values of a node's secret. Clones are handles to the same ones.
+/// The keys of the cluster secret. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Secret(Arc<Held>);
+pub(crate) struct ClusterSecret(Arc<Inner>);
 
-struct Held {
+struct Inner {
     /// Never empty.
-    keys: RwLock<Arc<[Key]>>,
-    /// By dialer: how many values it has been answered with in vain.
-    turns: Mutex<BTreeMap<NodeId, usize>>,
-    guarded: Arc<AtomicBool>,
+    keys: RwLock<Arc<[SecretKey]>>,
+    /// The number of failed handshakes per legacy dialer, which selects the key to try next.
+    legacy_failures: Mutex<BTreeMap<NodeId, usize>>,
+    require_signing: Arc<AtomicBool>,
 }
 
-impl Default for Secret {
-    fn default() -> Secret {
-        Secret::new(None)
+impl Default for ClusterSecret {
+    fn default() -> ClusterSecret {
+        ClusterSecret::new(None)
     }
 }
 
-impl Secret {
-    /// Values are separated by white space.
-    pub(crate) fn new(text: Option<&str>) -> Secret {
-        Secret::guarded(text, Arc::default())
+impl ClusterSecret {
+    /// Parses whitespace-separated values.
+    pub(crate) fn new(text: Option<&str>) -> ClusterSecret {
+        ClusterSecret::require_signing(text, Arc::default())
     }
 
-    /// As [`Secret::new`]. From when on the flag is set, only nodes are spoken with that sign.
-    pub(crate) fn guarded(text: Option<&str>, guarded: Arc<AtomicBool>) -> Secret {
-        let keys = text.and_then(keys);
-        Secret(Arc::new(Held {
-            keys: RwLock::new(keys.unwrap_or_else(|| Arc::new([Key(None)]))),
-            turns: Mutex::default(),
-            guarded,
+    /// Like [`ClusterSecret::new`], but rejects peers that do not sign once `require_signing` is
+    /// set.
+    pub(crate) fn require_signing(
+        text: Option<&str>,
+        require_signing: Arc<AtomicBool>,
+    ) -> ClusterSecret {
+        let keys = text.and_then(derive_keys);
+        ClusterSecret(Arc::new(Inner {
+            keys: RwLock::new(keys.unwrap_or_else(|| Arc::new([SecretKey(None)]))),
+            legacy_failures: Mutex::default(),
+            require_signing,
         }))
     }
 
-    /// Puts other values in place of these, for handshakes from now on. A text without any changes
-    /// nothing: a node that has a secret does not open itself.
-    pub(super) fn renew(&self, text: &str) {
-        let Some(keys) = keys(text) else { return };
+    /// Replaces the values for future handshakes. Empty text is ignored, so a reload cannot disable
+    /// authentication.
+    pub(super) fn reload(&self, text: &str) {
+        let Some(keys) = derive_keys(text) else {
+            return;
+        };
         *self.0.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
-    pub(super) fn is_guarded(&self) -> bool {
-        self.0.guarded.load(Ordering::SeqCst)
+    pub(super) fn requires_signing(&self) -> bool {
+        self.0.require_signing.load(Ordering::SeqCst)
     }
 
-    pub(super) fn keys(&self) -> Arc<[Key]> {
+    pub(super) fn keys(&self) -> Arc<[SecretKey]> {
         let keys = self.0.keys.read().unwrap_or_else(PoisonError::into_inner);
         keys.clone()
     }
 
-    /// The value that made a proof, if it is one of these.
-    pub(super) fn proven(&self, proof: &[u8; 32], parts: &[&[u8]]) -> Option<Key> {
+    /// Returns the key that produced `proof`, if any.
+    pub(super) fn find_key(&self, proof: &[u8; 32], parts: &[&[u8]]) -> Option<SecretKey> {
         let keys = self.keys();
-        let made = |key: &&Key| bool::from(key.proof(parts).ct_eq(proof));
-        keys.iter().find(made).copied()
+        let matches_proof = |key: &&SecretKey| bool::from(key.proof(parts).ct_eq(proof));
+        keys.iter().find(matches_proof).copied()
     }
 
-    /// What a dialer is answered with that does not say first which value it knows.
-    pub(super) fn guess(&self, dialer: NodeId) -> Key {
+    /// Returns the key to try with a legacy dialer, which does not reveal first which value it
+    /// knows.
+    pub(super) fn legacy_key(&self, dialer: NodeId) -> SecretKey {
         let keys = self.keys();
-        let turns = self.0.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        keys[turns.get(&dialer).unwrap_or(&0) % keys.len()]
+        let legacy_failures = self
+            .0
+            .legacy_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        keys[legacy_failures.get(&dialer).unwrap_or(&0) % keys.len()]
     }
 
-    /// The dialer went away, or proved another value: next time it is answered with the next one.
-    pub(super) fn guessed_wrong(&self, dialer: NodeId) {
-        let mut turns = self.0.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        if turns.len() >= TURNS_MAX {
-            turns.clear();
+    /// Advances to the next key after a legacy dialer disconnected or proved another value.
+    pub(super) fn advance_legacy_key(&self, dialer: NodeId) {
+        let mut legacy_failures = self
+            .0
+            .legacy_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if legacy_failures.len() >= MAX_LEGACY_DIALERS {
+            legacy_failures.clear();
         }
-        let turn = turns.entry(dialer).or_default();
-        *turn = turn.wrapping_add(1);
+        let failures = legacy_failures.entry(dialer).or_default();
+        *failures = failures.wrapping_add(1);
     }
 }
 
-fn keys(text: &str) -> Option<Arc<[Key]>> {
+fn derive_keys(text: &str) -> Option<Arc<[SecretKey]>> {
     let key = |value: &str| {
         let key = blake3::derive_key("horolog peer handshake v1", value.as_bytes());
-        Key(Some(key))
+        SecretKey(Some(key))
     };
     let values = text.split_ascii_whitespace();
-    let keys: Arc<[Key]> = values.clone().take(SECRET_VALUES_MAX).map(key).collect();
+    let keys: Arc<[SecretKey]> = values.clone().take(SECRET_VALUES_MAX).map(key).collect();
     if values.count() > SECRET_VALUES_MAX {
-        tracing::warn!("of the cluster secret only the first {SECRET_VALUES_MAX} values are used");
+        tracing::warn!("only the first {SECRET_VALUES_MAX} values of the cluster secret are used");
     }
     (!keys.is_empty()).then_some(keys)
 }

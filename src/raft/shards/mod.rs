@@ -1,38 +1,38 @@
-//! Who owns the shards: where they are given to another node.
+//! Assigns shards to nodes and keeps them balanced.
 
+pub(crate) mod assigner;
 pub(crate) mod balance;
-pub(crate) mod owners;
 
 use std::sync::Arc;
 
-use super::base::here::Here;
-use super::base::own::Own;
-use super::base::rim::Rim;
+use super::base::executor_hooks::ExecutorHooks;
+use super::base::local_status::LocalStatus;
+use super::base::node_context::NodeContext;
 use super::consensus::replica::Replica;
 use super::nodes::Nodes;
 
-/// By what it is decided who owns them.
-pub(crate) struct Shards {
-    here: Arc<Here>,
-    own: Arc<Own>,
+/// The components that shard assignment depends on.
+pub(crate) struct ShardContext {
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     nodes: Arc<Nodes>,
-    rim: Arc<dyn Rim>,
+    executor: Arc<dyn ExecutorHooks>,
 }
 
-impl Shards {
+impl ShardContext {
     pub(crate) fn new(
-        own: Arc<Own>,
+        local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         nodes: Arc<Nodes>,
-        rim: Arc<dyn Rim>,
-    ) -> Shards {
-        Shards {
-            here: replica.here.clone(),
-            own,
+        executor: Arc<dyn ExecutorHooks>,
+    ) -> ShardContext {
+        ShardContext {
+            ctx: replica.ctx.clone(),
+            local,
             replica,
             nodes,
-            rim,
+            executor,
         }
     }
 }

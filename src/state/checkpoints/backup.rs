@@ -1,213 +1,214 @@
-//! A backup: a snapshot in a file, packed, with what one wants to know of it in front.
+//! The backup file format: a header followed by a compressed snapshot.
 //!
 //! ```text
-//! "HBAK" | format u8 = 1 | block: contents | blocks: the snapshot | an empty block
-//! block: length u32 | crc32c u32 | body, packed by lz4 behind its own length
+//! "HBAK" | format u8 = 1 | header block | snapshot blocks | empty block
+//! block: length u32 | crc32c u32 | body (uncompressed length, then LZ4 data)
 //! ```
 //!
-//! Without the empty block it is not whole. Whether the rows are those of the state hash, the snapshot
-//! itself can tell, when it is read back into a store.
+//! A file without the final empty block is truncated. The records are checked against the state
+//! hash when the snapshot is restored into a store.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::snapshot::{Outgoing, SnapshotError};
+use super::snapshot::{SnapshotEncoder, SnapshotError};
 use crate::model::{Level, Time, decode, encode};
-use crate::state::records::whole_hash;
-use crate::state::store::{Image, StoreFault};
+use crate::state::records::full_state_hash;
+use crate::state::store::{StoreFault, StoreImage};
 
 const MAGIC: &[u8; 4] = b"HBAK";
 const FORMAT: u8 = 1;
-/// The snapshot is packed in pieces of so many bytes.
+/// Uncompressed size of a snapshot block.
 const BLOCK_BYTES: usize = 1 << 20;
-/// Length and checksum.
-const HEAD_BYTES: usize = 8;
+/// Size of a block's length and checksum fields.
+const BLOCK_HEADER_BYTES: usize = 8;
 
-/// What a backup says of itself.
+/// The metadata at the start of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
-pub struct Contents {
-    /// Of the program that made it.
+pub struct BackupHeader {
+    /// The horolog version that wrote the backup.
     pub version: String,
-    /// The cluster it is of.
+    /// The id of the source cluster.
     pub cluster: String,
-    /// It has everything up to this log index.
+    /// The last log index that the backup includes.
     pub index: u64,
-    /// The time of the cluster then.
+    /// The log timestamp at that index.
     pub at: Time,
     pub level: Level,
     pub time_zones: Arc<str>,
     pub state_hash: String,
-    /// Tasks that were not deleted.
+    /// Number of tasks, excluding purged ones.
     pub tasks: u64,
 }
 
-/// A backup on its way out.
-pub struct Backup {
-    snapshot: Outgoing,
-    pub contents: Contents,
-    stage: Stage,
+/// Encodes a store image as a backup file, one block at a time.
+pub struct BackupEncoder {
+    snapshot: SnapshotEncoder,
+    pub contents: BackupHeader,
+    phase: EncoderPhase,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Begin,
-    Rows,
+enum EncoderPhase {
+    Header,
+    Snapshot,
     Ended,
 }
 
-impl Backup {
-    /// Of a store's image, by a version of the program, for a cluster; `None`: there was no checkpoint yet.
+impl BackupEncoder {
+    /// Starts a backup of `image`. Returns `None` if the store has no checkpoint yet.
     ///
     /// # Errors
     /// The image cannot be read.
     pub fn new(
-        image: Box<dyn Image>,
+        image: Box<dyn StoreImage>,
         version: &str,
         cluster: String,
-    ) -> Result<Option<Backup>, StoreFault> {
-        let Some(saved) = image.saved()? else {
+    ) -> Result<Option<BackupEncoder>, StoreFault> {
+        let Some(meta) = image.checkpoint_meta()? else {
             return Ok(None);
         };
-        let contents = Contents {
+        let contents = BackupHeader {
             version: version.to_owned(),
             cluster,
-            index: saved.core.applied,
-            at: saved.core.stamp,
-            level: saved.core.level,
-            time_zones: saved.core.tz.clone(),
-            state_hash: whole_hash(saved.hash, &saved.core, &saved.memos).to_string(),
-            tasks: saved.counts.values().flatten().sum(),
+            index: meta.core.applied,
+            at: meta.core.stamp,
+            level: meta.core.level,
+            time_zones: meta.core.tz.clone(),
+            state_hash: full_state_hash(meta.hash, &meta.core, &meta.memos).to_string(),
+            tasks: meta.counts.values().flatten().sum(),
         };
-        Ok(Some(Backup {
-            snapshot: Outgoing::new(image),
+        Ok(Some(BackupEncoder {
+            snapshot: SnapshotEncoder::new(image),
             contents,
-            stage: Stage::Begin,
+            phase: EncoderPhase::Header,
         }))
     }
 
-    /// The next bytes; `None`: that was all.
+    /// Returns the next chunk of the file, or `None` at its end.
     ///
     /// # Errors
     /// The image cannot be read.
-    pub fn piece(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
-        match self.stage {
-            Stage::Begin => {
-                self.stage = Stage::Rows;
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
+        match self.phase {
+            EncoderPhase::Header => {
+                self.phase = EncoderPhase::Snapshot;
                 let mut bytes = MAGIC.to_vec();
                 bytes.push(FORMAT);
-                bytes.extend(block(&encode(&self.contents)));
+                bytes.extend(encode_block(&encode(&self.contents)));
                 Ok(Some(bytes))
             }
-            Stage::Rows => {
-                let rows = self.snapshot.piece(BLOCK_BYTES)?;
+            EncoderPhase::Snapshot => {
+                let rows = self.snapshot.next_chunk(BLOCK_BYTES)?;
                 if rows.is_empty() {
-                    self.stage = Stage::Ended;
+                    self.phase = EncoderPhase::Ended;
                 }
-                Ok(Some(block(&rows)))
+                Ok(Some(encode_block(&rows)))
             }
-            Stage::Ended => Ok(None),
+            EncoderPhase::Ended => Ok(None),
         }
     }
 }
 
-/// An empty one has no body at all.
-fn block(bytes: &[u8]) -> Vec<u8> {
+/// Encodes one block. Empty input gives the end marker, which has no body.
+fn encode_block(bytes: &[u8]) -> Vec<u8> {
     let body = match bytes.is_empty() {
         true => Vec::new(),
         false => lz4_flex::compress_prepend_size(bytes),
     };
-    let mut block = Vec::with_capacity(HEAD_BYTES + body.len());
+    let mut block = Vec::with_capacity(BLOCK_HEADER_BYTES + body.len());
     block.extend((body.len() as u32).to_le_bytes());
     block.extend(crc32c::crc32c(&body).to_le_bytes());
     block.extend(body);
     block
 }
 
-/// A backup that is read: the snapshot in it, as bytes.
-pub struct Unpacked<R> {
-    from: R,
-    pub contents: Contents,
-    /// What was unpacked last, and how much of it was taken.
+/// Reads a backup file and yields the decompressed snapshot.
+pub struct BackupReader<R> {
+    source: R,
+    pub contents: BackupHeader,
+    /// The last decompressed block, of which `consumed` bytes have been read.
     block: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     ended: bool,
 }
 
-impl<R: Read> Unpacked<R> {
-    /// Reads what the backup says of itself.
+impl<R: Read> BackupReader<R> {
+    /// Reads the backup's header.
     ///
     /// # Errors
-    /// It is no backup, or one that a newer version made, or it is damaged.
-    pub fn open(mut from: R) -> io::Result<Unpacked<R>> {
-        let mut begin = [0; MAGIC.len() + 1];
-        let no_backup = |_| io::Error::other("this is no backup of horolog");
-        from.read_exact(&mut begin).map_err(no_backup)?;
-        if !begin.starts_with(MAGIC) {
+    /// The input is not a backup, has a newer format, or is corrupt.
+    pub fn open(mut source: R) -> io::Result<BackupReader<R>> {
+        let mut prefix = [0; MAGIC.len() + 1];
+        let no_backup = |_| io::Error::other("not a horolog backup");
+        source.read_exact(&mut prefix).map_err(no_backup)?;
+        if !prefix.starts_with(MAGIC) {
             return Err(no_backup(io::ErrorKind::InvalidData.into()));
         }
-        if begin[MAGIC.len()] != FORMAT {
-            let format = begin[MAGIC.len()];
-            let why = format!("it has format {format}: a newer version of horolog can read it");
-            return Err(io::Error::other(why));
+        if prefix[MAGIC.len()] != FORMAT {
+            let format = prefix[MAGIC.len()];
+            let message =
+                format!("unsupported backup format {format}: use a newer version of horolog");
+            return Err(io::Error::other(message));
         }
-        let contents = next(&mut from)?;
-        let contents = decode(&contents).map_err(|e| unsound(&e.to_string()))?;
-        Ok(Unpacked {
-            from,
+        let contents = read_block(&mut source)?;
+        let contents = decode(&contents).map_err(|e| corrupt(&e.to_string()))?;
+        Ok(BackupReader {
+            source,
             contents,
             block: Vec::new(),
-            taken: 0,
+            consumed: 0,
             ended: false,
         })
     }
 }
 
-impl<R: Read> Read for Unpacked<R> {
+impl<R: Read> Read for BackupReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.taken == self.block.len() && !self.ended {
-            self.block = next(&mut self.from)?;
-            self.taken = 0;
+        if self.consumed == self.block.len() && !self.ended {
+            self.block = read_block(&mut self.source)?;
+            self.consumed = 0;
             self.ended = self.block.is_empty();
         }
-        let left = &self.block[self.taken..];
+        let left = &self.block[self.consumed..];
         let size = left.len().min(buffer.len());
         buffer[..size].copy_from_slice(&left[..size]);
-        self.taken += size;
+        self.consumed += size;
         Ok(size)
     }
 }
 
-fn unsound(why: &str) -> io::Error {
-    io::Error::other(format!("the backup is damaged: {why}"))
+fn corrupt(reason: &str) -> io::Error {
+    io::Error::other(format!("the backup is corrupt: {reason}"))
 }
 
-/// Reads a block; an empty one ends the backup.
-fn next(from: &mut impl Read) -> io::Result<Vec<u8>> {
-    let short = |e: io::Error| match e.kind() {
-        io::ErrorKind::UnexpectedEof => unsound("its end is missing"),
+/// Reads and decompresses one block. An empty block marks the end of the backup.
+fn read_block(source: &mut impl Read) -> io::Result<Vec<u8>> {
+    let map_eof = |e: io::Error| match e.kind() {
+        io::ErrorKind::UnexpectedEof => corrupt("the file is truncated"),
         _ => e,
     };
-    let mut head = [0; HEAD_BYTES];
-    from.read_exact(&mut head).map_err(short)?;
+    let mut head = [0; BLOCK_HEADER_BYTES];
+    source.read_exact(&mut head).map_err(map_eof)?;
     let [a, b, c, d, sum @ ..] = head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
-    // Bytes that cannot be packed become a little more.
+    // Incompressible data grows slightly.
     if length > 2 * BLOCK_BYTES {
-        return Err(unsound("a block is too large"));
+        return Err(corrupt("a block is too large"));
     }
     let mut body = vec![0; length];
-    from.read_exact(&mut body).map_err(short)?;
+    source.read_exact(&mut body).map_err(map_eof)?;
     if crc32c::crc32c(&body) != u32::from_le_bytes(sum) {
-        return Err(unsound("a checksum does not match"));
+        return Err(corrupt("checksum mismatch"));
     }
     if body.is_empty() {
         return Ok(body);
     }
-    let said = body.first_chunk().map(|size| u32::from_le_bytes(*size));
-    if said.is_none_or(|size| size as usize > BLOCK_BYTES) {
-        return Err(unsound("a block is too large"));
+    let declared_size = body.first_chunk().map(|size| u32::from_le_bytes(*size));
+    if declared_size.is_none_or(|size| size as usize > BLOCK_BYTES) {
+        return Err(corrupt("a block is too large"));
     }
-    lz4_flex::decompress_size_prepended(&body).map_err(|e| unsound(&e.to_string()))
+    lz4_flex::decompress_size_prepended(&body).map_err(|e| corrupt(&e.to_string()))
 }

@@ -1,12 +1,12 @@
-//! The store checkpoint: everything folded up to a log position goes into the store, and the log
-//! below it may go.
+//! Checkpoints: write the state up to a log index to the store, so that the log before that index
+//! can be purged.
 //!
 //! ```text
-//! begin: freeze the dirty layer (no time)  ─►  write: one transaction, beside the fold  ─►  end: settle
+//! begin: freeze the dirty layer ─► write: one background transaction ─► end: settle the layer
 //! ```
 
-pub mod anew;
 pub mod backup;
+pub mod new_cluster;
 pub mod restore;
 pub mod snapshot;
 
@@ -14,99 +14,102 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time};
-use crate::state::fold::State;
+use crate::state::apply::State;
 use crate::state::records::layer::Layer;
-use crate::state::records::record::Record;
-use crate::state::records::schedule::own_hash;
-use crate::state::store::{Image, Saved, Store, StoreFault, StoreScrub, Writer};
-use crate::state::table::warm::Loaded;
+use crate::state::records::schedule_hash::schedule_hash;
+use crate::state::records::task_record::Record;
+use crate::state::store::{
+    CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreScrub,
+};
+use crate::state::table::prefetch::PrefetchProgress;
 
-/// A checkpoint on its way: written on whatever thread, then handed back.
+/// A checkpoint in progress. Write it on any thread, then call `State::end_checkpoint`.
 pub struct Checkpoint {
     layer: Arc<Layer>,
-    saved: Saved,
-    /// Gone when it is written: the store may then be one that nobody else holds.
-    writer: Mutex<Option<Box<dyn Writer>>>,
-    /// Given up here, off the fold's thread.
-    _old: std::collections::BTreeMap<Seq, Box<Record>>,
+    meta: CheckpointMeta,
+    /// Dropped after the write, so that a finished checkpoint does not keep the store open.
+    writer: Mutex<Option<Box<dyn CheckpointWriter>>>,
+    /// Evicted cache entries, held here so that they are not freed on the apply thread.
+    _evicted: std::collections::BTreeMap<Seq, Box<Record>>,
 }
 
 impl Checkpoint {
-    /// The log index it covers.
+    /// Returns the last log index that the checkpoint covers.
     pub fn index(&self) -> u64 {
-        self.saved.core.applied
+        self.meta.core.applied
     }
 
-    /// How many tasks have changed since the one before.
+    /// Returns the number of tasks changed since the previous checkpoint.
     pub fn tasks(&self) -> usize {
-        self.layer.cells.len()
+        self.layer.deltas.len()
     }
 
-    /// Writes it, durably.
+    /// Writes the checkpoint durably.
     ///
     /// # Errors
-    /// The store could not be written; the node must stop.
+    /// The store cannot be written; the node must stop.
     pub fn write(&self) -> Result<(), StoreFault> {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let writer = writer.take();
-        let writer = writer.ok_or_else(|| StoreFault("this checkpoint was written".into()))?;
-        writer.write(&self.layer, &self.saved)
+        let writer =
+            writer.ok_or_else(|| StoreFault("this checkpoint was already written".into()))?;
+        writer.write(&self.layer, &self.meta)
     }
 }
 
 /// An image of the store, the attachment of its checkpoint, and its log index.
-pub type Imaged = (Box<dyn Image>, Vec<u8>, u64);
+pub type CheckpointImage = (Box<dyn StoreImage>, Vec<u8>, u64);
 
 impl State {
-    /// Opens the state that a store holds, with what was attached to it.
+    /// Opens the state in `store`. Also returns the attachment of its last checkpoint.
     ///
     /// # Errors
     /// The store cannot be read.
     pub fn open(store: Box<dyn Store>) -> Result<(State, Vec<u8>), StoreFault> {
         let mut state = State::new(store);
-        let Some(saved) = state.table.store.saved()? else {
+        let Some(meta) = state.table.store.checkpoint_meta()? else {
             return Ok((state, Vec::new()));
         };
-        state.core = saved.core;
-        state.memos = saved.memos;
+        state.core = meta.core;
+        state.memos = meta.memos;
         state.load_holds();
-        state.hashes = saved.hashes.into();
+        state.hashes = meta.hashes.into();
         if bugs::on(Bug::WheelNotRebuilt) {
             state.table.horizon = Some((Time(u64::MAX), Seq(u64::MAX)));
         }
-        state.table.counts = saved.counts;
-        state.table.hash = saved.hash;
+        state.table.counts = meta.counts;
+        state.table.hash = meta.hash;
         for schedule in state.table.store.schedules()? {
-            let hash = own_hash(&schedule);
+            let hash = schedule_hash(&schedule);
             state.table.load_schedule(Arc::new(schedule), hash);
         }
-        for seq in state.table.store.open()? {
-            let damaged = || StoreFault(format!("open task {} is not in the store", seq.0));
-            let record = state.table.store.record(seq)?.ok_or_else(damaged)?;
+        for seq in state.table.store.open_tasks()? {
+            let missing = || StoreFault(format!("open task {} is not in the store", seq.0));
+            let record = state.table.store.record(seq)?.ok_or_else(missing)?;
             state.table.index_open(&record.task);
         }
         state.table.queues.load_revoked(&state.memos);
-        state.table.queues.stirred = false;
-        Ok((state, saved.attachment))
+        state.table.queues.may_have_work = false;
+        Ok((state, meta.attachment))
     }
 
-    /// Freezes what has changed since the last checkpoint. One checkpoint at a time: `None` while
-    /// another is on its way. `attachment` comes back from [`State::open`].
+    /// Starts a checkpoint by freezing the dirty layer. Returns `None` if another checkpoint is in
+    /// progress. [`State::open`] returns `attachment` after a restart.
     pub fn begin_checkpoint(&mut self, attachment: Vec<u8>) -> Option<Checkpoint> {
         if self.table.frozen.is_some() {
             return None;
         }
-        let saved = self.saved(attachment);
-        let (layer, old) = self.table.freeze();
+        let meta = self.checkpoint_meta(attachment);
+        let (layer, evicted) = self.table.freeze();
         Some(Checkpoint {
             layer,
-            saved,
+            meta,
             writer: Mutex::new(Some(self.table.store.writer())),
-            _old: old,
+            _evicted: evicted,
         })
     }
 
-    /// Writes a checkpoint on this thread, for tools that have the state to themselves.
+    /// Writes a checkpoint on this thread, for tools with exclusive access to the state.
     ///
     /// # Errors
     /// The store cannot be written, or another checkpoint is in progress.
@@ -117,10 +120,10 @@ impl State {
         self.end_checkpoint().map(drop)
     }
 
-    pub(crate) fn saved(&self, attachment: Vec<u8>) -> Saved {
+    pub(crate) fn checkpoint_meta(&self, attachment: Vec<u8>) -> CheckpointMeta {
         let mut core = self.core.clone();
         core.applied += u64::from(bugs::on(Bug::CheckpointIndex));
-        Saved {
+        CheckpointMeta {
             core,
             counts: self.table.counts.clone(),
             hash: self.table.hash,
@@ -130,8 +133,8 @@ impl State {
         }
     }
 
-    /// Takes a written checkpoint over. What is no longer needed is handed back, so that it is
-    /// dropped outside of any lock.
+    /// Completes a written checkpoint. Returns the obsolete layers, so that the caller can free
+    /// them outside the lock.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -139,19 +142,18 @@ impl State {
         self.table.settle()
     }
 
-    /// The store as the last checkpoint left it, with its attachment and log index; `None`: there
-    /// was none yet.
+    /// Returns a read-only image of the last checkpoint, or `None` if there is no checkpoint yet.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
-    pub fn image(&self) -> Result<Option<Imaged>, StoreFault> {
+    pub fn image(&self) -> Result<Option<CheckpointImage>, StoreFault> {
         let image = self.table.store.image()?;
-        let saved = image.saved()?;
+        let saved = image.checkpoint_meta()?;
         Ok(saved.map(|saved| (image, saved.attachment, saved.core.applied)))
     }
 
-    /// Begins a walk over the store as the last checkpoint left it, to be made beside the fold;
-    /// `None`: it is not on a disk.
+    /// Starts a scrub of the last checkpoint, which can run concurrently with the state machine.
+    /// Returns `None` for an in-memory store.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -159,41 +161,46 @@ impl State {
         self.table.store.scrub()
     }
 
-    /// Bytes of the disk that the store takes, free pages included.
-    pub fn bytes_taken(&self) -> u64 {
-        self.table.store.bytes_taken()
+    /// Returns the store's disk usage in bytes, including free pages.
+    pub fn disk_usage(&self) -> u64 {
+        self.table.store.disk_usage()
     }
 
-    /// A checkpoint that waits for room on a full disk fails from now on.
-    pub fn wait_no_more(&self) {
-        self.table.store.wait_no_more();
+    /// Makes checkpoints fail on a full disk instead of waiting for free space.
+    pub fn stop_waiting_for_space(&self) {
+        self.table.store.stop_waiting_for_space();
     }
 
-    /// What a checkpoint would write: records changed since the last one, and histories to remove.
+    /// Returns the number of changes for the next checkpoint to write. Pending removal of archived
+    /// history counts as one.
     pub fn dirty(&self) -> usize {
         let dirty = &self.table.dirty;
-        let more = self.table.schedules_dirty() + usize::from(self.past_leaves());
-        dirty.cells.len() + dirty.marks.len() + more
+        let more = self.table.schedules_dirty() + usize::from(self.has_expired_archive());
+        dirty.deltas.len() + dirty.marks.len() + more
     }
 
-    /// Records and ids in memory that only the next checkpoint lets go of: changed, or read.
-    pub fn gathered(&self) -> usize {
-        self.dirty() + self.table.clean[0].len() + self.table.known.len()
+    /// Returns the number of changed or cached records and ids that stay in memory until the next
+    /// checkpoint.
+    pub fn buffered_records(&self) -> usize {
+        self.dirty() + self.table.read_cache[0].len() + self.table.cached_keys.len()
     }
 
-    /// Puts what waits until an instant into the queue ahead of its time, a piece of it; nothing
-    /// while the queue has more bytes than `budget`. What was left out is read by the triggers that
-    /// need it, no more than they need.
+    /// Prefetches one batch of tasks due by `until` into the timer queue, unless the queue already
+    /// uses `budget` bytes. Triggers load any remaining tasks on demand.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
-    pub fn load_ahead(&mut self, until: Time, budget: usize) -> Result<Loaded, StoreFault> {
+    pub fn load_ahead(
+        &mut self,
+        until: Time,
+        budget: usize,
+    ) -> Result<PrefetchProgress, StoreFault> {
         if self.table.waiting.memory() >= budget {
-            return Ok(Loaded {
+            return Ok(PrefetchProgress {
                 tasks: 0,
                 done: true,
             });
         }
-        self.table.reach_piece(until)
+        self.table.advance_horizon(until)
     }
 }

@@ -1,7 +1,8 @@
-//! A snapshot on its way in: pieces of any size become a store as they come.
+//! Builds a store from a streamed snapshot.
 //!
-//! What has come is in the new store, piece by piece, and nowhere else; so however large it is, the
-//! last piece takes as long as any other. Only [`Restoring::finish`] says whether it is of any use.
+//! Records are written to the new store as they arrive, so the time for the last chunk does not
+//! grow with the size of the snapshot. The store is valid only after [`SnapshotRestorer::finish`]
+//! succeeds.
 
 use bincode::Decode;
 use bytes::BytesMut;
@@ -10,250 +11,258 @@ use std::io::Read;
 use std::sync::Arc;
 
 use crate::model::{Key, Row, Schedule, Seq, decode, decode_first};
+use crate::state::apply::State;
 use crate::state::checkpoints::snapshot::{
-    END, End, HEADER, MAGIC, MAGIC_WITH_MEMOS, MARKS, PAST, RECORDS, SCHEDULES, SnapshotError,
-    checksum, damaged,
+    ARCHIVE, END, HEADER, MAGIC, MAGIC_WITH_MEMOS, MARKS, RECORDS, SCHEDULES, SnapshotError,
+    SnapshotTotals, checksum, corrupt,
 };
-use crate::state::fold::State;
-use crate::state::records::Mark;
-use crate::state::records::hash::StateHash;
-use crate::state::records::layer::{Cell, Layer};
-use crate::state::records::past::Block;
-use crate::state::records::record::Record;
-use crate::state::records::schedule::{is_intact, own_hash};
-use crate::state::store::{Saved, Store};
+use crate::state::records::CompletionMark;
+use crate::state::records::archive::ArchiveEntry;
+use crate::state::records::layer::{Layer, TaskDelta};
+use crate::state::records::schedule_hash::{is_intact, schedule_hash};
+use crate::state::records::state_hash::StateHash;
+use crate::state::records::task_record::Record;
+use crate::state::store::{CheckpointMeta, Store};
 
-/// No frame is larger: a task has at most 1 MiB, its history some more.
+/// Upper bound on a frame. A task has at most 1 MiB, plus its history.
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// Kind, length and checksum.
-const FRAME_HEAD: usize = 9;
-/// So much is written to the store at once: enough for rows to share pages, little enough that
-/// others on the same disk hardly wait for the sync.
+/// Size of a frame's kind, length and checksum fields.
+const FRAME_HEADER_BYTES: usize = 9;
+/// Bytes per store transaction: enough for rows to share pages, and few enough that the fsync
+/// barely delays other users of the disk.
 const WRITE_BYTES: usize = 16 << 20;
-/// The same in tasks, whose indexes are written besides.
+/// Tasks per store transaction. Each task also adds index entries.
 const WRITE_TASKS: usize = 16_384;
 
-/// See the module.
-pub struct Restoring {
+/// Decodes and verifies a snapshot chunk by chunk, and writes it to a store.
+pub struct SnapshotRestorer {
     store: Box<dyn Store>,
-    /// What makes no whole frame yet.
+    /// Received bytes that do not form a complete frame yet.
     bytes: BytesMut,
-    saved: Option<Saved>,
+    meta: Option<CheckpointMeta>,
     ended: bool,
     layer: Layer,
-    /// Bytes of the rows in the layer.
-    gathered: usize,
-    told: End,
+    /// Encoded size of the rows in `layer`.
+    buffered_bytes: usize,
+    received: SnapshotTotals,
     hash: StateHash,
     counts: BTreeMap<Arc<str>, [u64; 8]>,
 }
 
 impl State {
-    /// Reads a snapshot into a store that is empty, checks all of it, and opens the state. Also
-    /// returns the attachment.
+    /// Restores a snapshot into an empty store, verifies it and opens the state. Also returns the
+    /// attachment.
     ///
     /// # Errors
-    /// The bytes are no whole snapshot. The store is of no use then.
+    /// The snapshot is incomplete or corrupt. The store must then be discarded.
     pub fn restore(
         reader: &mut impl Read,
         store: Box<dyn Store>,
     ) -> Result<(State, Vec<u8>), SnapshotError> {
-        let (mut restoring, mut piece) = (Restoring::new(store), vec![0; 64 << 10]);
+        let (mut restoring, mut chunk) = (SnapshotRestorer::new(store), vec![0; 64 << 10]);
         loop {
-            match reader.read(&mut piece)? {
+            match reader.read(&mut chunk)? {
                 0 => return restoring.finish(),
-                read => restoring.take(&piece[..read])?,
+                read => restoring.push(&chunk[..read])?,
             }
         }
     }
 }
 
-impl Restoring {
-    /// Into a store that is empty.
-    pub fn new(store: Box<dyn Store>) -> Restoring {
-        Restoring {
+impl SnapshotRestorer {
+    /// Starts a restore into `store`, which must be empty.
+    pub fn new(store: Box<dyn Store>) -> SnapshotRestorer {
+        SnapshotRestorer {
             store,
             bytes: BytesMut::new(),
-            saved: None,
+            meta: None,
             ended: false,
             layer: Layer::default(),
-            gathered: 0,
-            told: End::default(),
+            buffered_bytes: 0,
+            received: SnapshotTotals::default(),
             hash: StateHash::ZERO,
             counts: BTreeMap::new(),
         }
     }
 
-    /// Takes the next bytes.
+    /// Consumes the next chunk of the snapshot.
     ///
     /// # Errors
-    /// They do not go on like a snapshot, or the store cannot be written. It is of no use then.
-    pub fn take(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+    /// The snapshot is corrupt, or the store cannot be written. The store must then be discarded.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.bytes.extend_from_slice(bytes);
-        if self.saved.is_none() {
-            if self.bytes.len() < MAGIC.len() + FRAME_HEAD {
+        if self.meta.is_none() {
+            if self.bytes.len() < MAGIC.len() + FRAME_HEADER_BYTES {
                 return Ok(());
             }
             let known = [MAGIC, MAGIC_WITH_MEMOS];
             if !known.iter().any(|magic| self.bytes.starts_with(*magic)) {
-                return Err(damaged("it does not begin like one"));
+                return Err(corrupt("unknown magic or format"));
             }
         }
-        while let Some((kind, body)) = self.frame()? {
-            self.take_frame(kind, &body)?;
+        while let Some((kind, body)) = self.next_frame()? {
+            self.handle_frame(kind, &body)?;
         }
         Ok(())
     }
 
-    /// The next whole frame.
-    fn frame(&mut self) -> Result<Option<(u8, BytesMut)>, SnapshotError> {
-        // Behind the magic there is the header, and what has a header has no magic any more.
-        let begin = if self.saved.is_none() { MAGIC.len() } else { 0 };
-        let Some(head) = self.bytes.get(begin..begin + FRAME_HEAD) else {
+    /// Returns the next frame if it has arrived completely.
+    fn next_frame(&mut self) -> Result<Option<(u8, BytesMut)>, SnapshotError> {
+        // Only the header frame is preceded by the magic.
+        let start = if self.meta.is_none() { MAGIC.len() } else { 0 };
+        let Some(head) = self.bytes.get(start..start + FRAME_HEADER_BYTES) else {
             return Ok(None);
         };
         let number =
             |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let (kind, length, sum) = (head[0], number(1) as usize, number(5));
         if length > FRAME_BYTES_MAX {
-            return Err(damaged("a frame is too large"));
+            return Err(corrupt("a frame is too large"));
         }
-        let whole = begin + FRAME_HEAD + length;
-        if self.bytes.len() < whole {
-            self.bytes.reserve(whole - self.bytes.len());
+        let frame_end = start + FRAME_HEADER_BYTES + length;
+        if self.bytes.len() < frame_end {
+            self.bytes.reserve(frame_end - self.bytes.len());
             return Ok(None);
         }
-        let body = self.bytes.split_to(whole).split_off(begin + FRAME_HEAD);
+        let body = self
+            .bytes
+            .split_to(frame_end)
+            .split_off(start + FRAME_HEADER_BYTES);
         match checksum(kind, &body) == sum {
             true => Ok(Some((kind, body))),
-            false => Err(damaged("a checksum does not match")),
+            false => Err(corrupt("checksum mismatch")),
         }
     }
 
-    fn take_frame(&mut self, kind: u8, body: &[u8]) -> Result<(), SnapshotError> {
+    fn handle_frame(&mut self, kind: u8, body: &[u8]) -> Result<(), SnapshotError> {
         if self.ended {
-            return Err(damaged("it goes on behind its end"));
+            return Err(corrupt("unexpected data after the end frame"));
         }
-        match (kind, &self.saved) {
-            (HEADER, None) => self.saved = Some(header(body)?),
-            (_, None) => return Err(damaged("it has no header")),
-            (RECORDS, _) => rows(body, |record| self.take_record(record))?,
-            (MARKS, _) => rows(body, |mark| self.take_mark(mark))?,
-            (PAST, _) => rows(body, |block| self.take_past(block))?,
-            (SCHEDULES, _) => rows(body, |schedule| self.take_schedule(schedule))?,
+        match (kind, &self.meta) {
+            (HEADER, None) => self.meta = Some(decode_header(body)?),
+            (_, None) => return Err(corrupt("the header is missing")),
+            (RECORDS, _) => for_each_row(body, |record| self.restore_record(record))?,
+            (MARKS, _) => for_each_row(body, |mark| self.restore_mark(mark))?,
+            (ARCHIVE, _) => for_each_row(body, |block| self.restore_archived(block))?,
+            (SCHEDULES, _) => for_each_row(body, |schedule| self.restore_schedule(schedule))?,
             (END, _) => {
-                self.check(&decode(body).map_err(|e| damaged(&e.to_string()))?)?;
+                self.verify_totals(&decode(body).map_err(|e| corrupt(&e.to_string()))?)?;
                 self.ended = true;
             }
-            _ => return Err(damaged("it has a frame of an unknown kind")),
+            _ => return Err(corrupt("unknown frame kind")),
         }
-        self.gathered += body.len();
-        if self.gathered >= WRITE_BYTES || self.layer.cells.len() >= WRITE_TASKS {
-            self.write()?;
+        self.buffered_bytes += body.len();
+        if self.buffered_bytes >= WRITE_BYTES || self.layer.deltas.len() >= WRITE_TASKS {
+            self.flush()?;
         }
         Ok(())
     }
 
-    /// Opens the state, once all has come. Also returns the attachment.
+    /// Opens the state after the last chunk. Also returns the attachment.
     ///
     /// # Errors
-    /// Something is missing, or the store cannot be written or read. It is of no use then.
+    /// The snapshot is incomplete, or the store cannot be written or read. The store must then be
+    /// discarded.
     pub fn finish(mut self) -> Result<(State, Vec<u8>), SnapshotError> {
         if !self.ended || !self.bytes.is_empty() {
-            return Err(damaged("it has no end"));
+            return Err(corrupt("the snapshot is truncated"));
         }
-        self.write()?;
+        self.flush()?;
         Ok(State::open(self.store)?)
     }
 
-    fn write(&mut self) -> Result<(), SnapshotError> {
-        let (layer, saved) = (std::mem::take(&mut self.layer), self.saved.as_ref());
-        self.gathered = 0;
-        let saved = saved.ok_or_else(|| damaged("it has no header"))?;
-        self.store.writer().write(&layer, saved)?;
-        // A view of before would keep every page that is written anew in the file.
+    fn flush(&mut self) -> Result<(), SnapshotError> {
+        let (layer, meta) = (std::mem::take(&mut self.layer), self.meta.as_ref());
+        self.buffered_bytes = 0;
+        let meta = meta.ok_or_else(|| corrupt("the header is missing"))?;
+        self.store.writer().write(&layer, meta)?;
+        // An old read transaction would stop the store from reusing the pages that later writes
+        // replace.
         Ok(self.store.refresh()?)
     }
 
-    fn take_record(&mut self, (record, rows): (Record, Vec<Row>)) -> Taken {
+    fn restore_record(&mut self, (record, rows): (Record, Vec<Row>)) -> RestoreResult {
         if !record.is_intact(&rows) {
-            return Err(damaged("a record does not match its hash"));
+            return Err(corrupt("a record does not match its hash"));
         }
-        self.told.records += 1;
+        self.received.records += 1;
         self.hash.add(record.hash);
         let row = self.counts.entry(record.task.key.app.clone()).or_default();
         row[record.task.stage as usize] += 1;
-        self.layer.enlist(&record.task);
+        self.layer.index_task(&record.task);
         let seq: Seq = record.task.seq;
-        let cell = Cell {
-            was: None,
-            now: Some(Box::new(record)),
+        let cell = TaskDelta {
+            old_index: None,
+            record: Some(Box::new(record)),
             rows,
         };
-        self.layer.cells.insert(seq, cell);
+        self.layer.deltas.insert(seq, cell);
         Ok(())
     }
 
-    fn take_mark(&mut self, (key, mark): (Key, Mark)) -> Taken {
-        self.told.marks += 1;
-        self.hash.add(mark.own_hash(&key));
+    fn restore_mark(&mut self, (key, mark): (Key, CompletionMark)) -> RestoreResult {
+        self.received.marks += 1;
+        self.hash.add(mark.content_hash(&key));
         self.layer.marks.insert(key, Some(mark));
         Ok(())
     }
 
-    fn take_schedule(&mut self, schedule: Schedule) -> Taken {
+    fn restore_schedule(&mut self, schedule: Schedule) -> RestoreResult {
         if !is_intact(&schedule) {
-            return Err(damaged("a schedule does not match its hashes"));
+            return Err(corrupt("a schedule does not match its hashes"));
         }
-        self.told.schedules += 1;
-        self.hash.add(own_hash(&schedule));
+        self.received.schedules += 1;
+        self.hash.add(schedule_hash(&schedule));
         let id = schedule.id.clone();
         self.layer.schedules.insert(id, Some(Arc::new(schedule)));
         Ok(())
     }
 
-    fn take_past(&mut self, (past, rows): Block) -> Taken {
-        if !past.is_intact(&rows) {
-            return Err(damaged("a past task does not match its hash"));
+    fn restore_archived(&mut self, (archived, rows): ArchiveEntry) -> RestoreResult {
+        if !archived.is_intact(&rows) {
+            return Err(corrupt("an archived task does not match its hash"));
         }
-        self.told.past += 1;
-        let cell = Cell {
+        self.received.archived += 1;
+        let cell = TaskDelta {
             rows,
-            ..Cell::default()
+            ..TaskDelta::default()
         };
-        self.layer.cells.insert(past.place().1, cell);
-        self.layer.add_past(past);
+        self.layer.deltas.insert(archived.position().1, cell);
+        self.layer.add_archived(archived);
         Ok(())
     }
 
-    fn check(&self, end: &End) -> Result<(), SnapshotError> {
-        if *end != self.told {
-            return Err(damaged("records are missing"));
+    fn verify_totals(&self, end: &SnapshotTotals) -> Result<(), SnapshotError> {
+        if *end != self.received {
+            return Err(corrupt("records are missing"));
         }
-        let saved = self.saved.as_ref();
-        match saved.is_some_and(|saved| self.hash == saved.hash && self.counts == saved.counts) {
+        let meta = self.meta.as_ref();
+        match meta.is_some_and(|meta| self.hash == meta.hash && self.counts == meta.counts) {
             true => Ok(()),
-            false => Err(damaged("its records do not add up to its state hash")),
+            false => Err(corrupt("the records do not match the state hash")),
         }
     }
 }
 
-type Taken = Result<(), SnapshotError>;
+type RestoreResult = Result<(), SnapshotError>;
 
-/// Hands over the rows of a frame, one after the other.
-fn rows<T: Decode<()>>(mut body: &[u8], mut take: impl FnMut(T) -> Taken) -> Taken {
+/// Decodes the rows of a frame and passes each to `handle`.
+fn for_each_row<T: Decode<()>>(
+    mut body: &[u8],
+    mut handle: impl FnMut(T) -> RestoreResult,
+) -> RestoreResult {
     while !body.is_empty() {
-        let (row, used) = decode_first(body).map_err(|e| damaged(&e.to_string()))?;
+        let (row, used) = decode_first(body).map_err(|e| corrupt(&e.to_string()))?;
         body = &body[used..];
-        take(row)?;
+        handle(row)?;
     }
     Ok(())
 }
 
-fn header(body: &[u8]) -> Result<Saved, SnapshotError> {
-    let saved: Saved = decode(body).map_err(|e| damaged(&e.to_string()))?;
-    if saved.core.shards.is_empty() || saved.core.progress.len() != saved.core.shards.len() {
-        return Err(damaged("it has no shards"));
+fn decode_header(body: &[u8]) -> Result<CheckpointMeta, SnapshotError> {
+    let meta: CheckpointMeta = decode(body).map_err(|e| corrupt(&e.to_string()))?;
+    if meta.core.shards.is_empty() || meta.core.progress.len() != meta.core.shards.len() {
+        return Err(corrupt("the header has no valid shard table"));
     }
-    Ok(saved)
+    Ok(meta)
 }

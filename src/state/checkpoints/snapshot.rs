@@ -1,187 +1,199 @@
-//! The state as bytes: what a lagging node is sent.
+//! The snapshot format and its streaming encoder. Snapshots are sent to lagging nodes and stored in
+//! backups.
 //!
 //! ```text
-//! "HSNP" | format u8 = 5, or 6 with memos | header frame | record frames, in order of seq | mark frames
-//!        | frames of schedules | frames of past tasks, in order of finishing | end frame
+//! "HSNP" | format u8 = 5, or 6 with memos | header frame | record frames, by seq | mark frames
+//!        | schedule frames | archived task frames, by finish time | end frame
 //! frame: kind u8 | length u32 | crc32c u32 | body
 //! ```
 //!
-//! Frames hold many records each, so that a reader can check as it goes and never needs more than
-//! one in memory. The end frame carries their number; the header the state hash, which the reader
-//! must find again.
+//! Each frame holds many records, so a reader can verify the stream with only one frame in memory.
+//! The reader checks the records against the counts in the end frame and the state hash in the
+//! header.
 
 use bincode::{Decode, Encode};
 use bytes::BytesMut;
 
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time, encode};
-use crate::state::records::record::Record;
-use crate::state::store::{Image, Saved, StoreFault};
+use crate::state::records::task_record::Record;
+use crate::state::store::{CheckpointMeta, StoreFault, StoreImage};
 
 pub(crate) const MAGIC: &[u8; 5] = b"HSNP\x05";
-/// The same with memos in the header, which some versions do not know.
+/// Format 6 adds memos to the header. Older versions cannot read it.
 pub(crate) const MAGIC_WITH_MEMOS: &[u8; 5] = b"HSNP\x06";
 pub(crate) const HEADER: u8 = 1;
 pub(crate) const RECORDS: u8 = 2;
 pub(crate) const END: u8 = 3;
 pub(crate) const MARKS: u8 = 4;
-pub(crate) const PAST: u8 = 5;
+pub(crate) const ARCHIVE: u8 = 5;
 pub(crate) const SCHEDULES: u8 = 6;
-/// Rows are gathered until a frame has so many bytes.
+/// A frame is closed once its body reaches this size.
 const FRAME_BYTES: usize = 256 << 10;
-/// Rows are read from an image in such pieces: with the largest tasks they take 64 MiB.
-const ROWS: usize = 64;
+/// Rows read from the image at a time. With the largest tasks, one batch takes 64 MiB.
+const READ_BATCH: usize = 64;
 
-/// Why a snapshot cannot be made or used.
+/// An error in creating or restoring a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("snapshot: {0}")]
     Io(#[from] std::io::Error),
-    #[error("snapshot is damaged: {0}")]
-    Damaged(String),
+    #[error("snapshot is corrupt: {0}")]
+    Corrupt(String),
     #[error(transparent)]
     Store(#[from] StoreFault),
 }
 
+/// The body of the end frame: the number of rows of each kind.
 #[derive(Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct End {
+pub(crate) struct SnapshotTotals {
     pub(crate) records: u64,
     pub(crate) marks: u64,
-    pub(crate) past: u64,
+    pub(crate) archived: u64,
     pub(crate) schedules: u64,
 }
 
-/// Makes a snapshot of a store's image as it is asked for: at no time is there more than a piece of
-/// it, in memory or on a disk.
-pub struct Outgoing {
-    image: Box<dyn Image>,
-    next: Part,
-    /// Histories of tasks that finished up to here are gone.
-    floor: Time,
-    /// What the present frame holds so far.
+/// Encodes a store image as a snapshot on demand. The complete snapshot never exists in memory or
+/// on disk.
+pub struct SnapshotEncoder {
+    image: Box<dyn StoreImage>,
+    next: SnapshotSection,
+    /// Archived tasks that finished at or before this time are omitted.
+    history_floor: Time,
+    /// The body of the current frame.
     body: Vec<u8>,
-    /// Whole frames that nobody has taken yet.
+    /// Complete frames that the caller has not read yet.
     ready: BytesMut,
-    told: End,
+    totals: SnapshotTotals,
 }
 
-/// What is read next.
-enum Part {
+/// The section of the snapshot to encode next, and the position within it.
+enum SnapshotSection {
     Header,
     Records(Option<Seq>),
     Marks,
     Schedules,
-    Past(Option<(Time, Seq)>),
+    Archive(Option<(Time, Seq)>),
     End,
-    Nothing,
+    Finished,
 }
 
-impl Outgoing {
-    pub fn new(image: Box<dyn Image>) -> Outgoing {
-        Outgoing {
+impl SnapshotEncoder {
+    pub fn new(image: Box<dyn StoreImage>) -> SnapshotEncoder {
+        SnapshotEncoder {
             image,
-            next: Part::Header,
-            floor: Time(0),
+            next: SnapshotSection::Header,
+            history_floor: Time(0),
             body: Vec::new(),
             ready: BytesMut::new(),
-            told: End::default(),
+            totals: SnapshotTotals::default(),
         }
     }
 
-    /// The next bytes, so many of them; fewer: with them it ends.
+    /// Returns the next `size` bytes. A shorter chunk marks the end of the snapshot.
     ///
     /// # Errors
     /// The image cannot be read.
-    pub fn piece(&mut self, size: usize) -> Result<Vec<u8>, SnapshotError> {
-        while self.ready.len() < size && !matches!(self.next, Part::Nothing) {
-            self.next = self.read()?;
+    pub fn next_chunk(&mut self, size: usize) -> Result<Vec<u8>, SnapshotError> {
+        while self.ready.len() < size && !matches!(self.next, SnapshotSection::Finished) {
+            self.next = self.encode_next()?;
         }
         let size = size.min(self.ready.len());
         Ok(self.ready.split_to(size).to_vec())
     }
 
-    /// Reads some rows; returns where to go on.
-    fn read(&mut self) -> Result<Part, SnapshotError> {
+    /// Encodes one batch of rows and returns the position to continue from.
+    fn encode_next(&mut self) -> Result<SnapshotSection, SnapshotError> {
         Ok(match self.next {
-            Part::Header => {
-                let saved: Option<Saved> = self.image.saved()?;
-                let saved = saved.ok_or_else(|| damaged("there is no checkpoint to make it of"))?;
-                self.floor = saved.core.history_floor;
-                let magic = match saved.memos.is_empty() {
+            SnapshotSection::Header => {
+                let meta: Option<CheckpointMeta> = self.image.checkpoint_meta()?;
+                let meta = meta.ok_or_else(|| corrupt("the store has no checkpoint"))?;
+                self.history_floor = meta.core.history_floor;
+                let magic = match meta.memos.is_empty() {
                     true => MAGIC,
                     false => MAGIC_WITH_MEMOS,
                 };
                 self.ready.extend_from_slice(magic);
-                self.row(HEADER, &saved);
-                self.frame(HEADER);
-                Part::Records(None)
+                self.push_row(HEADER, &meta);
+                self.close_frame(HEADER);
+                SnapshotSection::Records(None)
             }
-            Part::Records(after) => self.records(after)?,
-            Part::Marks => {
+            SnapshotSection::Records(after) => self.encode_records(after)?,
+            SnapshotSection::Marks => {
                 let mut marks = self.image.marks()?;
                 if bugs::on(Bug::SnapshotDropsMarks) {
                     marks.clear();
                 }
-                self.told.marks = marks.len() as u64;
-                marks.iter().for_each(|mark| self.row(MARKS, mark));
-                self.frame(MARKS);
-                Part::Schedules
+                self.totals.marks = marks.len() as u64;
+                marks.iter().for_each(|mark| self.push_row(MARKS, mark));
+                self.close_frame(MARKS);
+                SnapshotSection::Schedules
             }
-            Part::Schedules => {
+            SnapshotSection::Schedules => {
                 let schedules = self.image.schedules()?;
-                self.told.schedules = schedules.len() as u64;
-                schedules.iter().for_each(|one| self.row(SCHEDULES, one));
-                self.frame(SCHEDULES);
-                Part::Past(None)
+                self.totals.schedules = schedules.len() as u64;
+                schedules
+                    .iter()
+                    .for_each(|one| self.push_row(SCHEDULES, one));
+                self.close_frame(SCHEDULES);
+                SnapshotSection::Archive(None)
             }
-            Part::Past(after) => self.past(after)?,
-            Part::End => {
-                let told = std::mem::take(&mut self.told);
-                self.row(END, &told);
-                self.frame(END);
-                Part::Nothing
+            SnapshotSection::Archive(after) => self.encode_archive(after)?,
+            SnapshotSection::End => {
+                let totals = std::mem::take(&mut self.totals);
+                self.push_row(END, &totals);
+                self.close_frame(END);
+                SnapshotSection::Finished
             }
-            Part::Nothing => Part::Nothing,
+            SnapshotSection::Finished => SnapshotSection::Finished,
         })
     }
 
-    fn records(&mut self, after: Option<Seq>) -> Result<Part, SnapshotError> {
-        let piece = self.image.records_after(after, ROWS)?;
-        let last = piece.last().map(|(Record { task, .. }, _)| task.seq);
-        self.told.records += piece.len() as u64;
-        piece.iter().for_each(|record| self.row(RECORDS, record));
+    fn encode_records(&mut self, after: Option<Seq>) -> Result<SnapshotSection, SnapshotError> {
+        let batch = self.image.records_after(after, READ_BATCH)?;
+        let last = batch.last().map(|(Record { task, .. }, _)| task.seq);
+        self.totals.records += batch.len() as u64;
+        batch
+            .iter()
+            .for_each(|record| self.push_row(RECORDS, record));
         if last.is_some() {
-            return Ok(Part::Records(last));
+            return Ok(SnapshotSection::Records(last));
         }
-        self.frame(RECORDS);
-        Ok(Part::Marks)
+        self.close_frame(RECORDS);
+        Ok(SnapshotSection::Marks)
     }
 
-    /// The past, as far as it can be read: what a checkpoint has not removed yet is not sent.
-    fn past(&mut self, after: Option<(Time, Seq)>) -> Result<Part, SnapshotError> {
-        let piece = match bugs::on(Bug::SnapshotDropsHistory) {
+    /// Encodes one batch of archived tasks, skipping expired ones that no checkpoint has removed
+    /// yet.
+    fn encode_archive(
+        &mut self,
+        after: Option<(Time, Seq)>,
+    ) -> Result<SnapshotSection, SnapshotError> {
+        let batch = match bugs::on(Bug::SnapshotDropsHistory) {
             true => Vec::new(),
-            false => self.image.past_shown(self.floor, after, ROWS)?,
+            false => self
+                .image
+                .unexpired_archived_after(self.history_floor, after, READ_BATCH)?,
         };
-        let last = piece.last().map(|(past, _)| past.place());
-        self.told.past += piece.len() as u64;
-        piece.iter().for_each(|block| self.row(PAST, block));
+        let last = batch.last().map(|(past, _)| past.position());
+        self.totals.archived += batch.len() as u64;
+        batch.iter().for_each(|block| self.push_row(ARCHIVE, block));
         if last.is_some() {
-            return Ok(Part::Past(last));
+            return Ok(SnapshotSection::Archive(last));
         }
-        self.frame(PAST);
-        Ok(Part::End)
+        self.close_frame(ARCHIVE);
+        Ok(SnapshotSection::End)
     }
 
-    fn row(&mut self, kind: u8, row: &impl Encode) {
+    fn push_row(&mut self, kind: u8, row: &impl Encode) {
         self.body.extend_from_slice(&encode(row));
         if self.body.len() >= FRAME_BYTES {
-            self.frame(kind);
+            self.close_frame(kind);
         }
     }
 
-    /// Ends the present frame, if it holds anything.
-    fn frame(&mut self, kind: u8) {
+    /// Closes the current frame unless it is empty.
+    fn close_frame(&mut self, kind: u8) {
         let body = std::mem::take(&mut self.body);
         if !body.is_empty() {
             self.ready.extend_from_slice(&[kind]);
@@ -198,6 +210,6 @@ pub(crate) fn checksum(kind: u8, body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&[kind]), body)
 }
 
-pub(crate) fn damaged(why: &str) -> SnapshotError {
-    SnapshotError::Damaged(why.into())
+pub(crate) fn corrupt(reason: &str) -> SnapshotError {
+    SnapshotError::Corrupt(reason.into())
 }

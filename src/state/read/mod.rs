@@ -1,11 +1,12 @@
-//! Reading: by id, by list, by count. Nobody outside can walk over all tasks.
+//! Read-only queries: tasks by id, paginated lists and counts. No query scans all tasks in one
+//! call.
 
-pub mod around;
-pub mod check;
-pub mod histories;
-pub mod load;
-pub mod queues;
+pub mod consistency_check;
+pub mod forecast;
+pub mod task_history;
+pub mod time_window;
 pub mod timeline;
+pub mod worker_queues;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,18 +16,18 @@ use crate::model::limits::PAGE_EXAMINED_MAX;
 use crate::model::{
     Fence, Group, Key, Level, Mistake, NodeId, Row, Seq, Shard, Spec, Stage, Task, Time,
 };
-use crate::state::fold::State;
-use crate::state::fold::owners::Open;
-use crate::state::records::label::Label;
-use crate::state::records::pace::Pace;
+use crate::state::apply::State;
+use crate::state::apply::ownership::OpenAttempt;
+use crate::state::records::delay_stats::DelayStats;
+use crate::state::records::label_index::LabelHash;
 use crate::state::store::StoreFault;
-use crate::state::table::Known;
+use crate::state::table::Lookup;
 
-/// A list looks at so many keys at once, and the fold goes on between: a record that lies on the
-/// disk takes some 10 µs. Tests meet the ends of slices often.
+/// Keys examined per slice of a list; the state machine runs between slices. Reading a record from
+/// disk takes about 10 µs. Small in tests, to exercise slice boundaries.
 const LIST_SLICE: usize = if cfg!(test) { 3 } else { 128 };
 
-/// What the owner needs to carry out one attempt.
+/// The data that an owner needs to execute one attempt.
 #[derive(Clone, Debug)]
 pub struct Dispatch {
     pub seq: Seq,
@@ -35,79 +36,79 @@ pub struct Dispatch {
     /// An encoded `Spec`.
     pub spec: Arc<[u8]>,
     pub due: Time,
-    /// Not to be started before this instant.
+    /// The earliest time at which the attempt may start.
     pub at: Time,
-    /// Attempts of this series that already ended.
+    /// Number of finished attempts since the task was submitted or rerun.
     pub tries: u32,
     /// Whether the task's `expires_at`, if any, applies to this attempt.
     pub may_expire: bool,
-    /// What it has waited for.
+    /// The member counts, if the task is a group.
     pub group: Option<Group>,
 }
 
-/// Which tasks a list shows.
+/// Selects the tasks of a list.
 #[derive(Clone, Debug, Default)]
-pub struct Filter {
+pub struct TaskFilter {
     pub app: Option<String>,
     pub stage: Option<Stage>,
     pub labels: Vec<(String, String)>,
-    /// Inclusive.
+    /// Inclusive lower bound on the due time.
     pub due_from: Option<Time>,
-    /// Exclusive.
+    /// Exclusive upper bound on the due time.
     pub due_to: Option<Time>,
     /// Only tasks that wait for an attempt that is due before this time.
     pub next_attempt_to: Option<Time>,
-    /// Only this shard of so many.
-    pub part: Option<(Shard, u16)>,
-    /// Only what is not final.
-    pub open: bool,
-    /// Only dead tasks with this mistake: [`Mistake::id`].
-    pub mistake: Option<u64>,
+    /// Only tasks in this shard, given as (shard, total number of shards).
+    pub shard: Option<(Shard, u16)>,
+    /// Only unfinished tasks.
+    pub unfinished_only: bool,
+    /// Only dead tasks in this error group; see [`Mistake::id`].
+    pub error_group: Option<u64>,
 }
 
 /// One page of a list, in (app, id) order.
 #[derive(Clone, Debug, Default)]
-pub struct Page {
+pub struct TaskListPage {
     pub tasks: Vec<Task>,
-    /// Records looked at.
+    /// Number of records examined.
     pub examined: usize,
-    /// The next page begins after this key; `None`: that was all.
+    /// The next page starts after this key. `None` on the last page.
     pub next: Option<Key>,
 }
 
-/// A page on its way. It is made in slices, between which the fold may go on; a task is shown as
-/// it is when its slice is made, as between two pages.
+/// A list query in progress. The state machine runs between its slices, so each task appears as it
+/// was when its slice was read.
 #[derive(Debug)]
-pub struct Listing<'a> {
-    filter: &'a Filter,
+pub struct ListScan<'a> {
+    filter: &'a TaskFilter,
     limit: usize,
     from: Option<Key>,
-    /// The label to follow, chosen by the first slice.
-    label: Option<Option<Label>>,
-    page: Page,
+    /// The label index to scan, chosen by the first slice.
+    label: Option<Option<LabelHash>>,
+    page: TaskListPage,
 }
 
-impl<'a> Listing<'a> {
-    /// A page of at most so many tasks behind a key.
-    pub fn new(filter: &'a Filter, after: Option<&Key>, limit: usize) -> Listing<'a> {
-        Listing {
+impl<'a> ListScan<'a> {
+    /// Starts a query for up to `limit` tasks after the key `after`.
+    pub fn new(filter: &'a TaskFilter, after: Option<&Key>, limit: usize) -> ListScan<'a> {
+        ListScan {
             filter,
             limit,
-            from: after.cloned().max(filter.floor()),
+            from: after.cloned().max(filter.start_key()),
             label: None,
-            page: Page::default(),
+            page: TaskListPage::default(),
         }
     }
 
-    /// The page, when the last slice said that it is complete.
-    pub fn into_page(self) -> Page {
+    /// Returns the page. Call this after the last slice.
+    pub fn into_page(self) -> TaskListPage {
         self.page
     }
 }
 
-impl Filter {
-    /// Whether a task is one of those, its application aside.
-    pub fn takes(&self, task: &Task) -> bool {
+impl TaskFilter {
+    /// Returns whether a task matches every condition except `app`.
+    pub fn matches(&self, task: &Task) -> bool {
         let labelled = || {
             let labels = Spec::labels_of(&task.spec);
             let has = |name: &str, value: &str| labels.contains(&(name, value));
@@ -118,12 +119,12 @@ impl Filter {
             && self.due_to.is_none_or(|to| task.due < to)
             && self
                 .next_attempt_to
-                .is_none_or(|to| Filter::awaits_attempt_before(task, to))
+                .is_none_or(|to| TaskFilter::awaits_attempt_before(task, to))
             && self
-                .part
+                .shard
                 .is_none_or(|(shard, total)| task.shard(total) == shard)
-            && !(self.open && task.stage.is_final())
-            && (self.mistake)
+            && !(self.unfinished_only && task.stage.is_final())
+            && (self.error_group)
                 .is_none_or(|id| task.stage == Stage::Dead && Mistake::of(task).id() == id)
             && (self.labels.is_empty() || labelled())
     }
@@ -133,12 +134,12 @@ impl Filter {
         (task.stage.is_waiting() || task.stage == Stage::Triggered) && task.at < time
     }
 
-    fn has_app(&self, key: &Key) -> bool {
+    fn matches_app(&self, key: &Key) -> bool {
         self.app.as_deref().is_none_or(|app| app == &*key.app)
     }
 
-    /// The key just before the first one of the wanted application.
-    fn floor(&self) -> Option<Key> {
+    /// Returns a key that sorts just before all keys of the selected application.
+    fn start_key(&self) -> Option<Key> {
         self.app.as_deref().map(|app| Key {
             app: app.into(),
             id: "".into(),
@@ -146,63 +147,71 @@ impl Filter {
     }
 }
 
-type Found<T> = Result<T, StoreFault>;
+type StoreResult<T> = Result<T, StoreFault>;
 
-/// What was looked for, wherever it is. An error means that the store cannot be read, and that
-/// the node must stop.
+/// Queries across memory and the store. An error means that the store cannot be read and the node
+/// must stop.
 impl State {
-    /// The log index folded last.
+    /// Returns the last applied log index.
     pub fn applied(&self) -> u64 {
         self.core.applied
     }
 
-    /// The highest stamp folded.
+    /// Returns the highest applied log timestamp.
     pub fn stamp(&self) -> Time {
         self.core.stamp
     }
 
-    /// What every member knows how to fold; zero: nobody has led yet.
+    /// Returns the cluster's feature level, which is zero before the first leader.
     pub fn level(&self) -> Level {
         self.core.level
     }
 
-    /// Everything due up to here has been triggered.
-    pub fn hand(&self) -> Time {
-        self.core.hand
+    /// Returns the time up to which all due tasks have been triggered.
+    pub fn triggered_until(&self) -> Time {
+        self.core.triggered_until
     }
 
-    /// The earliest instant at which something may be due, and the earliest deadline.
-    pub fn next(&self) -> Found<(Option<Time>, Option<Time>)> {
-        let far = self.table.first_far()?;
-        let due = self.table.waiting.next().into_iter().chain(far).min();
+    /// Returns lower bounds on the next due time and the next deadline.
+    pub fn next_due_and_deadline(&self) -> StoreResult<(Option<Time>, Option<Time>)> {
+        let beyond_horizon = self.table.first_beyond_horizon()?;
+        let due = self
+            .table
+            .waiting
+            .next()
+            .into_iter()
+            .chain(beyond_horizon)
+            .min();
         Ok((due, self.table.deadlines.next()))
     }
 
-    /// The earliest of those that memory knows: whatever was folded since the last checkpoint is among
-    /// them.
-    pub fn soonest(&self) -> Option<Time> {
+    /// Returns the earliest due time or deadline in memory. This covers every change since the last
+    /// checkpoint.
+    pub fn next_due_in_memory(&self) -> Option<Time> {
         let table = &self.table;
-        let far = table.dirty.far.first().map(|(at, _)| *at);
+        let beyond_horizon = table.dirty.beyond_horizon.first().map(|(at, _)| *at);
         let queued = [table.waiting.next(), table.deadlines.next()];
-        queued.into_iter().flatten().chain(far).min()
+        queued.into_iter().flatten().chain(beyond_horizon).min()
     }
 
-    /// Whether a trigger up to `until`, proposed at `now`, may find anything.
-    pub fn has_due(&mut self, until: Time, now: Time) -> Found<bool> {
+    /// Returns whether a trigger up to `until`, proposed at `now`, may find a due task or an
+    /// expired deadline.
+    pub fn has_due(&mut self, until: Time, now: Time) -> StoreResult<bool> {
         if self.table.take_deadlines(now, 0).1 {
             return Ok(true);
         }
         while !self.table.take_due(until, 0).1 {
-            if self.table.has_reached(until) {
+            if self.table.horizon_covers(until) {
                 return Ok(false);
             }
-            self.table.reach_piece(until)?;
+            self.table.advance_horizon(until)?;
         }
         Ok(true)
     }
 
-    /// The attempt, if it is still the current one.
-    pub fn dispatch(&self, seq: Seq, fence: Fence) -> Found<Option<Dispatch>> {
+    /// Returns the data for executing an attempt, if the attempt is still open and its fencing
+    /// token is current.
+    pub fn dispatch(&self, seq: Seq, fence: Fence) -> StoreResult<Option<Dispatch>> {
         let Some(task) = self.task_by_seq(seq)? else {
             return Ok(None);
         };
@@ -222,52 +231,55 @@ impl State {
         }))
     }
 
-    /// Whether an attempt has ended, or another one has taken its place. It has not, either, while
-    /// this node is behind and has not folded its beginning.
-    pub fn is_over(&self, seq: Seq, fence: Fence) -> Found<bool> {
+    /// Returns whether an attempt has finished or been superseded. Returns `false` if this node
+    /// lags and has not applied the attempt's trigger yet.
+    pub fn is_attempt_finished(&self, seq: Seq, fence: Fence) -> StoreResult<bool> {
         if seq.0 >= self.core.next_seq {
             return Ok(false);
         }
-        let over = |task: Task| match task.fence == fence {
+        let finished = |task: Task| match task.fence == fence {
             true => !task.stage.is_open(),
             false => task.fence > fence,
         };
-        Ok(self.task_by_seq(seq)?.is_none_or(over))
+        Ok(self.task_by_seq(seq)?.is_none_or(finished))
     }
 
-    /// Open attempts of a node that have not been reported as started, after a place in
-    /// (instant, seq) order: for a queue that had overflowed.
-    pub fn open_after(&self, node: NodeId, after: Option<(Time, Seq)>, limit: usize) -> Vec<Open> {
-        self.open_of(node, after).take(limit).collect()
+    /// Returns a node's open attempts that are not reported as started, in (time, seq) order from
+    /// `after`. Used to refill an executor queue that overflowed.
+    pub fn open_after(
+        &self,
+        node: NodeId,
+        after: Option<(Time, Seq)>,
+        limit: usize,
+    ) -> Vec<OpenAttempt> {
+        self.unstarted_attempts(node, after).take(limit).collect()
     }
 
-    /// A task by its key.
-    pub fn task(&self, key: &Key) -> Found<Option<Task>> {
+    pub fn task(&self, key: &Key) -> StoreResult<Option<Task>> {
         match self.seq(key)? {
             Some(seq) => self.task_by_seq(seq),
             None => Ok(None),
         }
     }
 
-    fn seq(&self, key: &Key) -> Found<Option<Seq>> {
-        match self.table.look_up(key) {
-            Known::Here(seq) => Ok(Some(seq)),
-            Known::Gone => Ok(None),
-            Known::Unknown => self.table.store.seq(key),
+    fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
+        match self.table.lookup_key(key) {
+            Lookup::Found(seq) => Ok(Some(seq)),
+            Lookup::Absent => Ok(None),
+            Lookup::NotCached => self.table.store.seq(key),
         }
     }
 
-    /// A task by its number.
-    pub fn task_by_seq(&self, seq: Seq) -> Found<Option<Task>> {
-        match self.table.look(seq) {
-            Known::Here(record) => Ok(Some(record.task.clone())),
-            Known::Gone => Ok(None),
-            Known::Unknown => Ok(self.table.store.record(seq)?.map(|record| record.task)),
+    pub fn task_by_seq(&self, seq: Seq) -> StoreResult<Option<Task>> {
+        match self.table.lookup_record(seq) {
+            Lookup::Found(record) => Ok(Some(record.task.clone())),
+            Lookup::Absent => Ok(None),
+            Lookup::NotCached => Ok(self.table.store.record(seq)?.map(|record| record.task)),
         }
     }
 
-    /// A task with its history, oldest first.
-    pub fn rows(&self, key: &Key) -> Found<Option<(Task, Vec<Row>)>> {
+    /// Returns a task and its history, oldest row first.
+    pub fn task_with_history(&self, key: &Key) -> StoreResult<Option<(Task, Vec<Row>)>> {
         let Some(seq) = self.seq(key)? else {
             return Ok(None);
         };
@@ -277,10 +289,11 @@ impl State {
         Ok(Some((task, self.table.history(seq)?)))
     }
 
-    /// Makes the next slice of a page of tasks, and says whether the page is complete. At most
-    /// [`PAGE_EXAMINED_MAX`] records are looked at, so a page may be short, or empty, while more
-    /// follow. With labels only the tasks with one of them are looked at.
-    pub fn list_slice(&self, listing: &mut Listing<'_>) -> Found<bool> {
+    /// Runs the next slice of a list query and returns whether the page is complete.
+    ///
+    /// A page examines at most [`PAGE_EXAMINED_MAX`] records, so it may be short or empty although
+    /// more tasks follow. With a label filter, only the tasks in one label's index are examined.
+    pub fn list_slice(&self, listing: &mut ListScan<'_>) -> StoreResult<bool> {
         let filter = listing.filter;
         let label = match listing.label {
             Some(label) => label,
@@ -291,9 +304,9 @@ impl State {
         };
         let page = &mut listing.page;
         let max = LIST_SLICE.min(PAGE_EXAMINED_MAX - page.examined);
-        let piece = self.table.keys_after(label, listing.from.as_ref(), max)?;
-        for (key, seq) in piece.keys {
-            if !filter.has_app(&key) {
+        let batch = self.table.keys_after(label, listing.from.as_ref(), max)?;
+        for (key, seq) in batch.keys {
+            if !filter.matches_app(&key) {
                 return Ok(true);
             }
             page.examined += 1;
@@ -301,7 +314,7 @@ impl State {
                 true => self.table.task(seq).cloned(),
                 false => self.task_by_seq(seq)?,
             };
-            if let Some(task) = found.filter(|task| filter.takes(task)) {
+            if let Some(task) = found.filter(|task| filter.matches(task)) {
                 page.tasks.push(task);
                 if page.tasks.len() == listing.limit {
                     page.next = Some(key);
@@ -309,7 +322,7 @@ impl State {
                 }
             }
         }
-        let Some(next) = piece.next.filter(|next| filter.has_app(next)) else {
+        let Some(next) = batch.next.filter(|next| filter.matches_app(next)) else {
             return Ok(true);
         };
         if page.examined == PAGE_EXAMINED_MAX {
@@ -320,30 +333,39 @@ impl State {
         Ok(false)
     }
 
-    /// One page at one moment.
+    /// Runs a list query to completion.
     #[cfg(test)]
-    pub(crate) fn list(&self, filter: &Filter, after: Option<&Key>, limit: usize) -> Found<Page> {
-        let mut listing = Listing::new(filter, after, limit);
+    pub(crate) fn list(
+        &self,
+        filter: &TaskFilter,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> StoreResult<TaskListPage> {
+        let mut listing = ListScan::new(filter, after, limit);
         while !self.list_slice(&mut listing)? {}
         Ok(listing.into_page())
     }
 
-    /// Which of a filter's labels to follow: the one that the fewest tasks have from here on, as
-    /// far as one piece tells; of those that fill it, the one that gets furthest with it.
-    fn rarest_label(&self, filter: &Filter, from: Option<&Key>) -> Found<Option<Label>> {
+    /// Chooses the most selective of the filter's labels by sampling one batch of each. The label
+    /// with the fewest tasks wins; among full batches, the one that reaches the highest key.
+    fn rarest_label(
+        &self,
+        filter: &TaskFilter,
+        from: Option<&Key>,
+    ) -> StoreResult<Option<LabelHash>> {
         let labels = filter.labels.iter();
-        let mut labels = labels.map(|(name, value)| Label::new(name, value));
+        let mut labels = labels.map(|(name, value)| LabelHash::new(name, value));
         if filter.labels.len() < 2 {
             return Ok(labels.next_back());
         }
         let mut rarest = None;
         for label in labels {
-            let mut piece = self.table.keys_after(Some(label), from, LIST_SLICE)?;
-            let within = |(key, _): &(Key, Seq)| filter.has_app(key);
-            piece.keys.truncate(piece.keys.partition_point(within));
-            let next = piece.next.filter(|next| filter.has_app(next));
-            let few = next.is_none().then_some(piece.keys.len());
-            let rank = (few.unwrap_or(usize::MAX), Reverse(next));
+            let mut batch = self.table.keys_after(Some(label), from, LIST_SLICE)?;
+            let within = |(key, _): &(Key, Seq)| filter.matches_app(key);
+            batch.keys.truncate(batch.keys.partition_point(within));
+            let next = batch.next.filter(|next| filter.matches_app(next));
+            let count = next.is_none().then_some(batch.keys.len());
+            let rank = (count.unwrap_or(usize::MAX), Reverse(next));
             if rarest.as_ref().is_none_or(|(least, _)| rank < *least) {
                 rarest = Some((rank, label));
             }
@@ -351,22 +373,23 @@ impl State {
         Ok(rarest.map(|(_, label)| label))
     }
 
-    /// How many tasks there have ever been.
+    /// Returns the number of tasks ever created.
     pub fn submitted(&self) -> u64 {
         self.core.next_seq - 1
     }
 
-    /// How punctual calls were lately.
-    pub fn pace(&self) -> &Pace {
-        &self.pace
+    /// Returns recent scheduling delay statistics.
+    pub fn delay_stats(&self) -> &DelayStats {
+        &self.delay_stats
     }
 
-    /// The same as [`State::stats`] for each application that has tasks.
+    /// Returns [`State::stats`] for each application that has tasks.
     pub fn stats_by_app(&self) -> impl Iterator<Item = (&Arc<str>, &[u64; 8])> {
         self.table.counts().iter()
     }
 
-    /// Tasks per stage (indexed as [`Stage::ALL`]), of one application or of all.
+    /// Returns the task counts per stage (indexed as [`Stage::ALL`]) for one application or for
+    /// all.
     pub fn stats(&self, app: Option<&str>) -> [u64; 8] {
         let counts = self.table.counts();
         match app {

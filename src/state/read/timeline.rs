@@ -1,134 +1,134 @@
-//! Tasks of one stage in the order of their instants: those that have ended by their ends, the latest
-//! first; the others by when they are due, the soonest first.
+//! Lists the tasks in one stage by time: finished tasks newest first, others by earliest due time.
 //!
-//! The store has an index for that, and the open attempts are in memory in this order. What changed since
-//! the last checkpoint lies in no such order, so it is looked through first, in slices, and the best of it
-//! is kept:
+//! The store has an index in this order, and so do the open attempts in memory. Changes since the
+//! last checkpoint do not, so they are scanned first, in slices, keeping the best candidates:
 //!
 //! ```text
-//! frozen layer ─► dirty layer ─► store, until it has nothing that could come before what was found
+//! frozen layer ─► dirty layer ─► store, until no stored task can precede the candidates
 //! ```
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::Filter;
+use super::TaskFilter;
 use crate::model::limits::PAGE_EXAMINED_MAX;
 use crate::model::{Key, Seq, Stage, Task, Time};
-use crate::state::fold::State;
-use crate::state::records::Class;
+use crate::state::apply::State;
+use crate::state::records::RetentionClass;
 use crate::state::records::layer::Layer;
-use crate::state::store::{Found, Store};
+use crate::state::store::{Store, StoreResult};
 
-/// Records of the store that one slice reads: each takes some 10 µs.
-const READ: usize = if cfg!(test) { 3 } else { 128 };
-/// An application with no more tasks than this is looked through as a whole: its tasks may be few among
-/// millions of others.
-const SMALL: u64 = if cfg!(test) { 4 } else { 2_000 };
-/// Records in memory that one slice looks at.
-const LOOKED_AT: usize = if cfg!(test) { 3 } else { 4_096 };
+/// Stored records read per slice, at about 10 µs each.
+const STORE_SLICE: usize = if cfg!(test) { 3 } else { 128 };
+/// An application with at most this many tasks is scanned by key instead, because its tasks may be
+/// sparse among millions of others in the time index.
+const SMALL_APP_MAX: u64 = if cfg!(test) { 4 } else { 2_000 };
+/// In-memory records examined per slice.
+const MEMORY_SLICE: usize = if cfg!(test) { 3 } else { 4_096 };
 
-/// Where a task stands: its instant, and its number.
-pub type Place = (Time, Seq);
+/// A task's position in a timeline: its time and sequence number.
+pub type TimelinePosition = (Time, Seq);
 
-/// A page of such a list.
+/// One page of tasks in time order.
 #[derive(Debug, Default)]
-pub struct TimelyPage {
+pub struct TimelinePage {
     pub tasks: Vec<Task>,
-    /// Records read.
+    /// Number of records read.
     pub examined: usize,
-    /// The next page begins behind this place; `None`: that was all.
-    pub next: Option<Place>,
+    /// The next page starts after this position. `None` on the last page.
+    pub next: Option<TimelinePosition>,
 }
 
-/// A page on its way.
+/// A timeline query in progress.
 #[derive(Debug)]
-pub struct Timeline<'a> {
-    filter: &'a Filter,
+pub struct TimelineScan<'a> {
+    filter: &'a TaskFilter,
     stage: Stage,
-    /// Only what is due before this.
+    /// Exclusive upper bound on the task's time.
     until: Time,
     limit: usize,
-    /// The page begins behind this place.
-    behind: Option<Place>,
-    step: Step,
-    /// By their rank; one more than the page has room for tells that there is more.
+    /// The page starts after this position.
+    start_after: Option<TimelinePosition>,
+    step: TimelinePhase,
+    /// Candidates by rank. One extra candidate shows that another page exists.
     found: BTreeMap<(u64, u64), Task>,
     examined: usize,
-    /// Nothing behind this place has been looked at.
-    cut: Option<Place>,
+    /// The position at which the scan reached its limit.
+    truncated_at: Option<TimelinePosition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum TimelinePhase {
     Begin,
-    /// Of the application that the filter names, behind this id.
-    Small(Option<Key>),
-    /// Behind this number.
+    /// Scanning a small application by key, after this key.
+    SmallApp(Option<Key>),
+    /// Scanning the frozen layer, after this sequence number.
     Frozen(Option<Seq>),
     Dirty(Option<Seq>),
-    /// Behind this place.
-    Open(Option<Place>),
-    Store(Option<Place>),
+    /// Scanning the open attempts, after this position.
+    Open(Option<TimelinePosition>),
+    Store(Option<TimelinePosition>),
 }
 
-impl<'a> Timeline<'a> {
-    /// A page of at most so many tasks behind a place. `None`: there is no such order for the filter,
-    /// which must name a stage other than `accepted`.
+impl<'a> TimelineScan<'a> {
+    /// Starts a query for up to `limit` tasks after a position. Returns `None` unless the filter
+    /// names a stage other than `accepted`, which has no time index.
     pub fn new(
-        filter: &'a Filter,
-        behind: Option<Place>,
+        filter: &'a TaskFilter,
+        start_after: Option<TimelinePosition>,
         until: Time,
         limit: usize,
-    ) -> Option<Timeline<'a>> {
+    ) -> Option<TimelineScan<'a>> {
         let stage = filter.stage.filter(|stage| *stage != Stage::Accepted)?;
-        Some(Timeline {
+        Some(TimelineScan {
             filter,
             stage,
             until,
             limit,
-            behind,
-            step: Step::Begin,
+            start_after,
+            step: TimelinePhase::Begin,
             found: BTreeMap::new(),
             examined: 0,
-            cut: None,
+            truncated_at: None,
         })
     }
 
-    /// The page, when the last slice said that it is complete.
-    pub fn into_page(mut self) -> TimelyPage {
-        if let Some(cut) = self.cut.map(|place| self.rank(place)) {
-            self.found.retain(|rank, _| *rank <= cut);
+    /// Returns the page. Call this after the last slice.
+    pub fn into_page(mut self) -> TimelinePage {
+        if let Some(truncated_at) = self.truncated_at.map(|position| self.rank(position)) {
+            self.found.retain(|rank, _| *rank <= truncated_at);
         }
         let more = self.found.len() > self.limit;
         let tasks: Vec<Task> = self.found.into_values().take(self.limit).collect();
         let last = tasks.last().map(|task| (task.at, task.seq));
-        TimelyPage {
-            next: if more { last } else { self.cut },
+        TimelinePage {
+            next: if more { last } else { self.truncated_at },
             tasks,
             examined: self.examined,
         }
     }
 
-    /// What comes first has the lowest.
-    fn rank(&self, (at, seq): Place) -> (u64, u64) {
+    /// Returns the sort key for a position. Lower ranks come first.
+    fn rank(&self, (at, seq): TimelinePosition) -> (u64, u64) {
         match self.stage.is_final() {
             true => (!at.0, !seq.0),
             false => (at.0, seq.0),
         }
     }
 
-    fn takes(&self, task: &Task) -> bool {
+    fn matches(&self, task: &Task) -> bool {
         let rank = self.rank((task.at, task.seq));
         task.at < self.until
-            && self.behind.is_none_or(|behind| self.rank(behind) < rank)
-            && self.filter.has_app(&task.key)
-            && self.filter.takes(task)
+            && self
+                .start_after
+                .is_none_or(|start_after| self.rank(start_after) < rank)
+            && self.filter.matches_app(&task.key)
+            && self.filter.matches(task)
     }
 
-    fn keep(&mut self, task: &Task) {
+    fn add_candidate(&mut self, task: &Task) {
         let rank = self.rank((task.at, task.seq));
-        if self.takes(task) && !self.is_beyond(rank) {
+        if self.matches(task) && !self.is_beyond(rank) {
             self.found.insert(rank, task.clone());
             if self.found.len() > self.limit + 1 {
                 self.found.pop_last();
@@ -136,138 +136,162 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// Whether the page is full with what comes before.
+    /// Returns whether the page is already full of tasks that precede `rank`.
     fn is_beyond(&self, rank: (u64, u64)) -> bool {
         let last = self.found.last_key_value();
         self.found.len() > self.limit && last.is_some_and(|(last, _)| rank > *last)
     }
 
-    /// Takes note of what was read, and says whether enough was.
-    fn read(&mut self, places: usize, last: Option<Place>) -> bool {
-        self.examined += places;
+    /// Accounts for a batch of index entries and returns whether the scan can stop.
+    fn record_batch(&mut self, count: usize, last: Option<TimelinePosition>) -> bool {
+        self.examined += count;
         if self.examined >= PAGE_EXAMINED_MAX {
-            self.cut = last;
+            self.truncated_at = last;
         }
-        // What comes later is not asked for, or there is no room for it.
+        // Later entries are out of range or do not fit on the page.
         let beyond = last.is_some_and(|last| {
             let later = !self.stage.is_final() && last.0 >= self.until;
             later || self.is_beyond(self.rank(last))
         });
-        places < READ || beyond || self.cut.is_some()
+        count < STORE_SLICE || beyond || self.truncated_at.is_some()
     }
 
-    /// The next places in the store.
-    fn stored(&self, store: &dyn Store, after: Option<Place>) -> Found<Vec<Place>> {
-        match Class::of(self.stage) {
-            Some(class) => store.finished_before(class, after, READ),
-            None => store.far(after, self.until, READ),
+    /// Returns the next batch of positions from the store's index.
+    fn stored_positions(
+        &self,
+        store: &dyn Store,
+        after: Option<TimelinePosition>,
+    ) -> StoreResult<Vec<TimelinePosition>> {
+        match RetentionClass::of(self.stage) {
+            Some(class) => store.finished_before(class, after, STORE_SLICE),
+            None => store.waiting_after(after, self.until, STORE_SLICE),
         }
     }
 }
 
-/// Some records of a layer behind a number, and the last one, if there may be more.
-fn records(layer: &Layer, after: Option<Seq>) -> (impl Iterator<Item = &Task>, Option<Seq>) {
+/// Returns one batch of a layer's tasks after `after`, and the last sequence number if more may
+/// follow.
+fn layer_tasks(layer: &Layer, after: Option<Seq>) -> (impl Iterator<Item = &Task>, Option<Seq>) {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-    let cells = || layer.cells.range((from, Bound::Unbounded)).take(LOOKED_AT);
-    let more = cells().nth(LOOKED_AT - 1).map(|(seq, _)| *seq);
-    let records = cells().filter_map(|(_, cell)| cell.now.as_ref());
+    let cells = || {
+        layer
+            .deltas
+            .range((from, Bound::Unbounded))
+            .take(MEMORY_SLICE)
+    };
+    let more = cells().nth(MEMORY_SLICE - 1).map(|(seq, _)| *seq);
+    let records = cells().filter_map(|(_, cell)| cell.record.as_ref());
     (records.map(|record| &record.task), more)
 }
 
 impl State {
-    /// Makes the next slice of such a page, and says whether it is complete.
+    /// Runs the next slice of a timeline query and returns whether the page is complete.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
-    pub fn timeline_slice(&self, page: &mut Timeline<'_>) -> Found<bool> {
+    pub fn timeline_slice(&self, page: &mut TimelineScan<'_>) -> StoreResult<bool> {
         let table = &self.table;
         let counts = self.stats(page.filter.app.as_deref());
-        // Behind the first page it may be fewer.
+        // Stop once every task in the stage is found. Later pages may find fewer and never get
+        // here.
         if page.found.len() as u64 >= counts[page.stage as usize] {
-            page.cut = None;
+            page.truncated_at = None;
             return Ok(true);
         }
         match page.step.clone() {
-            Step::Begin => {
-                let small = page.filter.app.is_some() && counts.iter().sum::<u64>() <= SMALL;
+            TimelinePhase::Begin => {
+                let small =
+                    page.filter.app.is_some() && counts.iter().sum::<u64>() <= SMALL_APP_MAX;
                 page.step = match (small, page.stage.is_open()) {
-                    (true, _) => Step::Small(page.filter.floor()),
-                    (false, true) => Step::Open(page.behind),
-                    (false, false) => Step::Frozen(None),
+                    (true, _) => TimelinePhase::SmallApp(page.filter.start_key()),
+                    (false, true) => TimelinePhase::Open(page.start_after),
+                    (false, false) => TimelinePhase::Frozen(None),
                 };
                 Ok(false)
             }
-            Step::Small(after) => {
-                let piece = table.keys_after(None, after.as_ref(), READ)?;
-                for (key, seq) in &piece.keys {
-                    if !page.filter.has_app(key) {
+            TimelinePhase::SmallApp(after) => {
+                let batch = table.keys_after(None, after.as_ref(), STORE_SLICE)?;
+                for (key, seq) in &batch.keys {
+                    if !page.filter.matches_app(key) {
                         return Ok(true);
                     }
                     page.examined += 1;
                     let task = self.task_by_seq(*seq)?;
-                    task.iter().for_each(|task| page.keep(task));
+                    task.iter().for_each(|task| page.add_candidate(task));
                 }
-                let next = piece.next.filter(|next| page.filter.has_app(next));
-                page.step = Step::Small(next.clone());
+                let next = batch.next.filter(|next| page.filter.matches_app(next));
+                page.step = TimelinePhase::SmallApp(next.clone());
                 Ok(next.is_none())
             }
-            Step::Frozen(after) => {
+            TimelinePhase::Frozen(after) => {
                 let mut more = None;
                 if let Some(frozen) = table.frozen.as_deref() {
-                    let (tasks, last) = records(frozen, after);
+                    let (tasks, last) = layer_tasks(frozen, after);
                     more = last;
-                    // What has changed again is in the dirty layer.
-                    let tasks = tasks.filter(|task| !table.dirty.cells.contains_key(&task.seq));
-                    tasks.for_each(|task| page.keep(task));
+                    // The dirty layer has the newer version of a task that changed again.
+                    let tasks = tasks.filter(|task| !table.dirty.deltas.contains_key(&task.seq));
+                    tasks.for_each(|task| page.add_candidate(task));
                 }
-                page.step = more.map_or(Step::Dirty(None), |last| Step::Frozen(Some(last)));
+                page.step = more.map_or(TimelinePhase::Dirty(None), |last| {
+                    TimelinePhase::Frozen(Some(last))
+                });
                 Ok(false)
             }
-            Step::Dirty(after) => {
-                let (tasks, more) = records(&table.dirty, after);
-                tasks.for_each(|task| page.keep(task));
-                let next = || Step::Store(page.behind);
-                page.step = more.map_or_else(next, |last| Step::Dirty(Some(last)));
+            TimelinePhase::Dirty(after) => {
+                let (tasks, more) = layer_tasks(&table.dirty, after);
+                tasks.for_each(|task| page.add_candidate(task));
+                let next = || TimelinePhase::Store(page.start_after);
+                page.step = more.map_or_else(next, |last| TimelinePhase::Dirty(Some(last)));
                 Ok(false)
             }
-            Step::Open(after) => {
-                let places = table.open_behind(after, READ);
-                self.timely(page, &places)
+            TimelinePhase::Open(after) => {
+                let positions = table.open_after(after, STORE_SLICE);
+                self.examine_positions(page, &positions)
             }
-            Step::Store(after) => {
-                let places = page.stored(&*table.store, after)?;
-                self.timely(page, &places)
+            TimelinePhase::Store(after) => {
+                let positions = page.stored_positions(&*table.store, after)?;
+                self.examine_positions(page, &positions)
             }
         }
     }
 
-    /// Looks at tasks where an index has them. One that has moved on is found where it is now.
-    fn timely(&self, page: &mut Timeline<'_>, places: &[Place]) -> Found<bool> {
-        for (at, seq) in places {
+    /// Examines the tasks at index positions. Stale entries are skipped, because the task is found
+    /// at its new position.
+    fn examine_positions(
+        &self,
+        page: &mut TimelineScan<'_>,
+        positions: &[TimelinePosition],
+    ) -> StoreResult<bool> {
+        for (at, seq) in positions {
             if let Some(task) = self.task_by_seq(*seq)?.filter(|task| task.at == *at) {
-                page.keep(&task);
+                page.add_candidate(&task);
             }
         }
-        let last = places.last().copied();
+        let last = positions.last().copied();
         page.step = match page.step {
-            Step::Open(_) => Step::Open(last),
-            _ => Step::Store(last),
+            TimelinePhase::Open(_) => TimelinePhase::Open(last),
+            _ => TimelinePhase::Store(last),
         };
-        Ok(page.read(places.len(), last))
+        Ok(page.record_batch(positions.len(), last))
     }
 
-    /// Attempts that were to begin before an instant, and are not known to have begun.
-    pub fn held_up(&self, before: Time) -> usize {
+    /// Counts the attempts that were due before `before` and are not known to have started.
+    pub fn count_delayed(&self, before: Time) -> usize {
         let open = self.table.open().range(..(before, Seq(0)));
-        let fetched = self.table.queues.places().range(..(before, Seq(0)));
-        open.filter(|(_, open)| !open.started).count() + fetched.count()
+        let queued = self.table.queues.positions().range(..(before, Seq(0)));
+        open.filter(|(_, open)| !open.started).count() + queued.count()
     }
 
-    /// Tasks whose ids begin with a text, in whatever application, or in one.
+    /// Returns up to `limit` matching tasks whose id starts with `prefix`.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
-    pub fn named(&self, filter: &Filter, prefix: &str, limit: usize) -> Found<Vec<Task>> {
+    pub fn find_by_id_prefix(
+        &self,
+        filter: &TaskFilter,
+        prefix: &str,
+        limit: usize,
+    ) -> StoreResult<Vec<Task>> {
         let mut found = Vec::new();
         for app in self.table.counts().keys() {
             if filter.app.as_deref().is_some_and(|only| only != &**app) {
@@ -278,13 +302,13 @@ impl State {
                 id: prefix.into(),
             };
             let exactly = self.seq(&exact)?.map(|seq| (exact.clone(), seq));
-            let room = limit - found.len();
-            let behind = self.table.keys_after(None, Some(&exact), room)?.keys;
-            let begins = |(key, _): &(Key, Seq)| key.app == *app && key.id.starts_with(prefix);
-            let behind = behind.into_iter().take_while(begins);
-            for (_, seq) in exactly.into_iter().chain(behind) {
+            let remaining = limit - found.len();
+            let following = self.table.keys_after(None, Some(&exact), remaining)?.keys;
+            let has_prefix = |(key, _): &(Key, Seq)| key.app == *app && key.id.starts_with(prefix);
+            let following = following.into_iter().take_while(has_prefix);
+            for (_, seq) in exactly.into_iter().chain(following) {
                 let task = self.task_by_seq(seq)?;
-                found.extend(task.filter(|task| filter.takes(task)));
+                found.extend(task.filter(|task| filter.matches(task)));
             }
             if found.len() >= limit {
                 found.truncate(limit);

@@ -1,8 +1,8 @@
-//! One generation of changes: what the log has done since a checkpoint, or between two.
+//! A layer: the changes between two checkpoints.
 //!
-//! As in an LSM tree with one level: the *dirty* layer takes changes in memory; at a checkpoint it
-//! is *frozen* as a whole, in no time, and written to the store in the background; then it is
-//! *settled*, a copy of what the store holds, kept to spare reads until the next one settles.
+//! As in a one-level LSM tree, the *dirty* layer buffers changes in memory. A checkpoint *freezes*
+//! it in constant time and writes it to the store in the background. The layer is then *settled*:
+//! it duplicates the store and serves as a read cache until the next layer settles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,99 +10,101 @@ use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
 use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
-use crate::state::records::label::{Label, labels};
-use crate::state::records::past::Past;
-use crate::state::records::record::Record;
-use crate::state::records::{Class, Mark};
+use crate::state::records::archive::ArchivedTask;
+use crate::state::records::label_index::{LabelHash, labels};
+use crate::state::records::task_record::Record;
+use crate::state::records::{CompletionMark, RetentionClass};
 
-/// The index under which the store keeps a record: a function of its stage and instant.
+/// The secondary index in which the store lists a task, derived from the task's stage and time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// Waits until this instant.
-    Far(Time),
-    /// An attempt is open, or its completion is awaited.
+pub enum IndexEntry {
+    /// The task waits until this time.
+    Waiting(Time),
+    /// An attempt is open, or the task awaits completion.
     Open,
-    /// Final since this instant.
-    Finished(Class, Time),
+    /// The task finished at this time.
+    Finished(RetentionClass, Time),
 }
 
-impl Place {
-    pub(crate) fn of(task: &Task) -> Place {
-        match (task.stage.is_waiting(), Class::of(task.stage)) {
-            (true, _) => Place::Far(task.at),
-            (false, Some(class)) => Place::Finished(class, task.at),
-            (false, None) => Place::Open,
+impl IndexEntry {
+    pub(crate) fn of(task: &Task) -> IndexEntry {
+        match (task.stage.is_waiting(), RetentionClass::of(task.stage)) {
+            (true, _) => IndexEntry::Waiting(task.at),
+            (false, Some(class)) => IndexEntry::Finished(class, task.at),
+            (false, None) => IndexEntry::Open,
         }
     }
 }
 
-/// What became of one task in this generation.
+/// The change to one task within a layer.
 #[derive(Clone, Debug, Default)]
-pub struct Cell {
-    /// Where the store had it before; `None`: it did not.
-    pub was: Option<Place>,
-    /// As it is now; `None`: it was dropped.
-    pub now: Option<Box<Record>>,
-    /// The rows written in this generation, the newest last. Those of a dropped task are here
-    /// only if its history stays.
+pub struct TaskDelta {
+    /// The task's index entry before this layer, or `None` for a new task.
+    pub old_index: Option<IndexEntry>,
+    /// The current record, or `None` if the task was purged.
+    pub record: Option<Box<Record>>,
+    /// History rows added in this layer, oldest first. A purged task has rows here only if it is
+    /// archived.
     pub rows: Vec<Row>,
 }
 
-/// What became of ids. That nothing did, as of those of new tasks, is told by their hashes, without
-/// following pointers to the texts of others.
+/// The changes to the key index within a layer. A set of key hashes answers most misses, such as
+/// for new tasks, without comparing strings.
 #[derive(Default)]
-pub struct Ids {
+pub struct KeyChanges {
     by_key: BTreeMap<Key, Option<Seq>>,
     hashes: BTreeSet<u64>,
 }
 
-impl Ids {
+impl KeyChanges {
     fn insert(&mut self, key: Key, seq: Option<Seq>) {
         self.hashes.insert(key.hash());
         self.by_key.insert(key, seq);
     }
 
-    /// `hash`: that of the key.
+    /// Looks up `key`, whose hash is `hash`. Returns `Some(None)` if this layer removed the key.
     pub(crate) fn get(&self, key: &Key, hash: u64) -> Option<Option<Seq>> {
-        let known = self.hashes.contains(&hash);
-        known.then(|| self.by_key.get(key).copied()).flatten()
+        let may_contain = self.hashes.contains(&hash);
+        may_contain.then(|| self.by_key.get(key).copied()).flatten()
     }
 
-    /// All, in the order of keys.
+    /// Returns all changes, sorted by key.
     pub fn by_key(&self) -> &BTreeMap<Key, Option<Seq>> {
         &self.by_key
     }
 }
 
-/// See the module.
+/// The changes to tasks, marks, schedules and their indexes between two checkpoints.
 #[derive(Default)]
 pub struct Layer {
-    pub cells: BTreeMap<Seq, Cell>,
-    /// Ids that were taken (`Some`) or given back (`None`).
-    pub ids: Ids,
-    /// Labels that tasks got (`Some`) or lost (`None`).
-    pub(crate) labels: BTreeMap<(Label, Key), Option<Seq>>,
-    /// Completions without a task: kept (`Some`) or dropped (`None`).
-    pub(crate) marks: BTreeMap<Key, Option<Mark>>,
-    /// Schedules that changed (`Some`) or were dropped (`None`).
+    pub deltas: BTreeMap<Seq, TaskDelta>,
+    /// Keys that were added (`Some`) or removed (`None`).
+    pub ids: KeyChanges,
+    /// Label index entries that were added (`Some`) or removed (`None`).
+    pub(crate) labels: BTreeMap<(LabelHash, Key), Option<Seq>>,
+    /// Completion marks that were added (`Some`) or removed (`None`).
+    pub(crate) marks: BTreeMap<Key, Option<CompletionMark>>,
+    /// Schedules that were changed (`Some`) or removed (`None`).
     pub schedules: BTreeMap<Arc<str>, Option<Arc<Schedule>>>,
-    /// Dropped tasks whose history stays, by the instant at which they finished.
-    pub past: BTreeMap<(Time, Seq), Past>,
-    /// That instant by id.
-    pub past_ids: BTreeMap<(Key, Seq), Time>,
-    /// Tasks that became final, by class. An entry counts only while its record agrees.
+    /// Tasks archived in this layer, by finish time.
+    pub archived: BTreeMap<(Time, Seq), ArchivedTask>,
+    /// The finish time of each archived task, by key.
+    pub archived_ids: BTreeMap<(Key, Seq), Time>,
+    /// Finished tasks by retention class. An entry is valid only while it matches the task's
+    /// record.
     pub(crate) finished: [BTreeSet<(Time, Seq)>; 2],
-    /// Waiting tasks beyond the horizon. An entry counts only while its record agrees.
-    pub(crate) far: BTreeSet<(Time, Seq)>,
+    /// Waiting tasks beyond the prefetch horizon. An entry is valid only while it matches the
+    /// task's record.
+    pub(crate) beyond_horizon: BTreeSet<(Time, Seq)>,
 }
 
 impl Layer {
     pub fn is_empty(&self) -> bool {
-        self.cells.is_empty() && self.marks.is_empty() && self.schedules.is_empty()
+        self.deltas.is_empty() && self.marks.is_empty() && self.schedules.is_empty()
     }
 
-    /// Gives a task its id and its labels.
-    pub(crate) fn enlist(&mut self, task: &Task) {
+    /// Adds a task to the key and label indexes.
+    pub(crate) fn index_task(&mut self, task: &Task) {
         self.ids.insert(task.key.clone(), Some(task.seq));
         for label in labels(&task.spec) {
             self.labels
@@ -110,15 +112,15 @@ impl Layer {
         }
     }
 
-    /// Takes its id and its labels back.
-    pub(crate) fn delist(&mut self, task: &Task) {
+    /// Removes a task from the key and label indexes.
+    pub(crate) fn unindex_task(&mut self, task: &Task) {
         self.ids.insert(task.key.clone(), None);
         for label in labels(&task.spec) {
             self.labels.insert((label, task.key.clone()), None);
         }
     }
 
-    /// Takes note of what became of a task's labels when its spec changed.
+    /// Updates the label index after a task's spec has changed.
     pub(crate) fn relabel(&mut self, old_spec: &[u8], task: &Task) {
         if bugs::on(Bug::LabelIndexForgotten) {
             return;
@@ -133,11 +135,11 @@ impl Layer {
         }
     }
 
-    /// The first keys after one that this generation says something about, in order: of those
-    /// with a label, or of all.
+    /// Returns up to `max` of this layer's key changes after `after`, in order, optionally for one
+    /// label only.
     pub(crate) fn keys_after(
         &self,
-        label: Option<Label>,
+        label: Option<LabelHash>,
         after: Option<&Key>,
         max: usize,
     ) -> Vec<(Key, Option<Seq>)> {
@@ -154,28 +156,31 @@ impl Layer {
             .collect()
     }
 
-    /// Whether this generation leaves a task in a final stage: only for [`bugs`].
+    /// Returns whether a task is in a final stage in this layer. Only for seeded [`bugs`].
     pub(crate) fn is_final(&self, seq: Seq) -> bool {
-        let now = self.cells.get(&seq).and_then(|cell| cell.now.as_ref());
-        now.is_some_and(|record| record.task.stage.is_final())
+        let record = self
+            .deltas
+            .get(&seq)
+            .and_then(|delta| delta.record.as_ref());
+        record.is_some_and(|record| record.task.stage.is_final())
     }
 
-    /// Takes in what stays of a dropped task.
-    pub(crate) fn add_past(&mut self, past: Past) {
-        let place = past.place();
-        self.past_ids
-            .insert((past.task.key.clone(), place.1), place.0);
-        self.past.insert(place, past);
+    /// Adds a purged task to the archive.
+    pub(crate) fn add_archived(&mut self, archived: ArchivedTask) {
+        let position = archived.position();
+        self.archived_ids
+            .insert((archived.task.key.clone(), position.1), position.0);
+        self.archived.insert(position, archived);
     }
 }
 
-/// Whether a record waits for this very instant.
-pub(crate) fn waits(record: &Record, at: Time) -> bool {
+/// Returns whether the task is waiting and due at exactly `at`.
+pub(crate) fn is_due_at(record: &Record, at: Time) -> bool {
     record.task.stage.is_waiting() && record.task.at == at
 }
 
-/// Whether a record has this very deadline.
-pub(crate) fn expires(record: &Record, at: Time) -> bool {
+/// Returns whether the task has a deadline at exactly `at`.
+pub(crate) fn has_deadline_at(record: &Record, at: Time) -> bool {
     has_deadline(record.task.stage) && record.task.at == at
 }
 

@@ -1,15 +1,14 @@
-//! What the state is made of: a task with its hash, what is small, and the layers in which changes
-//! gather.
+//! The data types of the state: task records, the core state, and the layers that buffer changes.
 
-pub mod hash;
-pub mod label;
+pub mod archive;
+pub mod delay_stats;
+pub mod label_index;
 pub mod layer;
-pub mod pace;
-pub mod past;
-pub mod progress;
-pub mod record;
-pub mod revoked;
-pub mod schedule;
+pub mod revoked_leases;
+pub mod schedule_hash;
+pub mod shard_progress;
+pub mod state_hash;
+pub mod task_record;
 
 use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -17,13 +16,13 @@ use std::sync::Arc;
 
 use crate::model::limits::SHARDS_DEFAULT;
 use crate::model::{Boot, By, Epoch, Key, Level, NodeId, Paused, ShardSet, Stage, Time, encode};
-use hash::StateHash;
-use progress::Progress;
+use shard_progress::ProgressTracker;
+use state_hash::StateHash;
 
-/// Shard sets by name; the default one is among them once it was filled.
+/// Shard sets by name. The default set is stored only once it has been filled.
 pub(crate) type Sets = BTreeMap<Arc<str>, ShardSet>;
 
-/// Who runs the tasks of a shard.
+/// The owner of a shard, and the epoch of its assignment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Ownership {
     /// 0 before the first assignment.
@@ -32,63 +31,63 @@ pub struct Ownership {
     pub epoch: Epoch,
 }
 
-/// A completion that came before its submit.
+/// A completion that arrived before its task was submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Mark {
+pub struct CompletionMark {
     pub(crate) at: Time,
     pub(crate) by: By,
 }
 
-/// A text that the cluster keeps for whoever wrote it, and the log index of its last change.
+/// A replicated metadata entry. Its version is the log index of its last change.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Memo {
     pub version: u64,
     pub text: Arc<str>,
 }
 
-/// All of them by name.
+/// All memos by name.
 pub(crate) type Memos = BTreeMap<Arc<str>, Memo>;
 
-/// The small part of the state: everything that is not a row per task.
+/// The part of the state that is not stored per task. Always in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Core {
-    /// The log index folded last.
+pub(crate) struct CoreState {
+    /// The last applied log index.
     pub(crate) applied: u64,
-    /// The highest stamp seen.
+    /// The highest applied log timestamp.
     pub(crate) stamp: Time,
-    /// Everything due up to here has been triggered.
-    pub(crate) hand: Time,
+    /// All tasks due at or before this time have been triggered.
+    pub(crate) triggered_until: Time,
     pub(crate) next_seq: u64,
-    /// Counts assignments over all shards.
+    /// Incremented by every shard assignment.
     pub(crate) epoch: Epoch,
     pub(crate) shards: Vec<Ownership>,
-    /// What is open in each shard, by the log position of its submit.
-    pub(crate) progress: Vec<Progress>,
-    /// Retired so far: done and cancelled, dead.
-    pub(crate) floors: [Time; 2],
-    /// Histories of retired tasks that finished up to here are gone.
+    /// The unfinished tasks of each shard, counted by the log index of their submission.
+    pub(crate) progress: Vec<ProgressTracker>,
+    /// The finish time up to which tasks have been purged, per retention class.
+    pub(crate) purged_until: [Time; 2],
+    /// The history of purged tasks that finished at or before this time has expired.
     pub(crate) history_floor: Time,
     /// Named shard sets.
     pub(crate) sets: Sets,
-    /// Applications whose tasks are not called at present.
+    /// Paused applications, whose tasks are not delivered.
     pub(crate) paused: BTreeMap<Arc<str>, Paused>,
-    /// The time-zone data by which schedules were planned last.
+    /// The version of the time-zone data last used to plan schedules.
     pub(crate) tz: Arc<str>,
-    /// What every member knows how to fold; zero: nobody has led yet.
+    /// The cluster's feature level, which is zero before the first leader.
     pub(crate) level: Level,
 }
 
-impl Default for Core {
-    fn default() -> Core {
-        Core {
+impl Default for CoreState {
+    fn default() -> CoreState {
+        CoreState {
             applied: 0,
             stamp: Time(0),
-            hand: Time(0),
+            triggered_until: Time(0),
             next_seq: 1,
             epoch: Epoch(0),
             shards: vec![Ownership::default(); usize::from(SHARDS_DEFAULT)],
-            progress: vec![Progress::default(); usize::from(SHARDS_DEFAULT)],
-            floors: [Time(0); 2],
+            progress: vec![ProgressTracker::default(); usize::from(SHARDS_DEFAULT)],
+            purged_until: [Time(0); 2],
             history_floor: Time(0),
             sets: Sets::new(),
             paused: BTreeMap::new(),
@@ -98,47 +97,47 @@ impl Default for Core {
     }
 }
 
-/// What every handler knows about the entry it is folding.
+/// The log index, log timestamp and leader's wall clock of the entry that is being applied.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct EntryContext {
     pub(crate) index: u64,
     pub(crate) stamp: Time,
     pub(crate) now: Time,
 }
 
-/// Finished tasks leave in two classes, because dead ones are kept longer.
+/// The retention class of a finished task. Dead tasks are kept longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
+pub enum RetentionClass {
     /// Done or cancelled.
     Finished = 0,
     Dead = 1,
 }
 
-impl Class {
-    pub(crate) fn of(stage: Stage) -> Option<Class> {
+impl RetentionClass {
+    pub(crate) fn of(stage: Stage) -> Option<RetentionClass> {
         match stage {
-            Stage::Done | Stage::Cancelled => Some(Class::Finished),
-            Stage::Dead => Some(Class::Dead),
+            Stage::Done | Stage::Cancelled => Some(RetentionClass::Finished),
+            Stage::Dead => Some(RetentionClass::Dead),
             _ => None,
         }
     }
 }
 
-/// The hash of the whole state, from that of its rows. The log index is part of what is hashed, so that
-/// two nodes can only agree about the same moment.
-pub(crate) fn whole_hash(rows: StateHash, core: &Core, memos: &Memos) -> StateHash {
+/// Combines the row hashes with the core state and memos. The applied index is included, so hashes
+/// can match only at the same log position.
+pub(crate) fn full_state_hash(rows: StateHash, core: &CoreState, memos: &Memos) -> StateHash {
     let mut sum = rows;
     sum.add(StateHash::of(&encode(core)));
-    // Without any it is the sum of versions that know none.
+    // Without memos, the hash must equal that of versions that do not support them.
     if !memos.is_empty() {
         sum.add(StateHash::of(&encode(memos)));
     }
     sum
 }
 
-impl Mark {
-    /// A mark's part in the sum.
-    pub(crate) fn own_hash(&self, key: &Key) -> StateHash {
+impl CompletionMark {
+    /// Returns this mark's contribution to the state hash.
+    pub(crate) fn content_hash(&self, key: &Key) -> StateHash {
         StateHash::of(&encode(&(key.clone(), self.clone())))
     }
 }

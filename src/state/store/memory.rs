@@ -1,51 +1,54 @@
-//! A store in memory: for tests, and for trying the fold without a disk.
+//! An in-memory store, for tests and for running the state machine without a disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Found, Image, Saved, Store, StoreScrub, Writer};
+use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::label::Label;
-use crate::state::records::layer::{Cell, Layer, Place};
-use crate::state::records::past::{Block, PastSize, removed_at_once};
-use crate::state::records::record::{self, Record};
-use crate::state::records::{Class, Mark};
+use crate::state::records::archive::{ArchiveEntry, ArchiveSize, removal_limit};
+use crate::state::records::label_index::LabelHash;
+use crate::state::records::layer::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::task_record::{self, Record};
+use crate::state::records::{CompletionMark, RetentionClass};
 
 #[derive(Clone, Default)]
-struct Rows {
+struct MemoryTables {
     records: BTreeMap<Seq, (Record, Vec<Row>)>,
     keys: BTreeMap<Key, Seq>,
-    labels: BTreeMap<(Label, Key), Seq>,
-    far: BTreeSet<(Time, Seq)>,
+    labels: BTreeMap<(LabelHash, Key), Seq>,
+    waiting: BTreeSet<(Time, Seq)>,
     open: BTreeSet<Seq>,
     finished: [BTreeSet<(Time, Seq)>; 2],
-    marks: BTreeMap<Key, Mark>,
+    marks: BTreeMap<Key, CompletionMark>,
     schedules: BTreeMap<Arc<str>, Arc<Schedule>>,
-    past: BTreeMap<(Time, Seq), Block>,
-    past_ids: BTreeMap<(Key, Seq), Time>,
-    saved: Option<Saved>,
+    archived: BTreeMap<(Time, Seq), ArchiveEntry>,
+    archived_ids: BTreeMap<(Key, Seq), Time>,
+    meta: Option<CheckpointMeta>,
 }
 
-impl Rows {
+impl MemoryTables {
     fn all_schedules(&self) -> Vec<Schedule> {
         self.schedules.values().map(|s| (**s).clone()).collect()
     }
 }
 
-/// See the module. Clones share their rows.
+/// A store backed by in-memory maps. Clones share their data.
 #[derive(Clone, Default)]
-pub struct MemoryStore(Arc<Mutex<Rows>>);
+pub struct MemoryStore(Arc<Mutex<MemoryTables>>);
 
 impl MemoryStore {
-    fn lock(&self) -> MutexGuard<'_, Rows> {
+    fn lock(&self) -> MutexGuard<'_, MemoryTables> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Inserts what is there, removes what is `None`.
-fn put_all<K: Ord + Clone, V: Clone>(table: &mut BTreeMap<K, V>, news: &BTreeMap<K, Option<V>>) {
-    for (key, value) in news {
+/// Inserts the `Some` values of `changes` into `table` and removes the keys with `None`.
+fn apply_changes<K: Ord + Clone, V: Clone>(
+    table: &mut BTreeMap<K, V>,
+    changes: &BTreeMap<K, Option<V>>,
+) {
+    for (key, value) in changes {
         match value {
             Some(value) => drop(table.insert(key.clone(), value.clone())),
             None => drop(table.remove(key)),
@@ -53,113 +56,118 @@ fn put_all<K: Ord + Clone, V: Clone>(table: &mut BTreeMap<K, V>, news: &BTreeMap
     }
 }
 
-impl Rows {
-    fn place(&mut self, seq: Seq, place: Place, add: bool) {
+impl MemoryTables {
+    fn place(&mut self, seq: Seq, entry: IndexEntry, add: bool) {
         fn put<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
             match add {
                 true => set.insert(item),
                 false => set.remove(&item),
             };
         }
-        match (place, add) {
-            (Place::Far(at), add) => put(&mut self.far, (at, seq), add),
-            (Place::Open, add) => put(&mut self.open, seq, add),
-            (Place::Finished(class, at), add) => {
+        match (entry, add) {
+            (IndexEntry::Waiting(at), add) => put(&mut self.waiting, (at, seq), add),
+            (IndexEntry::Open, add) => put(&mut self.open, seq, add),
+            (IndexEntry::Finished(class, at), add) => {
                 put(&mut self.finished[class as usize], (at, seq), add);
             }
         }
     }
 
-    fn write(&mut self, seq: Seq, cell: &Cell) {
-        if let Some(was) = cell.was {
-            self.place(seq, was, false);
+    fn write(&mut self, seq: Seq, delta: &TaskDelta) {
+        if let Some(old_index) = delta.old_index {
+            self.place(seq, old_index, false);
         }
-        let Some(record) = &cell.now else {
+        let Some(record) = &delta.record else {
             self.records.remove(&seq);
             return;
         };
-        self.place(seq, Place::of(&record.task), true);
+        self.place(seq, IndexEntry::of(&record.task), true);
         let mut rows = self
             .records
             .remove(&seq)
             .map_or_else(Vec::new, |(_, rows)| rows);
-        rows.extend(cell.rows.iter().cloned());
-        record::bound(&mut rows);
+        rows.extend(delta.rows.iter().cloned());
+        task_record::truncate_history(&mut rows);
         self.records.insert(seq, ((**record).clone(), rows));
     }
 }
 
-impl Rows {
-    /// Before the tasks are written, whose rows move.
-    fn write_past(&mut self, layer: &Layer, floor: Time) {
-        for (place, past) in &layer.past {
+impl MemoryTables {
+    /// Updates the archive. Must run before the tasks are written, because that deletes the rows of
+    /// purged tasks.
+    fn write_archive(&mut self, layer: &Layer, floor: Time) {
+        for (place, past) in &layer.archived {
             if place.0 <= floor {
                 continue;
             }
             let stored = self.records.get(&place.1);
             let mut rows = stored.map_or_else(Vec::new, |(_, rows)| rows.clone());
-            let cell = layer.cells.get(&place.1);
-            rows.extend(cell.into_iter().flat_map(|cell| cell.rows.iter().cloned()));
-            record::bound(&mut rows);
-            self.past_ids
+            let delta = layer.deltas.get(&place.1);
+            rows.extend(
+                delta
+                    .into_iter()
+                    .flat_map(|delta| delta.rows.iter().cloned()),
+            );
+            task_record::truncate_history(&mut rows);
+            self.archived_ids
                 .insert((past.task.key.clone(), place.1), place.0);
-            self.past.insert(*place, (past.clone(), rows));
+            self.archived.insert(*place, (past.clone(), rows));
         }
-        let old = self.past.range(..=(floor, Seq(u64::MAX)));
-        let old = old.take(removed_at_once(layer.past.len()));
+        let old = self.archived.range(..=(floor, Seq(u64::MAX)));
+        let old = old.take(removal_limit(layer.archived.len()));
         let old: Vec<(Time, Seq)> = old.map(|(place, _)| *place).collect();
         for place in old {
-            if let Some((past, _)) = self.past.remove(&place) {
-                self.past_ids.remove(&(past.task.key, place.1));
+            if let Some((past, _)) = self.archived.remove(&place) {
+                self.archived_ids.remove(&(past.task.key, place.1));
             }
         }
     }
 
-    fn past_size(&self) -> PastSize {
-        PastSize {
-            tasks: self.past.len() as u64,
-            bytes: self.past.values().map(block_bytes).sum(),
+    fn archive_size(&self) -> ArchiveSize {
+        ArchiveSize {
+            tasks: self.archived.len() as u64,
+            bytes: self.archived.values().map(entry_bytes).sum(),
         }
     }
 }
 
-fn block_bytes(block: &Block) -> u64 {
-    crate::model::encode(block).len() as u64
+fn entry_bytes(entry: &ArchiveEntry) -> u64 {
+    crate::model::encode(entry).len() as u64
 }
 
-/// The places behind one, up to an instant.
+/// Returns the positions after `after` whose time is at most `until`.
 fn between(
-    places: &BTreeSet<(Time, Seq)>,
+    positions: &BTreeSet<(Time, Seq)>,
     after: Option<(Time, Seq)>,
     until: Time,
 ) -> impl Iterator<Item = &(Time, Seq)> {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
     let end = (until, Seq(u64::MAX));
-    // A range that begins beyond its end is a panic.
+    // `BTreeSet::range` panics if the start is after the end.
     let within = after.is_none_or(|after| after < end);
-    let range = within.then(|| places.range((from, Bound::Included(end))));
+    let range = within.then(|| positions.range((from, Bound::Included(end))));
     range.into_iter().flatten()
 }
 
-impl Writer for MemoryStore {
-    fn write(&self, layer: &Layer, saved: &Saved) -> Found<()> {
+impl CheckpointWriter for MemoryStore {
+    fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()> {
         let mut rows = self.lock();
-        rows.write_past(layer, saved.core.history_floor);
+        rows.write_archive(layer, meta.core.history_floor);
         layer
-            .cells
+            .deltas
             .iter()
-            .for_each(|(seq, cell)| rows.write(*seq, cell));
-        put_all(&mut rows.keys, layer.ids.by_key());
-        put_all(&mut rows.labels, &layer.labels);
-        put_all(&mut rows.marks, &layer.marks);
-        put_all(&mut rows.schedules, &layer.schedules);
-        rows.saved = Some(saved.clone());
+            .for_each(|(seq, delta)| rows.write(*seq, delta));
+        apply_changes(&mut rows.keys, layer.ids.by_key());
+        apply_changes(&mut rows.labels, &layer.labels);
+        apply_changes(&mut rows.marks, &layer.marks);
+        apply_changes(&mut rows.schedules, &layer.schedules);
+        rows.meta = Some(meta.clone());
         Ok(())
     }
 }
 
 impl Store for MemoryStore {
-    fn record(&self, seq: Seq) -> Found<Option<Record>> {
+    fn record(&self, seq: Seq) -> StoreResult<Option<Record>> {
         Ok(self
             .lock()
             .records
@@ -167,7 +175,7 @@ impl Store for MemoryStore {
             .map(|(record, _)| record.clone()))
     }
 
-    fn rows(&self, seq: Seq) -> Found<Vec<Row>> {
+    fn rows(&self, seq: Seq) -> StoreResult<Vec<Row>> {
         Ok(self
             .lock()
             .records
@@ -176,11 +184,11 @@ impl Store for MemoryStore {
             .unwrap_or_default())
     }
 
-    fn seq(&self, key: &Key) -> Found<Option<Seq>> {
+    fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
         Ok(self.lock().keys.get(key).copied())
     }
 
-    fn keys_after(&self, after: Option<&Key>, max: usize) -> Found<Vec<(Key, Seq)>> {
+    fn keys_after(&self, after: Option<&Key>, max: usize) -> StoreResult<Vec<(Key, Seq)>> {
         let from = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
         let rows = self.lock();
         let keys = rows.keys.range((from, Bound::Unbounded)).take(max);
@@ -189,10 +197,10 @@ impl Store for MemoryStore {
 
     fn labelled_after(
         &self,
-        label: Label,
+        label: LabelHash,
         after: Option<&Key>,
         max: usize,
-    ) -> Found<Vec<(Key, Seq)>> {
+    ) -> StoreResult<Vec<(Key, Seq)>> {
         let rows = self.lock();
         let labelled = rows.labels.range((label.after(after), Bound::Unbounded));
         let labelled = labelled.take_while(|((of, _), _)| *of == label).take(max);
@@ -201,23 +209,28 @@ impl Store for MemoryStore {
             .collect())
     }
 
-    fn far(&self, after: Option<(Time, Seq)>, until: Time, max: usize) -> Found<Vec<(Time, Seq)>> {
+    fn waiting_after(
+        &self,
+        after: Option<(Time, Seq)>,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<(Time, Seq)>> {
         let rows = self.lock();
-        let far = between(&rows.far, after, until);
-        Ok(far.take(max).copied().collect())
+        let waiting = between(&rows.waiting, after, until);
+        Ok(waiting.take(max).copied().collect())
     }
 
-    fn open(&self) -> Found<Vec<Seq>> {
+    fn open_tasks(&self) -> StoreResult<Vec<Seq>> {
         Ok(self.lock().open.iter().copied().collect())
     }
 
     fn finished(
         &self,
-        class: Class,
+        class: RetentionClass,
         after: Option<(Time, Seq)>,
         until: Time,
         max: usize,
-    ) -> Found<Vec<(Time, Seq)>> {
+    ) -> StoreResult<Vec<(Time, Seq)>> {
         let rows = self.lock();
         let finished = between(&rows.finished[class as usize], after, until);
         Ok(finished.take(max).copied().collect())
@@ -225,25 +238,25 @@ impl Store for MemoryStore {
 
     fn finished_before(
         &self,
-        class: Class,
+        class: RetentionClass,
         before: Option<(Time, Seq)>,
         max: usize,
-    ) -> Found<Vec<(Time, Seq)>> {
+    ) -> StoreResult<Vec<(Time, Seq)>> {
         let rows = self.lock();
         let to = before.map_or(Bound::Unbounded, Bound::Excluded);
         let finished = rows.finished[class as usize].range((Bound::Unbounded, to));
         Ok(finished.rev().take(max).copied().collect())
     }
 
-    fn mark(&self, key: &Key) -> Found<Option<Mark>> {
+    fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>> {
         Ok(self.lock().marks.get(key).cloned())
     }
 
-    fn schedules(&self) -> Found<Vec<Schedule>> {
+    fn schedules(&self) -> StoreResult<Vec<Schedule>> {
         Ok(self.lock().all_schedules())
     }
 
-    fn marks_until(&self, until: Time, max: usize) -> Found<Vec<(Time, Key)>> {
+    fn marks_until(&self, until: Time, max: usize) -> StoreResult<Vec<(Time, Key)>> {
         let rows = self.lock();
         let old = rows.marks.iter().filter(|(_, mark)| mark.at <= until);
         let mut old: Vec<_> = old.map(|(key, mark)| (mark.at, key.clone())).collect();
@@ -252,53 +265,57 @@ impl Store for MemoryStore {
         Ok(old)
     }
 
-    fn past(&self, key: &Key, floor: Time, max: usize) -> Found<Vec<Block>> {
+    fn archived(&self, key: &Key, floor: Time, max: usize) -> StoreResult<Vec<ArchiveEntry>> {
         let rows = self.lock();
         let of_key = (key.clone(), Seq(0))..=(key.clone(), Seq(u64::MAX));
-        let found = rows.past_ids.range(of_key).rev();
+        let found = rows.archived_ids.range(of_key).rev();
         let found = found.filter(|(_, at)| **at > floor);
-        let found = found.filter_map(|((_, seq), at)| rows.past.get(&(*at, *seq)));
+        let found = found.filter_map(|((_, seq), at)| rows.archived.get(&(*at, *seq)));
         Ok(found.take(max).cloned().collect())
     }
 
-    fn first_past(&self, after: Time) -> Found<Option<Time>> {
+    fn first_archived_after(&self, after: Time) -> StoreResult<Option<Time>> {
         let rows = self.lock();
         let from = Bound::Excluded((after, Seq(u64::MAX)));
-        let first = rows.past.range((from, Bound::Unbounded)).next();
+        let first = rows.archived.range((from, Bound::Unbounded)).next();
         Ok(first.map(|((at, _), _)| *at))
     }
 
-    fn past_size(&self) -> Found<PastSize> {
-        Ok(self.lock().past_size())
+    fn archive_size(&self) -> StoreResult<ArchiveSize> {
+        Ok(self.lock().archive_size())
     }
 
-    fn saved(&self) -> Found<Option<Saved>> {
-        Ok(self.lock().saved.clone())
+    fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>> {
+        Ok(self.lock().meta.clone())
     }
 
-    fn writer(&self) -> Box<dyn Writer> {
+    fn writer(&self) -> Box<dyn CheckpointWriter> {
         Box::new(self.clone())
     }
 
-    fn image(&self) -> Found<Box<dyn Image>> {
+    fn image(&self) -> StoreResult<Box<dyn StoreImage>> {
         Ok(Box::new(self.lock().clone()))
     }
 
-    fn scrub(&self) -> Found<Option<StoreScrub>> {
+    fn scrub(&self) -> StoreResult<Option<StoreScrub>> {
         Ok(None)
     }
 
-    fn refresh(&mut self) -> Found<()> {
+    fn refresh(&mut self) -> StoreResult<()> {
         Ok(())
     }
 }
 
-impl Image for Rows {
-    fn saved(&self) -> Found<Option<Saved>> {
-        Ok(self.saved.clone())
+impl StoreImage for MemoryTables {
+    fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>> {
+        Ok(self.meta.clone())
     }
 
-    fn records_after(&self, after: Option<Seq>, max: usize) -> Found<Vec<(Record, Vec<Row>)>> {
+    fn records_after(
+        &self,
+        after: Option<Seq>,
+        max: usize,
+    ) -> StoreResult<Vec<(Record, Vec<Row>)>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         Ok(self
             .records
@@ -308,11 +325,11 @@ impl Image for Rows {
             .collect())
     }
 
-    fn schedules(&self) -> Found<Vec<Schedule>> {
+    fn schedules(&self) -> StoreResult<Vec<Schedule>> {
         Ok(self.all_schedules())
     }
 
-    fn marks(&self) -> Found<Vec<(Key, Mark)>> {
+    fn marks(&self) -> StoreResult<Vec<(Key, CompletionMark)>> {
         Ok(self
             .marks
             .iter()
@@ -320,25 +337,29 @@ impl Image for Rows {
             .collect())
     }
 
-    fn past_after(&self, after: Option<(Time, Seq)>, max: usize) -> Found<Vec<Block>> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let past = self.past.range((from, Bound::Unbounded)).take(max);
-        Ok(past.map(|(_, block)| block.clone()).collect())
-    }
-
-    fn past_bytes_after(
+    fn archived_after(
         &self,
         after: Option<(Time, Seq)>,
         max: usize,
-    ) -> Found<Vec<(Time, Seq, u64)>> {
+    ) -> StoreResult<Vec<ArchiveEntry>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let past = self.past.range((from, Bound::Unbounded)).take(max);
+        let past = self.archived.range((from, Bound::Unbounded)).take(max);
+        Ok(past.map(|(_, entry)| entry.clone()).collect())
+    }
+
+    fn archived_sizes_after(
+        &self,
+        after: Option<(Time, Seq)>,
+        max: usize,
+    ) -> StoreResult<Vec<(Time, Seq, u64)>> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let past = self.archived.range((from, Bound::Unbounded)).take(max);
         Ok(past
-            .map(|((at, seq), block)| (*at, *seq, block_bytes(block)))
+            .map(|((at, seq), entry)| (*at, *seq, entry_bytes(entry)))
             .collect())
     }
 
-    fn past_size(&self) -> Found<PastSize> {
-        Ok(Rows::past_size(self))
+    fn archive_size(&self) -> StoreResult<ArchiveSize> {
+        Ok(MemoryTables::archive_size(self))
     }
 }

@@ -1,7 +1,7 @@
-//! What the state keeps on disk, as a seam: everything below the last checkpoint.
+//! The storage interface for the state as of the last checkpoint.
 //!
-//! Reads see the state at that checkpoint and nothing later; the layers above shadow it. Only
-//! `prepare`, checkpoints and readers come here; the fold itself never does.
+//! Reads see that checkpoint and nothing later; the in-memory layers shadow it. Only `prepare`,
+//! checkpoints and queries use the store. Event handlers never do.
 
 mod memory;
 mod redb;
@@ -14,51 +14,51 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::hash::StateHash;
-use crate::state::records::label::Label;
+use crate::state::records::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::records::label_index::LabelHash;
 use crate::state::records::layer::Layer;
-use crate::state::records::past::{Block, PastSize};
-use crate::state::records::record::Record;
-use crate::state::records::{Class, Core, Mark, Memos};
+use crate::state::records::state_hash::StateHash;
+use crate::state::records::task_record::Record;
+use crate::state::records::{CompletionMark, CoreState, Memos, RetentionClass};
 
-pub use self::redb::{RedbStore, StoreScrub, Verified, verify_store};
+pub use self::redb::{RedbStore, StoreScrub, VerifyReport, verify_store};
 pub use memory::MemoryStore;
 
-/// What is saved with every checkpoint beside the rows.
+/// The metadata that is saved with every checkpoint.
 #[derive(Clone, Debug)]
-pub struct Saved {
-    pub(crate) core: Core,
+pub struct CheckpointMeta {
+    pub(crate) core: CoreState,
     pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
-    /// The sum over all rows.
+    /// The sum of the hashes of all rows.
     pub(crate) hash: StateHash,
     pub(crate) hashes: Vec<(u64, StateHash)>,
-    /// What the floor above wants back.
+    /// Opaque bytes that the Raft layer stores with the checkpoint.
     pub(crate) attachment: Vec<u8>,
     pub(crate) memos: Memos,
 }
 
-/// Of what follows behind the members that were there first, if anything does.
-const SAVED_FORMAT: u8 = 2;
+/// Format number of the optional extension after the original fields.
+const META_EXTENSION_FORMAT: u8 = 2;
 
-impl Encode for Saved {
+impl Encode for CheckpointMeta {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.core.encode(encoder)?;
         self.counts.encode(encoder)?;
         self.hash.encode(encoder)?;
         self.hashes.encode(encoder)?;
         self.attachment.encode(encoder)?;
-        // Without any it can be read by versions that know none.
+        // Omit the extension when there are no memos, so that older versions can read the data.
         if !self.memos.is_empty() {
-            SAVED_FORMAT.encode(encoder)?;
+            META_EXTENSION_FORMAT.encode(encoder)?;
             self.memos.encode(encoder)?;
         }
         Ok(())
     }
 }
 
-impl Decode<()> for Saved {
-    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<Saved, DecodeError> {
-        let mut saved = Saved {
+impl Decode<()> for CheckpointMeta {
+    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<CheckpointMeta, DecodeError> {
+        let mut meta = CheckpointMeta {
             core: Decode::decode(decoder)?,
             counts: Decode::decode(decoder)?,
             hash: Decode::decode(decoder)?,
@@ -68,121 +68,136 @@ impl Decode<()> for Saved {
         };
         if decoder.reader().peek_read(1).is_some() {
             match u8::decode(decoder)? {
-                SAVED_FORMAT => saved.memos = Decode::decode(decoder)?,
+                META_EXTENSION_FORMAT => meta.memos = Decode::decode(decoder)?,
                 newer => {
-                    let why = format!("it has format {newer}; a newer version wrote it");
-                    return Err(DecodeError::OtherString(why));
+                    let message = format!("unsupported format {newer}, written by a newer version");
+                    return Err(DecodeError::OtherString(message));
                 }
             }
         }
-        Ok(saved)
+        Ok(meta)
     }
 }
 
-/// A fault below the fold: the node must stop.
+/// A storage failure. The node must stop.
 #[derive(Debug, thiserror::Error)]
 #[error("state store: {0}")]
 pub struct StoreFault(pub String);
 
-pub(crate) type Found<T> = Result<T, StoreFault>;
+pub(crate) type StoreResult<T> = Result<T, StoreFault>;
 
-/// The rows below the last checkpoint.
+/// Read access to the last checkpoint.
 pub trait Store: Send {
-    /// A task by its number.
-    fn record(&self, seq: Seq) -> Found<Option<Record>>;
-    /// Its history, oldest first.
-    fn rows(&self, seq: Seq) -> Found<Vec<Row>>;
-    /// A task's number by its key.
-    fn seq(&self, key: &Key) -> Found<Option<Seq>>;
-    /// The first keys after one, in order.
-    fn keys_after(&self, after: Option<&Key>, max: usize) -> Found<Vec<(Key, Seq)>>;
-    /// The same of the tasks with a label.
+    /// Returns a task's record.
+    fn record(&self, seq: Seq) -> StoreResult<Option<Record>>;
+    /// Returns a task's history, oldest row first.
+    fn rows(&self, seq: Seq) -> StoreResult<Vec<Row>>;
+    /// Returns the sequence number of the task with `key`.
+    fn seq(&self, key: &Key) -> StoreResult<Option<Seq>>;
+    /// Returns up to `max` keys after `after`, in order.
+    fn keys_after(&self, after: Option<&Key>, max: usize) -> StoreResult<Vec<(Key, Seq)>>;
+    /// Returns up to `max` keys of tasks with `label` after `after`, in order.
     fn labelled_after(
         &self,
-        label: Label,
+        label: LabelHash,
         after: Option<&Key>,
         max: usize,
-    ) -> Found<Vec<(Key, Seq)>>;
-    /// The first waiting tasks behind a place, up to an instant, in order.
-    fn far(&self, after: Option<(Time, Seq)>, until: Time, max: usize) -> Found<Vec<(Time, Seq)>>;
-    /// Every task of which an attempt is open or a completion awaited.
-    fn open(&self) -> Found<Vec<Seq>>;
-    /// The first finished tasks of a class after a place, up to an instant.
-    fn finished(
+    ) -> StoreResult<Vec<(Key, Seq)>>;
+    /// Returns up to `max` waiting tasks after the position `after` that are due by `until`, in
+    /// order.
+    fn waiting_after(
         &self,
-        class: Class,
         after: Option<(Time, Seq)>,
         until: Time,
         max: usize,
-    ) -> Found<Vec<(Time, Seq)>>;
-    /// The last finished tasks of a class before a place, the latest first.
+    ) -> StoreResult<Vec<(Time, Seq)>>;
+    /// Returns every task that has an open attempt or awaits completion.
+    fn open_tasks(&self) -> StoreResult<Vec<Seq>>;
+    /// Returns up to `max` tasks of a class after the position `after` that finished by `until`,
+    /// oldest first.
+    fn finished(
+        &self,
+        class: RetentionClass,
+        after: Option<(Time, Seq)>,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<(Time, Seq)>>;
+    /// Returns up to `max` finished tasks of a class before the position `before`, newest first.
     fn finished_before(
         &self,
-        class: Class,
+        class: RetentionClass,
         before: Option<(Time, Seq)>,
         max: usize,
-    ) -> Found<Vec<(Time, Seq)>>;
-    /// A mark that waits for its task.
-    fn mark(&self, key: &Key) -> Found<Option<Mark>>;
-    /// The first marks up to an instant, oldest first.
-    fn marks_until(&self, until: Time, max: usize) -> Found<Vec<(Time, Key)>>;
-    /// Every schedule.
-    fn schedules(&self) -> Found<Vec<Schedule>>;
-    /// Past tasks of an id that finished after an instant, the newest first.
-    fn past(&self, key: &Key, floor: Time, max: usize) -> Found<Vec<Block>>;
-    /// The first instant after another at which a past task finished.
-    fn first_past(&self, after: Time) -> Found<Option<Time>>;
-    /// How much there is of past tasks.
-    fn past_size(&self) -> Found<PastSize>;
-    /// What was saved with the checkpoint; `None`: there was none.
-    fn saved(&self) -> Found<Option<Saved>>;
-    /// What writes a checkpoint, on whatever thread.
-    fn writer(&self) -> Box<dyn Writer>;
-    /// The rows as they are, for as long as the image is kept.
-    fn image(&self) -> Found<Box<dyn Image>>;
-    /// Begins a walk over the rows as they are; `None`: there is no disk to walk over.
-    fn scrub(&self) -> Found<Option<StoreScrub>>;
-    /// Bytes of the disk that its file takes.
-    fn bytes_taken(&self) -> u64 {
+    ) -> StoreResult<Vec<(Time, Seq)>>;
+    /// Returns the completion mark for a task that has not been submitted yet.
+    fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>>;
+    /// Returns up to `max` completion marks created by `until`, oldest first.
+    fn marks_until(&self, until: Time, max: usize) -> StoreResult<Vec<(Time, Key)>>;
+    fn schedules(&self) -> StoreResult<Vec<Schedule>>;
+    /// Returns up to `max` archived tasks with `key` that finished after `floor`, newest first.
+    fn archived(&self, key: &Key, floor: Time, max: usize) -> StoreResult<Vec<ArchiveEntry>>;
+    /// Returns the earliest finish time after `after` in the archive.
+    fn first_archived_after(&self, after: Time) -> StoreResult<Option<Time>>;
+    fn archive_size(&self) -> StoreResult<ArchiveSize>;
+    /// Returns the checkpoint's metadata, or `None` if there is no checkpoint.
+    fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>>;
+    /// Returns a writer that can write a checkpoint on any thread.
+    fn writer(&self) -> Box<dyn CheckpointWriter>;
+    /// Returns a read-only view of the current checkpoint that later writes do not affect.
+    fn image(&self) -> StoreResult<Box<dyn StoreImage>>;
+    /// Starts a scrub of the current checkpoint. Returns `None` if the store is not on disk.
+    fn scrub(&self) -> StoreResult<Option<StoreScrub>>;
+    /// Returns the disk usage of the store's file in bytes.
+    fn disk_usage(&self) -> u64 {
         0
     }
-    /// A checkpoint that waits for room on a full disk fails from now on.
-    fn wait_no_more(&self) {}
-    /// Sees what the last checkpoint has written.
-    fn refresh(&mut self) -> Found<()>;
+    /// Makes checkpoints fail on a full disk instead of waiting for free space.
+    fn stop_waiting_for_space(&self) {}
+    /// Makes the most recently written checkpoint visible to reads.
+    fn refresh(&mut self) -> StoreResult<()>;
 }
 
 /// Writes a checkpoint.
-pub trait Writer: Send + Sync {
-    /// Writes a layer and what goes with it: all of it, durably, or nothing.
-    fn write(&self, layer: &Layer, saved: &Saved) -> Found<()>;
+pub trait CheckpointWriter: Send + Sync {
+    /// Writes a layer and its metadata atomically and durably.
+    fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()>;
 }
 
-/// The rows of one checkpoint, whatever is written meanwhile.
-pub trait Image: Send {
-    fn saved(&self) -> Found<Option<Saved>>;
-    /// Records after one, with their histories, in order of numbers.
-    fn records_after(&self, after: Option<Seq>, max: usize) -> Found<Vec<(Record, Vec<Row>)>>;
-    /// Every schedule, in order of ids.
-    fn schedules(&self) -> Found<Vec<Schedule>>;
-    /// Every mark.
-    fn marks(&self) -> Found<Vec<(Key, Mark)>>;
-    /// Past tasks after a place, in order of finishing.
-    fn past_after(&self, after: Option<(Time, Seq)>, max: usize) -> Found<Vec<Block>>;
-    /// Those of them that can be read: what finished up to the floor is hidden.
-    fn past_shown(&self, floor: Time, after: Option<(Time, Seq)>, max: usize) -> Found<Vec<Block>> {
-        self.past_after(after.or(Some((floor, Seq(u64::MAX)))), max)
-    }
-    /// Their places, and the bytes that each takes, without reading what lies there.
-    fn past_bytes_after(
+/// A read-only view of one checkpoint that later writes do not affect.
+pub trait StoreImage: Send {
+    fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>>;
+    /// Returns up to `max` records after `after` with their histories, by sequence number.
+    fn records_after(&self, after: Option<Seq>, max: usize)
+    -> StoreResult<Vec<(Record, Vec<Row>)>>;
+    /// Returns all schedules, sorted by id.
+    fn schedules(&self) -> StoreResult<Vec<Schedule>>;
+    /// Returns all completion marks.
+    fn marks(&self) -> StoreResult<Vec<(Key, CompletionMark)>>;
+    /// Returns up to `max` archived tasks after the position `after`, by finish time.
+    fn archived_after(
         &self,
         after: Option<(Time, Seq)>,
         max: usize,
-    ) -> Found<Vec<(Time, Seq, u64)>>;
-    fn past_size(&self) -> Found<PastSize>;
-    /// Bytes that the file takes of the disk and that hold nothing: later checkpoints go there. It
-    /// reads all there is.
-    fn bytes_free(&self) -> Found<u64> {
+    ) -> StoreResult<Vec<ArchiveEntry>>;
+    /// Returns up to `max` archived tasks, skipping those that finished at or before `floor`.
+    fn unexpired_archived_after(
+        &self,
+        floor: Time,
+        after: Option<(Time, Seq)>,
+        max: usize,
+    ) -> StoreResult<Vec<ArchiveEntry>> {
+        self.archived_after(after.or(Some((floor, Seq(u64::MAX)))), max)
+    }
+    /// Returns the positions and sizes of archived tasks without decoding them.
+    fn archived_sizes_after(
+        &self,
+        after: Option<(Time, Seq)>,
+        max: usize,
+    ) -> StoreResult<Vec<(Time, Seq, u64)>>;
+    fn archive_size(&self) -> StoreResult<ArchiveSize>;
+    /// Returns the allocated but unused bytes in the file, which later checkpoints reuse. Reads the
+    /// whole store.
+    fn bytes_free(&self) -> StoreResult<u64> {
         Ok(0)
     }
 }

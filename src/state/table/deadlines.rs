@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::Table;
 use crate::model::{Seq, Task, Time};
-use crate::state::records::layer::expires;
-use crate::state::table::queue::Queue;
+use crate::state::records::layer::has_deadline_at;
+use crate::state::table::timer_queue::TimerQueue;
 
 /// Deadlines by held application. Every held application has an entry, even an empty one.
 pub(crate) type Suspended = BTreeMap<Arc<str>, BTreeSet<(Time, Seq)>>;
@@ -25,15 +25,15 @@ impl Table {
     pub(super) fn unindex_deadline(&mut self, task: &Task) {
         match self.suspended.get_mut(&task.key.app) {
             Some(suspended) => drop(suspended.remove(&(task.at, task.seq))),
-            None => self.deadlines.bury(task.at, task.seq),
+            None => self.deadlines.invalidate(task.at, task.seq),
         }
     }
 
     /// Like [`Table::take_due`], for deadlines that have passed.
     pub(crate) fn take_deadlines(&mut self, now: Time, max: usize) -> (Vec<Seq>, bool) {
-        let mut queue = std::mem::replace(&mut self.deadlines, Queue::new());
+        let mut queue = std::mem::replace(&mut self.deadlines, TimerQueue::new());
         let taken = queue.take(now, max, |at, seq| {
-            self.sign(seq, |record| expires(record, at))
+            self.liveness(seq, |record| has_deadline_at(record, at))
         });
         self.deadlines = queue;
         taken

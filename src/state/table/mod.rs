@@ -1,22 +1,22 @@
-//! The task table: the one place where a record changes.
+//! The task table: the only place where records change.
 //!
-//! Every index is a function of the records: the queues, the open attempts, the order of
-//! finishing, the counts, the sum of the hashes. [`Table::edit`] takes a record out of them, lets
-//! the handler change it, and puts it back, so that no handler can forget one.
+//! The queues, open attempts, finish order, counts and state hash are all derived from the records.
+//! [`Table::edit`] removes a record from these indexes, lets the handler change it, and indexes it
+//! again, so a handler cannot leave an index stale.
 //!
-//! Records are looked for in the dirty layer, the frozen one, what was read from the store, the
-//! settled one, and, by `prepare` and by readers only, in the store.
+//! A look-up tries the dirty layer, the frozen layer, the read cache and the settled layer. Only
+//! `prepare` and queries fall back to the store.
 
+mod archive;
 pub mod deadlines;
 pub mod merge;
-mod past;
-pub mod queue;
-pub mod queues;
+pub mod prefetch;
+mod scan;
 pub mod schedules;
-mod walk;
-pub mod warm;
 #[cfg(test)]
-mod whole;
+mod test_scans;
+pub mod timer_queue;
+pub mod worker_queues;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -24,68 +24,71 @@ use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
 use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Stage, Task, Ticket, Time};
-use crate::state::records::Class;
-use crate::state::records::hash::StateHash;
-use crate::state::records::layer::{Cell, Layer, Place, expires, has_deadline, waits};
-use crate::state::records::past::Past;
-use crate::state::records::record::{NewRow, Record};
-use crate::state::records::{Entry, Mark};
+use crate::state::records::RetentionClass;
+use crate::state::records::archive::ArchivedTask;
+use crate::state::records::layer::{
+    IndexEntry, Layer, TaskDelta, has_deadline, has_deadline_at, is_due_at,
+};
+use crate::state::records::state_hash::StateHash;
+use crate::state::records::task_record::{NewRow, Record};
+use crate::state::records::{CompletionMark, EntryContext};
 use crate::state::store::Store;
-use crate::state::table::queue::{Queue, Sign};
-use crate::state::table::queues::Queues;
-use crate::state::table::schedules::Schedules;
+use crate::state::table::schedules::ScheduleTable;
+use crate::state::table::timer_queue::{Liveness, TimerQueue};
+use crate::state::table::worker_queues::WorkerQueues;
 
-/// An open attempt, as much of it as is needed without its record.
+/// The index entry for an open attempt, usable without loading the task's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Open {
+pub(crate) struct OpenAttemptEntry {
     pub(crate) fence: Fence,
     pub(crate) owner: NodeId,
-    /// A hash of the key: the shard, whatever their number.
+    /// The hash of the task's key, which determines its shard for any shard count.
     pub(crate) hash: u64,
-    /// It was reported as started.
+    /// Whether the attempt was reported as started.
     pub(crate) started: bool,
 }
 
 pub(crate) struct Table {
     pub(crate) dirty: Layer,
-    /// Being written by a checkpoint.
+    /// The layer that a checkpoint is writing.
     pub(crate) frozen: Option<Arc<Layer>>,
-    /// Written by the last one: what it holds equals the store.
+    /// The layer that the last checkpoint wrote. Its contents equal the store's.
     pub(crate) settled: Option<Arc<Layer>>,
-    /// Read from the store since the last freeze, and since the one before.
-    pub(crate) clean: [BTreeMap<Seq, Box<Record>>; 2],
-    /// The same for ids and marks.
-    pub(crate) known: BTreeMap<Key, Seq>,
-    pub(crate) known_marks: BTreeMap<Key, Mark>,
+    /// Read cache: records loaded from the store since the last freeze, and in the period before.
+    pub(crate) read_cache: [BTreeMap<Seq, Box<Record>>; 2],
+    /// Read cache for keys. `cached_marks` is the same for completion marks.
+    pub(crate) cached_keys: BTreeMap<Key, Seq>,
+    pub(crate) cached_marks: BTreeMap<Key, CompletionMark>,
     pub(crate) store: Box<dyn Store>,
-    /// Every task that waits at this place or before it is in the queue; those behind it are not.
+    /// The prefetch horizon. Waiting tasks at or before this position are in `waiting`; later ones
+    /// are not.
     pub(crate) horizon: Option<(Time, Seq)>,
-    pub(crate) waiting: Queue,
-    pub(crate) deadlines: Queue,
+    pub(crate) waiting: TimerQueue,
+    pub(crate) deadlines: TimerQueue,
     pub(crate) suspended: deadlines::Suspended,
-    /// Finished tasks of the store that `prepare` has found.
-    pub(crate) leaving: [BTreeSet<(Time, Seq)>; 2],
-    /// How far `prepare` has looked for them.
-    pub(crate) cursor: [Option<(Time, Seq)>; 2],
-    /// Marks that `prepare` has found.
-    pub(crate) leaving_marks: BTreeSet<(Time, Key)>,
-    open: BTreeMap<(Time, Seq), Open>,
-    /// The same of what workers fetch.
-    pub(crate) queues: Queues,
+    /// Stored finished tasks that `prepare` has loaded for purging, per retention class.
+    pub(crate) purge_candidates: [BTreeSet<(Time, Seq)>; 2],
+    /// The position up to which `prepare` has scanned the store for purge candidates.
+    pub(crate) purge_cursor: [Option<(Time, Seq)>; 2],
+    /// Completion marks that `prepare` has loaded for purging.
+    pub(crate) mark_purge_candidates: BTreeSet<(Time, Key)>,
+    open: BTreeMap<(Time, Seq), OpenAttemptEntry>,
+    /// The open attempts of tasks in worker queues, which `open` excludes.
+    pub(crate) queues: WorkerQueues,
     pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
     pub(crate) hash: StateHash,
-    pub(crate) schedules: Schedules,
-    /// What has happened since it was last taken; `None`: nobody wants to know.
-    pub(crate) news: Option<Vec<News>>,
+    pub(crate) schedules: ScheduleTable,
+    /// Change-feed events that have not been taken yet. `None` if recording is disabled.
+    pub(crate) feed_events: Option<Vec<News>>,
 }
 
-/// What memory says about something.
-pub(crate) enum Known<T> {
-    Here(T),
-    /// It was dropped, or never was.
-    Gone,
-    /// Only the store can tell.
-    Unknown,
+/// The result of an in-memory look-up.
+pub(crate) enum Lookup<T> {
+    Found(T),
+    /// The item was removed or never existed.
+    Absent,
+    /// The item is not in memory; the store must be asked.
+    NotCached,
 }
 
 impl Table {
@@ -94,30 +97,30 @@ impl Table {
             dirty: Layer::default(),
             frozen: None,
             settled: None,
-            clean: [BTreeMap::new(), BTreeMap::new()],
-            known: BTreeMap::new(),
-            known_marks: BTreeMap::new(),
+            read_cache: [BTreeMap::new(), BTreeMap::new()],
+            cached_keys: BTreeMap::new(),
+            cached_marks: BTreeMap::new(),
             store,
             horizon: None,
-            waiting: Queue::new(),
-            deadlines: Queue::new(),
+            waiting: TimerQueue::new(),
+            deadlines: TimerQueue::new(),
             suspended: BTreeMap::new(),
-            leaving: [BTreeSet::new(), BTreeSet::new()],
-            cursor: [None; 2],
-            leaving_marks: BTreeSet::new(),
+            purge_candidates: [BTreeSet::new(), BTreeSet::new()],
+            purge_cursor: [None; 2],
+            mark_purge_candidates: BTreeSet::new(),
             open: BTreeMap::new(),
-            queues: Queues::default(),
+            queues: WorkerQueues::default(),
             counts: BTreeMap::new(),
             hash: StateHash::ZERO,
-            schedules: Schedules::default(),
-            news: None,
+            schedules: ScheduleTable::default(),
+            feed_events: None,
         }
     }
 
-    // What is in memory.
+    // In-memory look-ups.
 
-    /// The layers, newest first. What was read from the store lies between the frozen and the
-    /// settled one, and never holds what a newer layer does.
+    /// Returns the layers, newest first. The read cache ranks between the frozen and settled
+    /// layers, and never holds a record that a newer layer has.
     pub(crate) fn layers(&self) -> impl Iterator<Item = &Layer> {
         let older = self
             .frozen
@@ -127,56 +130,62 @@ impl Table {
         std::iter::once(&self.dirty).chain(older)
     }
 
-    pub(crate) fn look(&self, seq: Seq) -> Known<&Record> {
-        if let Some(record) = self.clean.iter().find_map(|clean| clean.get(&seq)) {
-            return Known::Here(record);
+    pub(crate) fn lookup_record(&self, seq: Seq) -> Lookup<&Record> {
+        if let Some(record) = self
+            .read_cache
+            .iter()
+            .find_map(|read_cache| read_cache.get(&seq))
+        {
+            return Lookup::Found(record);
         }
-        match self.layers().find_map(|layer| layer.cells.get(&seq)) {
-            Some(Cell {
-                now: Some(record), ..
-            }) => Known::Here(record),
-            Some(_) => Known::Gone,
-            None => Known::Unknown,
+        match self.layers().find_map(|layer| layer.deltas.get(&seq)) {
+            Some(TaskDelta {
+                record: Some(record),
+                ..
+            }) => Lookup::Found(record),
+            Some(_) => Lookup::Absent,
+            None => Lookup::NotCached,
         }
     }
 
-    pub(crate) fn look_up(&self, key: &Key) -> Known<Seq> {
+    pub(crate) fn lookup_key(&self, key: &Key) -> Lookup<Seq> {
         let hash = key.hash();
         let layered = self.layers().find_map(|layer| layer.ids.get(key, hash));
-        match layered.or_else(|| self.known.get(key).map(|seq| Some(*seq))) {
-            Some(Some(seq)) => Known::Here(seq),
-            Some(None) => Known::Gone,
-            None => Known::Unknown,
+        match layered.or_else(|| self.cached_keys.get(key).map(|seq| Some(*seq))) {
+            Some(Some(seq)) => Lookup::Found(seq),
+            Some(None) => Lookup::Absent,
+            None => Lookup::NotCached,
         }
     }
 
     pub(crate) fn task(&self, seq: Seq) -> Option<&Task> {
-        match self.look(seq) {
-            Known::Here(record) => Some(&record.task),
+        match self.lookup_record(seq) {
+            Lookup::Found(record) => Some(&record.task),
             _ => None,
         }
     }
 
     pub(crate) fn find(&self, key: &Key) -> Option<&Task> {
-        match self.look_up(key) {
-            Known::Here(seq) => self.task(seq),
+        match self.lookup_key(key) {
+            Lookup::Found(seq) => self.task(seq),
             _ => None,
         }
     }
 
-    pub(crate) fn open(&self) -> &BTreeMap<(Time, Seq), Open> {
+    pub(crate) fn open(&self) -> &BTreeMap<(Time, Seq), OpenAttemptEntry> {
         &self.open
     }
 
-    /// The next places at which an attempt is open, whoever has it; `max` at most.
-    pub(crate) fn open_behind(&self, after: Option<(Time, Seq)>, max: usize) -> Vec<(Time, Seq)> {
-        let behind = (after.map_or(Unbounded, Excluded), Unbounded);
-        let called = self.open.range(behind).map(|(place, _)| *place);
-        let fetched = self.queues.places().range(behind).copied();
-        let mut places: Vec<_> = called.take(max).chain(fetched.take(max)).collect();
-        places.sort_unstable();
-        places.truncate(max);
-        places
+    /// Returns the positions of up to `max` open attempts after `after`, including those in worker
+    /// queues.
+    pub(crate) fn open_after(&self, after: Option<(Time, Seq)>, max: usize) -> Vec<(Time, Seq)> {
+        let range = (after.map_or(Unbounded, Excluded), Unbounded);
+        let delivered = self.open.range(range).map(|(position, _)| *position);
+        let queued = self.queues.positions().range(range).copied();
+        let mut positions: Vec<_> = delivered.take(max).chain(queued.take(max)).collect();
+        positions.sort_unstable();
+        positions.truncate(max);
+        positions
     }
 
     pub(crate) fn counts(&self) -> &BTreeMap<Arc<str>, [u64; 8]> {
@@ -187,48 +196,54 @@ impl Table {
         self.hash
     }
 
-    // Changing.
+    // Mutations.
 
-    /// Says what has happened, if anybody wants to know.
-    pub(crate) fn tell(&mut self, news: impl FnOnce() -> News) {
-        if let Some(told) = &mut self.news {
-            told.push(news());
+    /// Records a change-feed event if recording is enabled.
+    pub(crate) fn emit(&mut self, event: impl FnOnce() -> News) {
+        if let Some(events) = &mut self.feed_events {
+            events.push(event());
         }
     }
 
-    fn tell_row(&mut self, task: &Task, row: &Row) {
+    fn emit_row(&mut self, task: &Task, row: &Row) {
         if row.kind != RowKind::Stale {
-            self.tell(|| News::Task(Arc::new((task.clone(), row.clone()))));
+            self.emit(|| News::Task(Arc::new((task.clone(), row.clone()))));
         }
     }
 
-    /// Takes in a task that is new to the log.
-    pub(crate) fn create(&mut self, entry: Entry, task: Task, row: NewRow) {
+    /// Inserts a new task with its first history row.
+    pub(crate) fn create(&mut self, entry: EntryContext, task: Task, row: NewRow) {
         let mut record = Record::new(task);
-        let row = record.row(entry, row);
-        self.tell_row(&record.task, &row);
-        record.hash = record.own_hash();
+        let row = record.append_row(entry, row);
+        self.emit_row(&record.task, &row);
+        record.hash = record.content_hash();
         self.hash.add(record.hash);
         self.count(&record.task, true);
         self.index(&record.task);
         let seq = record.task.seq;
-        self.dirty.enlist(&record.task);
-        self.dirty.cells.insert(
+        self.dirty.index_task(&record.task);
+        self.dirty.deltas.insert(
             seq,
-            Cell {
-                was: None,
-                now: Some(Box::new(record)),
+            TaskDelta {
+                old_index: None,
+                record: Some(Box::new(record)),
                 rows: vec![row],
             },
         );
     }
 
-    /// Changes a task and writes a row about it. Nothing happens to a task that is not there.
-    pub(crate) fn edit(&mut self, entry: Entry, seq: Seq, row: NewRow, f: impl FnOnce(&mut Task)) {
-        let Some(mut cell) = self.take(seq) else {
+    /// Changes a task and appends a history row. Does nothing if the task does not exist.
+    pub(crate) fn edit(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        row: NewRow,
+        f: impl FnOnce(&mut Task),
+    ) {
+        let Some(mut delta) = self.take_delta(seq) else {
             return;
         };
-        if let Some(record) = &mut cell.now {
+        if let Some(record) = &mut delta.record {
             self.unindex(&record.task);
             self.hash.remove(record.hash);
             let (stage, spec) = (record.task.stage, record.task.spec.clone());
@@ -239,93 +254,101 @@ impl Table {
             }
             record.task.index = entry.index;
             record.task.version = record.task.version.wrapping_add(1);
-            let row = record.row(entry, row);
-            self.tell_row(&record.task, &row);
-            cell.rows.push(row);
-            record.hash = record.own_hash();
+            let row = record.append_row(entry, row);
+            self.emit_row(&record.task, &row);
+            delta.rows.push(row);
+            record.hash = record.content_hash();
             self.hash.add(record.hash);
             self.index(&record.task);
             if stage != record.task.stage {
                 self.recount(&record.task, stage);
             }
         }
-        self.dirty.cells.insert(seq, cell);
+        self.dirty.deltas.insert(seq, delta);
     }
 
-    /// Writes a row about a task that stays as it is.
-    pub(crate) fn note(&mut self, entry: Entry, seq: Seq, row: NewRow) {
-        let Some(mut cell) = self.take(seq) else {
+    /// Appends a history row without changing the task.
+    pub(crate) fn append_history(&mut self, entry: EntryContext, seq: Seq, row: NewRow) {
+        let Some(mut delta) = self.take_delta(seq) else {
             return;
         };
-        if let Some(record) = &mut cell.now {
+        if let Some(record) = &mut delta.record {
             self.hash.remove(record.hash);
-            let row = record.row(entry, row);
-            self.tell_row(&record.task, &row);
-            cell.rows.push(row);
-            record.hash = record.own_hash();
+            let row = record.append_row(entry, row);
+            self.emit_row(&record.task, &row);
+            delta.rows.push(row);
+            record.hash = record.content_hash();
             self.hash.add(record.hash);
-            // It is finished, most likely: in this generation from here on.
+            // The task has probably finished, and must now appear in the dirty layer's finish
+            // index.
             self.unindex(&record.task);
             self.index(&record.task);
         }
-        self.dirty.cells.insert(seq, cell);
+        self.dirty.deltas.insert(seq, delta);
     }
 
-    /// Drops a task for good, at a stamp. Its history stays when it finished after the floor.
-    pub(crate) fn retire(&mut self, seq: Seq, history_floor: Time, now: Time) {
-        let Some(cell) = self.take(seq) else { return };
-        let Some(record) = cell.now else { return };
-        self.tell(|| News::Retired(Arc::new((record.task.clone(), now))));
+    /// Purges a task at log timestamp `now`. Its history is archived if it finished after
+    /// `history_floor`.
+    pub(crate) fn purge(&mut self, seq: Seq, history_floor: Time, now: Time) {
+        let Some(delta) = self.take_delta(seq) else {
+            return;
+        };
+        let Some(record) = delta.record else { return };
+        self.emit(|| News::Retired(Arc::new((record.task.clone(), now))));
         self.unindex(&record.task);
         self.hash.remove(record.hash);
         self.count(&record.task, false);
-        self.dirty.delist(&record.task);
+        self.dirty.unindex_task(&record.task);
         let mut rows = Vec::new();
         if record.task.at > history_floor {
-            self.dirty.add_past(Past::of(*record));
-            rows = cell.rows;
+            self.dirty.add_archived(ArchivedTask::of(*record));
+            rows = delta.rows;
         }
-        self.dirty.cells.insert(
+        self.dirty.deltas.insert(
             seq,
-            Cell {
-                was: cell.was,
-                now: None,
+            TaskDelta {
+                old_index: delta.old_index,
+                record: None,
                 rows,
             },
         );
     }
 
-    /// Takes a living task's cell out of the dirty layer, or makes one of what is older.
-    fn take(&mut self, seq: Seq) -> Option<Cell> {
-        if let Some(cell) = self.dirty.cells.remove(&seq) {
-            return match cell.now {
-                Some(_) => Some(cell),
+    /// Removes a live task's delta from the dirty layer, or creates one from an older layer or the
+    /// read cache.
+    fn take_delta(&mut self, seq: Seq) -> Option<TaskDelta> {
+        if let Some(delta) = self.dirty.deltas.remove(&seq) {
+            return match delta.record {
+                Some(_) => Some(delta),
                 None => {
-                    self.dirty.cells.insert(seq, cell);
+                    self.dirty.deltas.insert(seq, delta);
                     None
                 }
             };
         }
-        let read = self.clean.iter_mut().find_map(|clean| clean.remove(&seq));
-        let record = match read {
+        let cached = self
+            .read_cache
+            .iter_mut()
+            .find_map(|read_cache| read_cache.remove(&seq));
+        let record = match cached {
             Some(record) => record,
-            None => match self.look(seq) {
-                Known::Here(record) => Box::new(record.clone()),
+            None => match self.lookup_record(seq) {
+                Lookup::Found(record) => Box::new(record.clone()),
                 _ => return None,
             },
         };
-        Some(Cell {
-            was: Some(Place::of(&record.task)),
-            now: Some(record),
+        Some(TaskDelta {
+            old_index: Some(IndexEntry::of(&record.task)),
+            record: Some(record),
             rows: Vec::new(),
         })
     }
 
-    fn count(&mut self, task: &Task, up: bool) {
+    fn count(&mut self, task: &Task, increment: bool) {
         let row = self.counts.entry(task.key.app.clone()).or_default();
         let slot = &mut row[task.stage as usize];
-        *slot = if up { *slot + 1 } else { *slot - 1 };
-        if !up && row.iter().all(|n| *n == 0) {
+        *slot = if increment { *slot + 1 } else { *slot - 1 };
+        if !increment && row.iter().all(|n| *n == 0) {
             self.counts.remove(&task.key.app);
         }
     }
@@ -336,28 +359,29 @@ impl Table {
         row[task.stage as usize] += 1;
     }
 
-    /// Whether what waits at a place is in the queue.
-    fn is_near(&self, at: Time, seq: Seq) -> bool {
+    /// Returns whether a waiting task at this position belongs in the timer queue.
+    fn is_within_horizon(&self, at: Time, seq: Seq) -> bool {
         Some((at, seq)) <= self.horizon
     }
 
-    /// Puts a task under every index that its stage calls for.
+    /// Adds a task to every index that its stage requires.
     fn index(&mut self, task: &Task) {
         let (stage, at, seq) = (task.stage, task.at, task.seq);
         let lost = bugs::on(Bug::RetryLost) && stage == Stage::Retrying;
         if stage.is_waiting() && !lost {
-            match self.is_near(at, seq) {
+            match self.is_within_horizon(at, seq) {
                 true => self.waiting.insert(at, seq),
-                false => drop(self.dirty.far.insert((at, seq))),
+                false => drop(self.dirty.beyond_horizon.insert((at, seq))),
             }
         }
         self.index_open(task);
-        if let Some(class) = Class::of(stage) {
+        if let Some(class) = RetentionClass::of(stage) {
             self.dirty.finished[class as usize].insert((at, seq));
         }
     }
 
-    /// The part of [`Table::index`] that memory holds whole.
+    /// Updates the indexes of [`Table::index`] that are entirely in memory: deadlines and open
+    /// attempts.
     pub(crate) fn index_open(&mut self, task: &Task) {
         if has_deadline(task.stage) {
             self.index_deadline(task);
@@ -368,7 +392,7 @@ impl Table {
         if let Some(ticket) = Ticket::of(&task.spec) {
             self.queues.insert(task, &ticket);
         } else {
-            let open = Open {
+            let open = OpenAttemptEntry {
                 fence: task.fence,
                 owner: task.owner,
                 hash: task.key.hash(),
@@ -381,9 +405,9 @@ impl Table {
     fn unindex(&mut self, task: &Task) {
         let (stage, at, seq) = (task.stage, task.at, task.seq);
         if stage.is_waiting() {
-            match self.is_near(at, seq) {
-                true => self.waiting.bury(at, seq),
-                false => drop(self.dirty.far.remove(&(at, seq))),
+            match self.is_within_horizon(at, seq) {
+                true => self.waiting.invalidate(at, seq),
+                false => drop(self.dirty.beyond_horizon.remove(&(at, seq))),
             }
         }
         if has_deadline(stage) {
@@ -395,56 +419,61 @@ impl Table {
                 None => drop(self.open.remove(&(at, seq))),
             }
         }
-        if let Some(class) = Class::of(stage) {
+        if let Some(class) = RetentionClass::of(stage) {
             self.dirty.finished[class as usize].remove(&(at, seq));
-            self.leaving[class as usize].remove(&(at, seq));
+            self.purge_candidates[class as usize].remove(&(at, seq));
         }
     }
 
-    // What is due.
+    // Due tasks.
 
-    /// Takes at most `max` waiting tasks due up to `until`, in (instant, seq) order, and says
-    /// whether more remain. They stay in their stage; the caller moves them on.
+    /// Takes up to `max` waiting tasks that are due by `until`, in (time, seq) order, and returns
+    /// whether more remain. The caller must change their stage.
     pub(crate) fn take_due(&mut self, until: Time, max: usize) -> (Vec<Seq>, bool) {
-        let mut queue = std::mem::replace(&mut self.waiting, Queue::new());
+        let mut queue = std::mem::replace(&mut self.waiting, TimerQueue::new());
         let taken = queue.take(until, max, |at, seq| {
-            self.sign(seq, |record| waits(record, at))
+            self.liveness(seq, |record| is_due_at(record, at))
         });
         self.waiting = queue;
         taken
     }
 
-    pub(crate) fn sign(&self, seq: Seq, counts: impl Fn(&Record) -> bool) -> Sign {
-        match self.look(seq) {
-            Known::Here(record) if counts(record) => Sign::Alive,
-            Known::Unknown => Sign::Unknown,
-            _ => Sign::Dead,
+    pub(crate) fn liveness(&self, seq: Seq, is_valid: impl Fn(&Record) -> bool) -> Liveness {
+        match self.lookup_record(seq) {
+            Lookup::Found(record) if is_valid(record) => Liveness::Valid,
+            Lookup::NotCached => Liveness::Unknown,
+            _ => Liveness::Stale,
         }
     }
 
-    /// Rids the queues of dead entries when they are the majority.
+    /// Compacts the timer queues when most of their entries are stale.
     pub(crate) fn sweep(&mut self) {
-        let mut waiting = std::mem::replace(&mut self.waiting, Queue::new());
-        waiting.sweep(|at, seq| self.sign(seq, |record| waits(record, at)));
+        let mut waiting = std::mem::replace(&mut self.waiting, TimerQueue::new());
+        waiting.sweep(|at, seq| self.liveness(seq, |record| is_due_at(record, at)));
         self.waiting = waiting;
-        let mut deadlines = std::mem::replace(&mut self.deadlines, Queue::new());
-        deadlines.sweep(|at, seq| self.sign(seq, |record| expires(record, at)));
+        let mut deadlines = std::mem::replace(&mut self.deadlines, TimerQueue::new());
+        deadlines.sweep(|at, seq| self.liveness(seq, |record| has_deadline_at(record, at)));
         self.deadlines = deadlines;
     }
 
-    /// The first finished tasks of a class up to an instant, of those in memory, and whether
-    /// there are more. `prepare` has brought as many as one fold may drop.
-    pub(crate) fn finished(&self, class: Class, until: Time, max: usize) -> (Vec<Seq>, bool) {
+    /// Returns up to `max` in-memory tasks of a class that finished by `until`, oldest first, and
+    /// whether more remain. `prepare` has loaded as many as one entry may purge.
+    pub(crate) fn finished(
+        &self,
+        class: RetentionClass,
+        until: Time,
+        max: usize,
+    ) -> (Vec<Seq>, bool) {
         let end = ..=(until, Seq(u64::MAX));
-        let lives = |(at, seq): &&(Time, Seq)| {
+        let is_valid = |(at, seq): &&(Time, Seq)| {
             self.task(*seq)
-                .is_some_and(|t| Class::of(t.stage) == Some(class) && t.at == *at)
+                .is_some_and(|t| RetentionClass::of(t.stage) == Some(class) && t.at == *at)
                 || bugs::on(Bug::RetireDropsPending) && self.task(*seq).is_some()
         };
         let mut found: Vec<(Time, Seq)> = Vec::new();
         let layered = self.layers().map(|layer| &layer.finished[class as usize]);
-        for set in layered.chain([&self.leaving[class as usize]]) {
-            found.extend(set.range(end).filter(lives).take(max + 1));
+        for set in layered.chain([&self.purge_candidates[class as usize]]) {
+            found.extend(set.range(end).filter(is_valid).take(max + 1));
         }
         found.sort_unstable();
         found.dedup();
@@ -456,36 +485,37 @@ impl Table {
         (found.into_iter().map(|(_, seq)| seq).collect(), more)
     }
 
-    // Marks.
+    // Completion marks.
 
-    pub(crate) fn look_mark(&self, key: &Key) -> Known<&Mark> {
+    pub(crate) fn lookup_mark(&self, key: &Key) -> Lookup<&CompletionMark> {
         match self.layers().find_map(|layer| layer.marks.get(key)) {
-            Some(Some(mark)) => Known::Here(mark),
-            Some(None) => Known::Gone,
+            Some(Some(mark)) => Lookup::Found(mark),
+            Some(None) => Lookup::Absent,
             None => self
-                .known_marks
+                .cached_marks
                 .get(key)
-                .map_or(Known::Unknown, Known::Here),
+                .map_or(Lookup::NotCached, Lookup::Found),
         }
     }
 
-    pub(crate) fn put_mark(&mut self, key: Key, mark: Mark) {
-        self.hash.add(mark.own_hash(&key));
+    pub(crate) fn put_mark(&mut self, key: Key, mark: CompletionMark) {
+        self.hash.add(mark.content_hash(&key));
         self.dirty.marks.insert(key, Some(mark));
     }
 
-    pub(crate) fn take_mark(&mut self, key: &Key) -> Option<Mark> {
-        let Known::Here(mark) = self.look_mark(key) else {
+    pub(crate) fn take_mark(&mut self, key: &Key) -> Option<CompletionMark> {
+        let Lookup::Found(mark) = self.lookup_mark(key) else {
             return None;
         };
         let mark = mark.clone();
-        self.hash.remove(mark.own_hash(key));
-        self.leaving_marks.remove(&(mark.at, key.clone()));
+        self.hash.remove(mark.content_hash(key));
+        self.mark_purge_candidates.remove(&(mark.at, key.clone()));
         self.dirty.marks.insert(key.clone(), None);
         Some(mark)
     }
 
-    /// The first marks up to an instant, of those in memory, and whether there are more.
+    /// Returns up to `max` in-memory completion marks created by `until`, oldest first, and whether
+    /// more remain.
     pub(crate) fn old_marks(&self, until: Time, max: usize) -> (Vec<Key>, bool) {
         let mut found: Vec<(Time, Key)> = Vec::new();
         for layer in self.layers() {
@@ -499,12 +529,12 @@ impl Table {
             );
         }
         found.extend(
-            self.leaving_marks
+            self.mark_purge_candidates
                 .iter()
                 .filter(|(at, _)| *at <= until)
                 .cloned(),
         );
-        found.retain(|(at, key)| matches!(self.look_mark(key), Known::Here(m) if m.at == *at));
+        found.retain(|(at, key)| matches!(self.lookup_mark(key), Lookup::Found(m) if m.at == *at));
         found.sort_unstable();
         found.dedup();
         let more = found.len() > max;

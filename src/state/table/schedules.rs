@@ -1,4 +1,4 @@
-//! Every schedule, all of them in memory.
+//! The schedule table. All schedules are kept in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -6,29 +6,29 @@ use std::sync::Arc;
 
 use super::Table;
 use crate::model::{Cause, Schedule, Seq, Time};
-use crate::state::records::hash::StateHash;
-use crate::state::records::schedule::own_hash;
+use crate::state::records::schedule_hash::schedule_hash;
+use crate::state::records::state_hash::StateHash;
 
-/// Every schedule, and what follows from them.
+/// All schedules and the indexes derived from them.
 #[derive(Default)]
-pub(crate) struct Schedules {
+pub(crate) struct ScheduleTable {
     pub(crate) all: BTreeMap<Arc<str>, (StateHash, Arc<Schedule>)>,
-    /// The schedule of every run that is not over.
+    /// Maps each unfinished run to its schedule.
     pub(crate) runs: BTreeMap<Seq, Arc<str>>,
-    /// Changed since the last freeze.
+    /// Schedules changed since the last freeze.
     pub(crate) changed: BTreeSet<Arc<str>>,
-    /// Of all definitions.
+    /// Total size of all definitions.
     pub(crate) bytes: usize,
-    /// Schedules that ran while a clock was ahead, and up to which occurrence. Follows from their
-    /// ledgers.
+    /// For schedules that ran while a clock was ahead, the last occurrence that ran. Derived from
+    /// the run history.
     pub(crate) ahead: BTreeMap<Arc<str>, Time>,
-    /// What a planner has to look at again. Not replicated.
-    pub(crate) attention: BTreeSet<Arc<str>>,
+    /// Schedules that need replanning. Not replicated.
+    pub(crate) needs_replan: BTreeSet<Arc<str>>,
 }
 
-impl Schedules {
-    /// Takes note of what ran before its time, and has yet to be counted.
-    pub(crate) fn note_ahead(&mut self, s: &Schedule) {
+impl ScheduleTable {
+    /// Records the last occurrence that ran ahead of the watermark and has yet to be counted.
+    pub(crate) fn track_early_runs(&mut self, s: &Schedule) {
         let planned = s
             .fires
             .iter()
@@ -49,20 +49,20 @@ impl Table {
         Some(schedule)
     }
 
-    pub(crate) fn keep_schedule(&mut self, schedule: Arc<Schedule>) {
+    pub(crate) fn insert_schedule(&mut self, schedule: Arc<Schedule>) {
         self.schedules.changed.insert(schedule.id.clone());
-        let hash = own_hash(&schedule);
+        let hash = schedule_hash(&schedule);
         self.hash.add(hash);
-        self.take_in(schedule, hash);
+        self.index_schedule(schedule, hash);
     }
 
-    /// Takes in a schedule whose hash counts already.
+    /// Inserts a loaded schedule whose hash is already part of the state hash.
     pub(crate) fn load_schedule(&mut self, schedule: Arc<Schedule>, hash: StateHash) {
-        self.schedules.note_ahead(&schedule);
-        self.take_in(schedule, hash);
+        self.schedules.track_early_runs(&schedule);
+        self.index_schedule(schedule, hash);
     }
 
-    fn take_in(&mut self, schedule: Arc<Schedule>, hash: StateHash) {
+    fn index_schedule(&mut self, schedule: Arc<Schedule>, hash: StateHash) {
         let (id, all) = (schedule.id.clone(), &mut self.schedules);
         all.bytes += schedule.bytes();
         let running = schedule.running.iter();
@@ -80,8 +80,8 @@ impl Table {
         }
     }
 
-    /// What changed since this was asked last: for a checkpoint.
-    pub(crate) fn changed_schedules(&mut self) -> BTreeMap<Arc<str>, Option<Arc<Schedule>>> {
+    /// Returns and clears the schedule changes since the last checkpoint.
+    pub(crate) fn take_changed_schedules(&mut self) -> BTreeMap<Arc<str>, Option<Arc<Schedule>>> {
         let all = &self.schedules.all;
         let changed = std::mem::take(&mut self.schedules.changed).into_iter();
         let now = |id: Arc<str>| {
@@ -91,7 +91,7 @@ impl Table {
         changed.map(now).collect()
     }
 
-    /// How many schedules a checkpoint would write.
+    /// Returns the number of schedules that a checkpoint would write.
     pub(crate) fn schedules_dirty(&self) -> usize {
         self.schedules.changed.len()
     }
@@ -100,7 +100,7 @@ impl Table {
         self.schedules.all.values().map(|(_, schedule)| schedule)
     }
 
-    /// Those behind an id, in order.
+    /// Returns the schedules after the id `after`, in order.
     pub(crate) fn schedules_after(
         &self,
         after: Option<&str>,
@@ -110,12 +110,12 @@ impl Table {
         range.map(|(_, (_, schedule))| schedule)
     }
 
-    /// The schedule of which a task is a run that is not over.
+    /// Returns the schedule of an unfinished run.
     pub(crate) fn run_of(&self, seq: Seq) -> Option<&Arc<str>> {
         self.schedules.runs.get(&seq)
     }
 
-    /// Every run that is not over, with its schedule.
+    /// Returns every unfinished run with its schedule.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (Seq, &Arc<str>)> {
         self.schedules.runs.iter().map(|(seq, id)| (*seq, id))
     }

@@ -1,12 +1,13 @@
-//! A pause is noted, told and kept, and stops nothing in the fold.
+//! Tests for pausing applications: a pause is recorded, reported to the executor and persisted, and
+//! does not stop triggers.
 
 use std::collections::BTreeSet;
 
 use super::*;
 use crate::model::limits::PAUSED_APPS_MAX;
 
-fn told(desk: &Desk) -> Option<BTreeSet<Arc<str>>> {
-    desk.changes.iter().find_map(|change| match change {
+fn reported_paused_apps(fx: &Fixture) -> Option<BTreeSet<Arc<str>>> {
+    fx.changes.iter().find_map(|change| match change {
         Change::Paused { apps } => Some(apps.as_ref().clone()),
         _ => None,
     })
@@ -17,44 +18,44 @@ fn app() -> Arc<str> {
 }
 
 #[test]
-fn a_pause_says_since_when_by_whom_and_why() {
-    let mut desk = Desk::new();
-    let Outcome::App(Some(paused)) = desk.at(5_000).fold(pause("shop")) else {
-        panic!("it is paused");
+fn pause_records_start_and_reason() {
+    let mut fx = Fixture::new();
+    let Outcome::App(Some(paused)) = fx.at(5_000).apply(pause("shop")) else {
+        panic!("expected a pause");
     };
-    assert_eq!((paused.at, paused.index), (Time(5_000), desk.index));
+    assert_eq!((paused.at, paused.index), (Time(5_000), fx.index));
     assert_eq!(paused.reason.as_deref(), Some("maintenance"));
-    assert_eq!(told(&desk), Some(["shop".into()].into()));
+    assert_eq!(reported_paused_apps(&fx), Some(["shop".into()].into()));
     let again = PauseApp {
         reason: None,
         ..pause("shop")
     };
-    desk.at(6_000).fold(again);
-    let held = desk.state.paused("shop").unwrap();
-    assert_eq!((held.at, held.reason.clone()), (Time(5_000), None));
-    assert_eq!(desk.fold(resume("shop")), Outcome::App(None));
-    assert_eq!(told(&desk), Some(BTreeSet::new()));
-    desk.fold(resume("shop"));
-    assert_eq!(told(&desk), None, "nothing has changed");
+    fx.at(6_000).apply(again);
+    let stored = fx.state.paused("shop").unwrap();
+    assert_eq!((stored.at, stored.reason.clone()), (Time(5_000), None));
+    assert_eq!(fx.apply(resume("shop")), Outcome::App(None));
+    assert_eq!(reported_paused_apps(&fx), Some(BTreeSet::new()));
+    fx.apply(resume("shop"));
+    assert_eq!(reported_paused_apps(&fx), None, "nothing has changed");
 }
 
 #[test]
-fn tasks_of_a_paused_application_are_taken_triggered_and_cancelled() {
-    let mut desk = Desk::new();
-    desk.fold(pause(&app()));
-    desk.submit_at("a", 2_000);
-    desk.submit_at("b", 90_000);
-    desk.trigger(2_000);
-    assert_eq!(desk.stage("a"), Stage::Triggered);
-    assert_eq!(desk.fold(cancel("b")), desk.fold(cancel("b")));
-    assert_eq!(desk.stage("b"), Stage::Cancelled);
+fn paused_app_still_submits_triggers_and_cancels() {
+    let mut fx = Fixture::new();
+    fx.apply(pause(&app()));
+    fx.submit_at("a", 2_000);
+    fx.submit_at("b", 90_000);
+    fx.trigger(2_000);
+    assert_eq!(fx.stage("a"), Stage::Triggered);
+    assert_eq!(fx.apply(cancel("b")), fx.apply(cancel("b")));
+    assert_eq!(fx.stage("b"), Stage::Cancelled);
 }
 
 #[test]
-fn the_hash_counts_it_and_a_snapshot_brings_it_along() {
-    let (mut paused, mut other) = (Desk::new(), Desk::new());
-    paused.fold(pause("shop"));
-    other.fold(pause("bank"));
+fn pause_is_hashed_and_survives_snapshot() {
+    let (mut paused, mut other) = (Fixture::new(), Fixture::new());
+    paused.apply(pause("shop"));
+    other.apply(pause("bank"));
     assert_ne!(paused.state.hash(), other.state.hash());
     let bytes = paused.state.snapshot_now(b"");
     let store = Box::new(MemoryStore::default());
@@ -65,25 +66,22 @@ fn the_hash_counts_it_and_a_snapshot_brings_it_along() {
 }
 
 #[test]
-fn they_are_bounded() {
-    let mut desk = Desk::new();
+fn paused_app_count_is_limited() {
+    let mut fx = Fixture::new();
     for n in 0..PAUSED_APPS_MAX {
         let batch = pause(&format!("a{n}")).into();
         let (stamp, now) = (Time(1), Time(1));
         let events = vec![batch];
         let batch = Batch { stamp, now, events };
-        desk.index += 1;
-        desk.state.prepare(&batch).unwrap();
-        // The whole set rides along with each; here only the last one counts.
-        desk.state.apply(desk.index, batch, &mut desk.changes);
-        desk.changes.clear();
+        fx.index += 1;
+        fx.state.prepare(&batch).unwrap();
+        // Each pause emits the whole paused set, so discard the changes as the loop goes.
+        fx.state.apply(fx.index, batch, &mut fx.changes);
+        fx.changes.clear();
     }
-    let refused = Outcome::Refused(Refusal::TooManyPaused);
-    assert_eq!(desk.fold(pause("one-more")), refused);
-    assert!(matches!(desk.fold(pause("a7")), Outcome::App(Some(_))));
-    desk.fold(resume("a7"));
-    assert!(matches!(
-        desk.fold(pause("one-more")),
-        Outcome::App(Some(_))
-    ));
+    let rejected = Outcome::Refused(Refusal::TooManyPaused);
+    assert_eq!(fx.apply(pause("one-more")), rejected);
+    assert!(matches!(fx.apply(pause("a7")), Outcome::App(Some(_))));
+    fx.apply(resume("a7"));
+    assert!(matches!(fx.apply(pause("one-more")), Outcome::App(Some(_))));
 }

@@ -1,61 +1,61 @@
-//! Changing what has not begun.
+//! Tests for changing the due time or spec of a task that has not started.
 
 use super::*;
 
 #[test]
-fn a_scheduled_task_moves_later_and_earlier() {
-    let mut desk = Desk::new();
-    desk.submit_at("a", 5_000);
-    let task = shown(desk.fold(change_due("a", 8_000)));
+fn rescheduled_task_triggers_only_at_new_time() {
+    let mut fx = Fixture::new();
+    fx.submit_at("a", 5_000);
+    let task = expect_task(fx.apply(change_due("a", 8_000)));
     assert_eq!(
         (task.stage, task.due, task.at),
         (Stage::Scheduled, Time(8_000), Time(8_000))
     );
     assert_eq!(
-        desk.trigger(7_999),
+        fx.trigger(7_999),
         counted(0, false),
-        "not at the old instant"
+        "not at the old due time"
     );
-    desk.fold(change_due("a", 8_500));
-    assert_eq!(desk.trigger(8_499), counted(0, false));
-    assert_eq!(desk.trigger(8_500), counted(1, false));
+    fx.apply(change_due("a", 8_500));
+    assert_eq!(fx.trigger(8_499), counted(0, false));
+    assert_eq!(fx.trigger(8_500), counted(1, false));
     assert_eq!(
-        desk.trigger(99_000),
+        fx.trigger(99_000),
         counted(0, false),
-        "once, not once per instant"
+        "only once, not at each due time"
     );
 }
 
 #[test]
-fn away_and_back_still_triggers_once() {
-    let mut desk = Desk::new();
-    desk.submit_at("a", 5_000);
-    desk.fold(change_due("a", 6_000));
-    desk.fold(change_due("a", 5_000));
-    desk.submit_at("b", 5_000);
-    assert_eq!(desk.fold(trigger(5_000, 1)), counted(1, true));
-    assert_eq!(desk.trigger(5_000), counted(1, false));
-    assert_eq!((desk.fence("a").attempt, desk.fence("b").attempt), (1, 1));
+fn rescheduling_back_triggers_once() {
+    let mut fx = Fixture::new();
+    fx.submit_at("a", 5_000);
+    fx.apply(change_due("a", 6_000));
+    fx.apply(change_due("a", 5_000));
+    fx.submit_at("b", 5_000);
+    assert_eq!(fx.apply(trigger(5_000, 1)), counted(1, true));
+    assert_eq!(fx.trigger(5_000), counted(1, false));
+    assert_eq!((fx.fence("a").attempt, fx.fence("b").attempt), (1, 1));
 }
 
 #[test]
-fn into_the_past_triggers_in_the_same_fold() {
+fn rescheduling_into_past_triggers_immediately() {
     for stage in [Stage::Scheduled, Stage::Retrying] {
-        let mut desk = Desk::new();
-        desk.bring("a", stage);
-        let attempts = desk.fence("a").attempt;
-        let task = shown(desk.fold(change_due("a", 700)));
+        let mut fx = Fixture::new();
+        fx.create_in_stage("a", stage);
+        let attempts = fx.fence("a").attempt;
+        let task = expect_task(fx.apply(change_due("a", 700)));
         assert_eq!((task.stage, task.at), (Stage::Triggered, Time(700)));
         assert_eq!(task.fence.attempt, attempts + 1);
-        assert!(matches!(desk.changes[..], [Change::Triggered { .. }]));
+        assert!(matches!(fx.changes[..], [Change::Triggered { .. }]));
     }
 }
 
 #[test]
-fn a_change_without_an_instant_keeps_the_instant() {
-    let mut desk = Desk::new();
-    desk.bring("a", Stage::Retrying);
-    let before = desk.task("a");
+fn spec_change_keeps_due_time() {
+    let mut fx = Fixture::new();
+    fx.create_in_stage("a", Stage::Retrying);
+    let before = fx.task("a");
     let other = Spec {
         accept_timeout: Some(Span(7)),
         ..spec()
@@ -64,7 +64,7 @@ fn a_change_without_an_instant_keeps_the_instant() {
         spec: Some(other.encode()),
         ..change("a")
     };
-    let task = shown(desk.fold(event));
+    let task = expect_task(fx.apply(event));
     assert_eq!(
         (task.stage, task.due, task.at, task.tries),
         (Stage::Retrying, before.due, before.at, 1)
@@ -76,17 +76,17 @@ fn a_change_without_an_instant_keeps_the_instant() {
 
 #[test]
 fn a_delay_counts_from_the_change() {
-    let mut desk = Desk::new();
-    desk.submit_at("a", 5_000);
+    let mut fx = Fixture::new();
+    fx.submit_at("a", 5_000);
     let event = ChangeTask {
         when: Some(When::After(Span(500))),
         ..change("a")
     };
-    assert_eq!(shown(desk.at(3_000).fold(event)).due, Time(3_500));
+    assert_eq!(expect_task(fx.at(3_000).apply(event)).due, Time(3_500));
 }
 
 #[test]
-fn begun_or_over_is_too_late() {
+fn rejects_change_of_started_or_finished_task() {
     for stage in [
         Stage::Running,
         Stage::Accepted,
@@ -94,51 +94,51 @@ fn begun_or_over_is_too_late() {
         Stage::Dead,
         Stage::Cancelled,
     ] {
-        let mut desk = Desk::new();
-        let task = desk.bring("a", stage);
-        assert_stage_refused(desk.fold(change_due("a", 9_000)), stage);
-        assert_eq!(desk.task("a"), task, "I-34");
+        let mut fx = Fixture::new();
+        let task = fx.create_in_stage("a", stage);
+        assert_wrong_stage(fx.apply(change_due("a", 9_000)), stage);
+        assert_eq!(fx.task("a"), task, "I-34");
     }
 }
 
 #[test]
-fn if_match_guards_against_changes_in_between() {
-    let mut desk = Desk::new();
-    let task = desk.submit_at("a", 5_000);
-    let seen = ChangeTask {
+fn if_match_rejects_concurrent_change() {
+    let mut fx = Fixture::new();
+    let task = fx.submit_at("a", 5_000);
+    let conditional = ChangeTask {
         if_match: Some((task.seq, task.version)),
         ..change_due("a", 6_000)
     };
-    assert_eq!(shown(desk.fold(seen.clone())).due, Time(6_000));
-    assert_eq!(desk.fold(seen), Outcome::Refused(Refusal::Changed));
+    assert_eq!(expect_task(fx.apply(conditional.clone())).due, Time(6_000));
+    assert_eq!(fx.apply(conditional), Outcome::Refused(Refusal::Changed));
 }
 
 #[test]
-fn a_triggered_task_goes_back_to_waiting_once_its_attempt_is_withdrawn() {
-    let mut desk = Desk::new();
-    let task = desk.bring("a", Stage::Triggered);
+fn withdrawn_task_can_be_rescheduled() {
+    let mut fx = Fixture::new();
+    let task = fx.create_in_stage("a", Stage::Triggered);
     let (seq, fence) = (task.seq, task.fence);
     assert!(matches!(
-        desk.fold(change_due("a", 9_000)),
+        fx.apply(change_due("a", 9_000)),
         Outcome::Refused(Refusal::Withdraw { owner: OWNER, .. })
     ));
     let event = ChangeTask {
         withdrawn: Some(fence),
         ..change_due("a", 9_000)
     };
-    let task = shown(desk.fold(event));
+    let task = expect_task(fx.apply(event));
     assert_eq!((task.stage, task.at), (Stage::Scheduled, Time(9_000)));
-    assert_eq!(desk.changes, [Change::Closed { seq, fence }]);
-    desk.trigger(9_000);
-    assert_eq!(desk.fence("a").attempt, 2, "I-14");
-    let held = desk.fence("a");
-    assert_eq!(desk.fold(done(&task)), Outcome::Stale { held });
+    assert_eq!(fx.changes, [Change::Closed { seq, fence }]);
+    fx.trigger(9_000);
+    assert_eq!(fx.fence("a").attempt, 2, "I-14");
+    let held = fx.fence("a");
+    assert_eq!(fx.apply(done(&task)), Outcome::Stale { held });
 }
 
 #[test]
-fn a_triggered_task_whose_instant_stays_begins_anew_with_the_new_content() {
-    let mut desk = Desk::new();
-    let task = desk.bring("a", Stage::Triggered);
+fn spec_change_retriggers_withdrawn_task() {
+    let mut fx = Fixture::new();
+    let task = fx.create_in_stage("a", Stage::Triggered);
     let event = ChangeTask {
         withdrawn: Some(task.fence),
         spec: Some(
@@ -150,11 +150,11 @@ fn a_triggered_task_whose_instant_stays_begins_anew_with_the_new_content() {
         ),
         ..change("a")
     };
-    let after = shown(desk.fold(event));
+    let after = expect_task(fx.apply(event));
     assert_eq!((after.stage, after.at), (Stage::Triggered, task.at));
     assert!(after.fence > task.fence);
     assert!(matches!(
-        desk.changes[..],
+        fx.changes[..],
         [Change::Closed { .. }, Change::Triggered { .. }]
     ));
 }

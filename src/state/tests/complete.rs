@@ -1,9 +1,9 @@
-//! Completion from outside: the receiver, or an operator, says how it ended.
+//! Tests for completing a task through the API, as a receiver or an operator does.
 
 use super::*;
 
-/// After the owner of the attempt was asked.
-fn once_asked(fence: Fence, complete: Complete) -> Complete {
+/// Marks a completion as sent after the owner withdrew the attempt with `fence`.
+fn after_withdrawal(fence: Fence, complete: Complete) -> Complete {
     Complete {
         asked: Some(fence),
         ..complete
@@ -11,7 +11,7 @@ fn once_asked(fence: Fence, complete: Complete) -> Complete {
 }
 
 #[test]
-fn success_ends_whatever_has_not_ended() {
+fn success_finishes_any_unfinished_task() {
     for stage in [
         Stage::Scheduled,
         Stage::Triggered,
@@ -19,17 +19,17 @@ fn success_ends_whatever_has_not_ended() {
         Stage::Accepted,
         Stage::Retrying,
     ] {
-        let mut desk = Desk::new();
-        let before = desk.bring("a", stage);
+        let mut fx = Fixture::new();
+        let before = fx.create_in_stage("a", stage);
         let event = match stage {
-            Stage::Triggered => once_asked(before.fence, complete("a")),
+            Stage::Triggered => after_withdrawal(before.fence, complete("a")),
             _ => complete("a"),
         };
-        let task = shown(desk.fold(event));
+        let task = expect_task(fx.apply(event));
         assert_eq!((task.stage, &task.error), (Stage::Done, &None), "{stage}");
-        assert_eq!(task.finished, Some(Time(desk.now)));
+        assert_eq!(task.finished, Some(Time(fx.now)));
         let (seq, fence) = (before.seq, before.fence);
-        let closed: Vec<_> = desk
+        let closed: Vec<_> = fx
             .changes
             .iter()
             .filter(|c| matches!(c, Change::Closed { .. }))
@@ -38,37 +38,37 @@ fn success_ends_whatever_has_not_ended() {
             true => assert_eq!(closed, [&Change::Closed { seq, fence }]),
             false => assert!(closed.is_empty()),
         }
-        assert_eq!(desk.trigger(9_999_000), counted(0, false));
+        assert_eq!(fx.trigger(9_999_000), counted(0, false));
     }
 }
 
 #[test]
-fn repeated_it_is_a_success_that_changes_nothing() {
-    let mut desk = Desk::new();
-    let done = desk.bring("a", Stage::Done);
-    assert_eq!(shown(desk.fold(complete("a"))), done);
-    let dead = desk.bring("b", Stage::Dead);
-    assert_eq!(shown(desk.fold(complete_failed("b"))), dead);
+fn completion_is_idempotent() {
+    let mut fx = Fixture::new();
+    let done = fx.create_in_stage("a", Stage::Done);
+    assert_eq!(expect_task(fx.apply(complete("a"))), done);
+    let dead = fx.create_in_stage("b", Stage::Dead);
+    assert_eq!(expect_task(fx.apply(complete_failed("b"))), dead);
 }
 
 #[test]
-fn the_other_final_stages_refuse() {
-    let mut desk = Desk::new();
-    desk.bring("dead", Stage::Dead);
-    desk.bring("cancelled", Stage::Cancelled);
-    desk.bring("done", Stage::Done);
-    assert_stage_refused(desk.fold(complete("dead")), Stage::Dead);
-    assert_stage_refused(desk.fold(complete("cancelled")), Stage::Cancelled);
-    assert_stage_refused(desk.fold(complete_failed("done")), Stage::Done);
-    assert_stage_refused(desk.fold(complete_failed("cancelled")), Stage::Cancelled);
+fn rejects_conflicting_completion_of_finished_task() {
+    let mut fx = Fixture::new();
+    fx.create_in_stage("dead", Stage::Dead);
+    fx.create_in_stage("cancelled", Stage::Cancelled);
+    fx.create_in_stage("done", Stage::Done);
+    assert_wrong_stage(fx.apply(complete("dead")), Stage::Dead);
+    assert_wrong_stage(fx.apply(complete("cancelled")), Stage::Cancelled);
+    assert_wrong_stage(fx.apply(complete_failed("done")), Stage::Done);
+    assert_wrong_stage(fx.apply(complete_failed("cancelled")), Stage::Cancelled);
 }
 
 #[test]
 fn failure_before_an_attempt_is_final() {
     for stage in [Stage::Scheduled, Stage::Retrying] {
-        let mut desk = Desk::new();
-        desk.bring("a", stage);
-        let task = shown(desk.fold(complete_failed("a")));
+        let mut fx = Fixture::new();
+        fx.create_in_stage("a", stage);
+        let task = expect_task(fx.apply(complete_failed("a")));
         assert_eq!(
             (task.stage, task.error.as_deref()),
             (Stage::Dead, Some("no stock"))
@@ -79,25 +79,25 @@ fn failure_before_an_attempt_is_final() {
 #[test]
 fn failure_of_an_attempt_is_retried_by_policy() {
     for stage in [Stage::Triggered, Stage::Running, Stage::Accepted] {
-        let mut desk = Desk::new();
-        let fence = desk.bring("a", stage).fence;
-        let task = shown(desk.fold(once_asked(fence, complete_failed("a"))));
+        let mut fx = Fixture::new();
+        let fence = fx.create_in_stage("a", stage).fence;
+        let task = expect_task(fx.apply(after_withdrawal(fence, complete_failed("a"))));
         assert_eq!((task.stage, task.tries), (Stage::Retrying, 1), "{stage}");
-        assert_eq!(task.at, Time(desk.now + 1_000));
+        assert_eq!(task.at, Time(fx.now + 1_000));
         assert_eq!(task.error.as_deref(), Some("no stock"));
     }
 }
 
 #[test]
 fn failure_of_the_last_attempt_closes_it_once() {
-    let mut desk = Desk::new();
-    desk.submit_with_tries("a", 2_000, 1);
-    desk.trigger(2_000);
-    let (seq, fence) = (desk.task("a").seq, desk.fence("a"));
-    desk.fold(once_asked(fence, complete_failed("a")));
+    let mut fx = Fixture::new();
+    fx.submit_with_attempts("a", 2_000, 1);
+    fx.trigger(2_000);
+    let (seq, fence) = (fx.task("a").seq, fx.fence("a"));
+    fx.apply(after_withdrawal(fence, complete_failed("a")));
     let stage = Stage::Dead;
     assert_eq!(
-        desk.changes,
+        fx.changes,
         [
             Change::Closed { seq, fence },
             Change::Finished { seq, stage }
@@ -105,85 +105,91 @@ fn failure_of_the_last_attempt_closes_it_once() {
     );
 }
 
-/// Found by the simulator, seed 6: who is triggered is failed from outside, and cancelled as soon as
-/// it waits to be retried; its owner, which had folded neither yet, began it after both answers.
+/// Regression: a triggered task was failed through the API and then cancelled while retrying. Its
+/// owner had applied neither event and started the attempt after both responses.
 #[test]
-fn who_is_about_to_begin_is_completed_once_its_owner_was_asked() {
+fn completing_triggered_task_requires_withdrawal_or_fence() {
     for event in [complete("a"), complete_failed("a")] {
-        let mut desk = Desk::new();
-        let task = desk.bring("a", Stage::Triggered);
+        let mut fx = Fixture::new();
+        let task = fx.create_in_stage("a", Stage::Triggered);
         let (seq, fence, owner) = (task.seq, task.fence, task.owner);
-        let ask = Outcome::Refused(Refusal::Withdraw { seq, fence, owner });
-        assert_eq!(desk.fold(event.clone()), ask);
-        assert_eq!(desk.task("a"), task);
+        let needs_withdrawal = Outcome::Refused(Refusal::Withdraw { seq, fence, owner });
+        assert_eq!(fx.apply(event.clone()), needs_withdrawal);
+        assert_eq!(fx.task("a"), task);
         let stale = Fence {
             attempt: fence.attempt + 1,
             ..fence
         };
-        assert_eq!(desk.fold(once_asked(stale, event.clone())), ask);
-        // Whoever names the fence has it from the attempt, which so has begun.
-        let named = Complete {
+        assert_eq!(
+            fx.apply(after_withdrawal(stale, event.clone())),
+            needs_withdrawal
+        );
+        // A caller with the fencing token got it from the attempt, so the attempt has started.
+        let fenced = Complete {
             fence: Some(fence.number()),
             ..event
         };
-        assert_ne!(shown(desk.fold(named)).stage, Stage::Triggered);
+        assert_ne!(expect_task(fx.apply(fenced)).stage, Stage::Triggered);
     }
 }
 
 #[test]
-fn what_was_asked_for_one_attempt_counts_for_no_other_moment() {
-    let mut desk = Desk::new();
-    let fence = desk.bring("a", Stage::Triggered).fence;
-    let failed = || once_asked(fence, complete_failed("a"));
-    assert_eq!(shown(desk.fold(failed())).stage, Stage::Retrying);
-    // Said again because its first answer was lost: it must not end the task for good.
-    assert_eq!(desk.fold(failed()), Outcome::Refused(Refusal::Moved));
+fn repeated_failure_after_withdrawal_is_rejected() {
+    let mut fx = Fixture::new();
+    let fence = fx.create_in_stage("a", Stage::Triggered).fence;
+    let failed = || after_withdrawal(fence, complete_failed("a"));
+    assert_eq!(expect_task(fx.apply(failed())).stage, Stage::Retrying);
+    // A retry after a lost response must not dead-letter the task.
+    assert_eq!(fx.apply(failed()), Outcome::Refused(Refusal::Moved));
 }
 
 #[test]
-fn a_fence_says_which_attempt_is_meant() {
-    let mut desk = Desk::new();
-    let old = desk.bring("a", Stage::Accepted).fence.number();
-    desk.fold(complete_failed("a"));
-    desk.trigger(desk.now + 1_000);
-    let held = desk.fence("a").number();
+fn rejects_completion_with_stale_fence() {
+    let mut fx = Fixture::new();
+    let old = fx.create_in_stage("a", Stage::Accepted).fence.number();
+    fx.apply(complete_failed("a"));
+    fx.trigger(fx.now + 1_000);
+    let held = fx.fence("a").number();
     for event in [complete("a"), complete_failed("a")] {
         let stale = Complete {
             fence: Some(old),
             ..event
         };
         assert_eq!(
-            desk.fold(stale),
+            fx.apply(stale),
             Outcome::Refused(Refusal::StaleFence { held })
         );
     }
-    let right = Complete {
+    let current = Complete {
         fence: Some(held),
         ..complete("a")
     };
-    assert_eq!(shown(desk.fold(right.clone())).stage, Stage::Done);
+    assert_eq!(expect_task(fx.apply(current.clone())).stage, Stage::Done);
     assert_eq!(
-        shown(desk.fold(right)).stage,
+        expect_task(fx.apply(current)).stage,
         Stage::Done,
-        "repeated = a success"
+        "a repeated completion succeeds"
     );
 }
 
 #[test]
 fn the_result_is_kept_as_the_outcome() {
-    let mut desk = Desk::new();
-    desk.bring("a", Stage::Accepted);
+    let mut fx = Fixture::new();
+    fx.create_in_stage("a", Stage::Accepted);
     let event = Complete {
         result: Some("shipped".into()),
         ..complete("a")
     };
-    assert_eq!(shown(desk.fold(event)).outcome.as_deref(), Some("shipped"));
+    assert_eq!(
+        expect_task(fx.apply(event)).outcome.as_deref(),
+        Some("shipped")
+    );
 }
 
 #[test]
-fn without_a_mark_the_unknown_is_unknown() {
+fn rejects_unknown_task_without_mark() {
     assert_eq!(
-        Desk::new().fold(complete("a")),
+        Fixture::new().apply(complete("a")),
         Outcome::Refused(Refusal::Unknown)
     );
 }

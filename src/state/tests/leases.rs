@@ -2,10 +2,10 @@
 
 use super::*;
 
-fn at_level(level: Level) -> Desk {
-    let mut desk = Desk::new();
-    desk.fold(Raise { level });
-    desk
+fn at_level(level: Level) -> Fixture {
+    let mut fx = Fixture::new();
+    fx.apply(Raise { level });
+    fx
 }
 
 fn queued(id: &str) -> Submit {
@@ -18,14 +18,14 @@ fn queued(id: &str) -> Submit {
     submit(id, When::Now, &Spec { target, ..spec() })
 }
 
-fn lease(desk: &mut Desk, id: &str) -> Task {
-    let task = shown(desk.fold(queued(id)));
-    desk.fold(Lease {
+fn lease(fx: &mut Fixture, id: &str) -> Task {
+    let task = expect_task(fx.apply(queued(id)));
+    fx.apply(Lease {
         node: OWNER,
         worker: "w".into(),
         attempts: vec![(task.seq, task.fence)],
     });
-    desk.task(id)
+    fx.task(id)
 }
 
 fn release(task: &Task) -> Again {
@@ -35,11 +35,11 @@ fn release(task: &Task) -> Again {
     }
 }
 
-fn key_slots(desk: &Desk) -> usize {
+fn key_slots(fx: &Fixture) -> usize {
     let lane = ("shop".into(), Some("customer".into()));
-    desk.state
+    fx.state
         .queue("mail")
-        .map_or(0, |queue| queue.in_lane(&lane).1)
+        .map_or(0, |queue| queue.lane_counts(&lane).1)
 }
 
 #[test]
@@ -56,74 +56,74 @@ fn revoked_lease_holds_its_slot_until_settled() {
     ];
     for revocation in revocations {
         for settlement in settlements {
-            let mut desk = at_level(Level::SAFETY);
-            let task = lease(&mut desk, "a");
-            let stage = shown(desk.fold(revocation.clone())).stage;
-            assert_eq!(key_slots(&desk), 1, "{revocation:?}");
-            desk.fold(settlement(&task));
-            assert_eq!((key_slots(&desk), desk.stage("a")), (0, stage));
-            assert_eq!(desk.state.memos().count(), 0);
+            let mut fx = at_level(Level::SAFETY);
+            let task = lease(&mut fx, "a");
+            let stage = expect_task(fx.apply(revocation.clone())).stage;
+            assert_eq!(key_slots(&fx), 1, "{revocation:?}");
+            fx.apply(settlement(&task));
+            assert_eq!((key_slots(&fx), fx.stage("a")), (0, stage));
+            assert_eq!(fx.state.memos().count(), 0);
         }
     }
 }
 
 #[test]
 fn revoked_lease_outlives_its_task() {
-    let mut desk = at_level(Level::SAFETY);
-    let task = lease(&mut desk, "a");
-    desk.fold(cancel("a"));
-    desk.fold(Replace {
+    let mut fx = at_level(Level::SAFETY);
+    let task = lease(&mut fx, "a");
+    fx.apply(cancel("a"));
+    fx.apply(Replace {
         submit: queued("a"),
     });
-    assert_ne!(desk.task("a").seq, task.seq);
-    assert_eq!(key_slots(&desk), 1);
-    desk.fold(release(&task));
-    assert_eq!(key_slots(&desk), 0);
+    assert_ne!(fx.task("a").seq, task.seq);
+    assert_eq!(key_slots(&fx), 1);
+    fx.apply(release(&task));
+    assert_eq!(key_slots(&fx), 0);
 }
 
 #[test]
 fn revoked_lease_format_is_stable() {
-    let mut desk = at_level(Level::SAFETY);
-    lease(&mut desk, "a");
-    desk.fold(cancel("a"));
+    let mut fx = at_level(Level::SAFETY);
+    lease(&mut fx, "a");
+    fx.apply(cancel("a"));
     assert_eq!(
-        &*desk.state.memo("revoked-lease.1.4294967297").unwrap().text,
+        &*fx.state.memo("revoked-lease.1.4294967297").unwrap().text,
         r#"{"seq":1,"fence":4294967297,"queue":"mail","app":"shop","key":"customer"}"#
     );
 }
 
 #[test]
 fn completion_with_the_fencing_token_frees_the_slot() {
-    let mut desk = at_level(Level::SAFETY);
-    let fence = Some(lease(&mut desk, "a").fence.number());
-    desk.fold(Complete {
+    let mut fx = at_level(Level::SAFETY);
+    let fence = Some(lease(&mut fx, "a").fence.number());
+    fx.apply(Complete {
         fence,
         ..complete("a")
     });
-    assert_eq!(key_slots(&desk), 0);
+    assert_eq!(key_slots(&fx), 0);
 }
 
 #[test]
 fn level_7_records_no_revoked_lease() {
-    let mut desk = at_level(Level::QUEUES);
-    lease(&mut desk, "a");
-    desk.fold(cancel("a"));
-    assert_eq!((key_slots(&desk), desk.state.memos().count()), (0, 0));
+    let mut fx = at_level(Level::QUEUES);
+    lease(&mut fx, "a");
+    fx.apply(cancel("a"));
+    assert_eq!((key_slots(&fx), fx.state.memos().count()), (0, 0));
 }
 
 #[test]
 fn expiry_applies_until_an_attempt_has_ended() {
-    let may_expire = |desk: &Desk| {
-        let task = desk.task("a");
-        desk.state
+    let may_expire = |fx: &Fixture| {
+        let task = fx.task("a");
+        fx.state
             .dispatch(task.seq, task.fence)
             .unwrap()
             .unwrap()
             .may_expire
     };
-    let mut desk = at_level(Level::SAFETY);
+    let mut fx = at_level(Level::SAFETY);
     let expires_at = Some(Time(5_000));
-    desk.fold(submit(
+    fx.apply(submit(
         "a",
         When::Now,
         &Spec {
@@ -131,15 +131,15 @@ fn expiry_applies_until_an_attempt_has_ended() {
             ..spec()
         },
     ));
-    desk.fold(assign_all(OWNER, 2));
-    assert!(may_expire(&desk), "after a restart");
-    let withdrawn = Some(desk.fence("a"));
-    desk.fold(ChangeTask {
+    fx.apply(assign_all(OWNER, 2));
+    assert!(may_expire(&fx), "after a restart");
+    let withdrawn = Some(fx.fence("a"));
+    fx.apply(ChangeTask {
         withdrawn,
         ..change("a")
     });
-    assert!(may_expire(&desk), "after a change");
-    desk.fold(failed_for(&desk.task("a"), Verdict::Expired));
-    desk.fold(run("a"));
-    assert!(!may_expire(&desk), "an expired task can be run by hand");
+    assert!(may_expire(&fx), "after a change");
+    fx.apply(failed_with(&fx.task("a"), Verdict::Expired));
+    fx.apply(run("a"));
+    assert!(!may_expire(&fx), "an expired task can be run by hand");
 }

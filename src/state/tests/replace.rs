@@ -1,24 +1,24 @@
-//! The same content in other words, and a task in the place of one that has ended.
+//! Tests for recognising equivalent submits and for replacing finished tasks.
 
 use super::*;
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW, REPLACE_REPEATED_WITHIN};
 
-impl Desk {
-    /// At the level from which defaults are spelled out and ids are planned anew.
-    fn newest() -> Desk {
-        let mut desk = Desk::new();
-        desk.raise();
-        desk
+impl Fixture {
+    /// Creates a fixture at the feature level that adds explicit defaults and task replacement.
+    fn at_defaults_level() -> Fixture {
+        let mut fx = Fixture::new();
+        fx.raise_to_defaults_level();
+        fx
     }
 
-    fn raise(&mut self) {
+    fn raise_to_defaults_level(&mut self) {
         let level = Level::DEFAULTS;
-        self.fold(Raise { level });
+        self.apply(Raise { level });
     }
 }
 
-/// As a node sends it at that level.
-fn sent(id: &str, when: When, spec: &Spec) -> Submit {
+/// Builds a submit as a node does at `Level::DEFAULTS`.
+fn submit_with_defaults(id: &str, when: When, spec: &Spec) -> Submit {
     Submit {
         digest: spec.clone().content(when),
         spec: spec.clone().with_attempts(ATTEMPTS_NEW).encode(),
@@ -38,142 +38,152 @@ fn is_new(outcome: &Outcome) -> bool {
 }
 
 #[test]
-fn what_an_older_version_stored_knows_its_repeat_in_any_words() {
-    let mut desk = Desk::new();
+fn equivalent_submit_matches_task_from_older_level() {
+    let mut fx = Fixture::new();
     let when = When::At(Time(5_000));
     for id in ["a", "changed"] {
-        desk.submit_at(id, 5_000);
+        fx.submit_at(id, 5_000);
     }
-    desk.fold(ChangeTask {
+    fx.apply(ChangeTask {
         spec: Some(with_retry(Retry::default()).encode()),
         ..change("changed")
     });
-    desk.raise();
-    let spelled = spec().with_attempts(ATTEMPTS_DEFAULT);
-    for content in [&spec(), &spelled] {
-        assert!(!is_new(&desk.fold(sent("a", when, content))));
+    fx.raise_to_defaults_level();
+    let explicit = spec().with_attempts(ATTEMPTS_DEFAULT);
+    for content in [&spec(), &explicit] {
+        assert!(!is_new(&fx.apply(submit_with_defaults("a", when, content))));
     }
-    assert!(!is_new(&desk.fold(sent("changed", when, &spec()))));
-    let told = desk.task("a");
-    assert_eq!(Spec::decode(&told.spec).unwrap().retry().attempts(), 3);
+    assert!(!is_new(&fx.apply(submit_with_defaults(
+        "changed",
+        when,
+        &spec()
+    ))));
+    let stored = fx.task("a");
+    assert_eq!(Spec::decode(&stored.spec).unwrap().retry().attempts(), 3);
     for (id, when, content) in [
         ("a", when, spec().with_attempts(4)),
         ("a", When::Now, spec()),
-        ("changed", when, spelled),
+        ("changed", when, explicit),
     ] {
-        let other = desk.fold(sent(id, when, &content));
+        let other = fx.apply(submit_with_defaults(id, when, &content));
         assert_eq!(other, Outcome::Refused(Refusal::Content), "{id}");
     }
 }
 
 #[test]
-fn a_task_takes_the_place_of_one_that_has_ended() {
-    let (mut desk, when) = (Desk::newest(), When::At(Time(9_000)));
+fn replaces_only_finished_tasks() {
+    let (mut fx, when) = (Fixture::at_defaults_level(), When::At(Time(9_000)));
     for stage in Stage::ALL {
         let id = stage.name();
-        let former = desk.bring(id, stage);
-        let plain = desk.fold(sent(id, when, &spec()));
-        let refused = match stage.is_final() {
+        let previous = fx.create_in_stage(id, stage);
+        let plain = fx.apply(submit_with_defaults(id, when, &spec()));
+        let rejection = match stage.is_final() {
             true => Refusal::Ended { stage },
             false => Refusal::Content,
         };
-        assert_eq!(plain, Outcome::Refused(refused.clone()), "{stage}");
+        assert_eq!(plain, Outcome::Refused(rejection.clone()), "{stage}");
         let expires = Spec {
             expires_at: Some(Time(10_000)),
             ..spec()
         };
-        let outcome = desk.fold(replace(sent(id, when, &expires)));
+        let outcome = fx.apply(replace(submit_with_defaults(id, when, &expires)));
         if !stage.is_final() {
-            assert_eq!(outcome, Outcome::Refused(refused), "{stage}");
+            assert_eq!(outcome, Outcome::Refused(rejection), "{stage}");
             continue;
         }
-        let task = shown(outcome);
+        let task = expect_task(outcome);
         assert_eq!((task.stage, task.due), (Stage::Scheduled, Time(9_000)));
-        let told = desk.state.histories(&key(id)).unwrap();
-        let seqs: Vec<_> = told.iter().map(|h| (h.task.seq, h.retired)).collect();
-        assert_eq!(seqs, [(task.seq, false), (former.seq, true)]);
-        assert_eq!(told[1].rows.last().unwrap().kind.name(), stage.name());
+        let histories = fx.state.histories(&key(id)).unwrap();
+        let seqs: Vec<_> = histories.iter().map(|h| (h.task.seq, h.purged)).collect();
+        assert_eq!(seqs, [(task.seq, false), (previous.seq, true)]);
+        assert_eq!(histories[1].rows.last().unwrap().kind.name(), stage.name());
     }
-    // The late answer of a call that belonged to the former one changes nothing.
-    let mut late = desk.task("done");
-    late.seq = desk.state.histories(&key("done")).unwrap()[1].task.seq;
-    assert!(matches!(desk.fold(done(&late)), Outcome::Stale { .. }));
-    // Nor does whoever completes that one by its fence, however often.
+    // A late result for the replaced task has no effect.
+    let mut late = fx.task("done");
+    late.seq = fx.state.histories(&key("done")).unwrap()[1].task.seq;
+    assert!(matches!(fx.apply(done(&late)), Outcome::Stale { .. }));
+    // Neither does a completion with the replaced task's fencing token.
     for ok in [true, false] {
         let late = Complete {
             fence: Some(late.fence.number()),
             ok,
             ..complete("done")
         };
-        let refused = desk.fold(late);
+        let rejection = fx.apply(late);
         assert!(matches!(
-            refused,
+            rejection,
             Outcome::Refused(Refusal::StaleFence { .. })
         ));
     }
-    desk.trigger(9_000);
-    let (task, fence) = (desk.task("done"), desk.fence("done"));
+    fx.trigger(9_000);
+    let (task, fence) = (fx.task("done"), fx.fence("done"));
     assert!(fence.number() > late.fence.number() && fence.attempt == 2);
-    let dispatch = |desk: &Desk| desk.state.dispatch(task.seq, desk.fence("done"));
-    assert!(dispatch(&desk).unwrap().unwrap().may_expire);
-    desk.fold(Again {
+    let dispatch = |fx: &Fixture| fx.state.dispatch(task.seq, fx.fence("done"));
+    assert!(dispatch(&fx).unwrap().unwrap().may_expire);
+    fx.apply(Again {
         attempts: vec![(task.seq, fence)],
         cause: "test".into(),
     });
-    assert!(dispatch(&desk).unwrap().unwrap().may_expire);
+    assert!(dispatch(&fx).unwrap().unwrap().may_expire);
 }
 
 #[test]
-fn a_repeated_answer_is_told_from_a_new_wish() {
-    let mut desk = Desk::newest();
-    let wish = || replace(sent("a", When::Now, &spec()));
-    assert!(is_new(&desk.fold(wish())));
-    desk.fold(done(&desk.task("a")));
-    assert!(!is_new(&desk.fold(wish())), "its answer was lost");
-    desk.now += REPLACE_REPEATED_WITHIN.0;
-    assert!(is_new(&desk.fold(wish())));
-    let later = || replace(sent("b", When::After(Span(500)), &spec()));
+fn retried_replace_is_idempotent() {
+    let mut fx = Fixture::at_defaults_level();
+    let request = || replace(submit_with_defaults("a", When::Now, &spec()));
+    assert!(is_new(&fx.apply(request())));
+    fx.apply(done(&fx.task("a")));
+    assert!(
+        !is_new(&fx.apply(request())),
+        "a retry after a lost response"
+    );
+    fx.now += REPLACE_REPEATED_WITHIN.0;
+    assert!(is_new(&fx.apply(request())));
+    let later = || replace(submit_with_defaults("b", When::After(Span(500)), &spec()));
     for _ in 0..3 {
-        assert!(is_new(&desk.fold(later())), "put off again and again");
-        desk.fold(cancel("b"));
+        assert!(
+            is_new(&fx.apply(later())),
+            "a cancelled task is always replaced"
+        );
+        fx.apply(cancel("b"));
     }
 }
 
 #[test]
-fn a_group_waits_for_the_part_that_takes_a_place() {
-    let mut desk = Desk::newest();
+fn group_waits_for_replacement_member() {
+    let mut fx = Fixture::at_defaults_level();
     let of = |part_of: Option<&str>, waits_for| Spec {
         next: Next::default().grouped(part_of.map(Into::into), waits_for),
         ..spec()
     };
     let hour = When::After(Span::hours(1));
-    let group = |id: &str| sent(id, hour, &of(None, Some(2)));
-    let part = |id: &str| sent(id, hour, &of(Some("g"), None));
-    let left = |desk: &Desk| desk.task("g").group.unwrap().left();
-    desk.fold(group("g"));
+    let group = |id: &str| submit_with_defaults(id, hour, &of(None, Some(2)));
+    let member = |id: &str| submit_with_defaults(id, hour, &of(Some("g"), None));
+    let left = |fx: &Fixture| fx.task("g").group.unwrap().left();
+    fx.apply(group("g"));
     for id in ["a", "b"] {
-        assert!(is_new(&desk.fold(part(id))));
+        assert!(is_new(&fx.apply(member(id))));
     }
-    desk.fold(cancel("a"));
-    assert_eq!(left(&desk), 1);
-    assert!(is_new(&desk.fold(replace(part("a")))));
-    assert_eq!(left(&desk), 2, "for the new one");
-    desk.fold(complete("a"));
-    assert_eq!(left(&desk), 1);
-    // A new group in its place does not count what was a part of the former.
-    desk.fold(cancel("g"));
-    assert!(is_new(&desk.fold(replace(group("g")))));
-    desk.fold(complete("b"));
-    assert_eq!(left(&desk), 2);
-    desk.now += REPLACE_REPEATED_WITHIN.0;
-    assert!(is_new(&desk.fold(replace(part("b")))));
-    desk.fold(complete("b"));
-    assert_eq!((left(&desk), desk.stage("g")), (1, Stage::Scheduled));
+    fx.apply(cancel("a"));
+    assert_eq!(left(&fx), 1);
+    assert!(is_new(&fx.apply(replace(member("a")))));
+    assert_eq!(left(&fx), 2, "the group waits for the replacement");
+    fx.apply(complete("a"));
+    assert_eq!(left(&fx), 1);
+    // A replacement group does not count the members of the old group.
+    fx.apply(cancel("g"));
+    assert!(is_new(&fx.apply(replace(group("g")))));
+    fx.apply(complete("b"));
+    assert_eq!(left(&fx), 2);
+    fx.now += REPLACE_REPEATED_WITHIN.0;
+    assert!(is_new(&fx.apply(replace(member("b")))));
+    fx.apply(complete("b"));
+    assert_eq!((left(&fx), fx.stage("g")), (1, Stage::Scheduled));
 }
 
 #[test]
-fn what_follows_a_former_task_makes_way_for_what_follows_the_new_one() {
-    let mut desk = Desk::newest();
+fn replacement_task_gets_new_successor() {
+    let mut fx = Fixture::at_defaults_level();
     let then = |id: Option<&str>| Template {
         app: None,
         id: id.map(Into::into),
@@ -185,14 +195,18 @@ fn what_follows_a_former_task_makes_way_for_what_follows_the_new_one() {
         ..spec()
     };
     let mut runs = |id: &str, child: &str, chain: &Spec| {
-        desk.now += REPLACE_REPEATED_WITHIN.0;
-        assert!(is_new(&desk.fold(replace(sent(id, When::Now, chain)))));
-        desk.fold(done(&desk.task(id)));
-        let seq = desk.task(child).seq;
-        desk.fold(run_again(id));
-        desk.fold(done(&desk.task(id)));
-        assert_eq!(desk.task(child).seq, seq, "once for each task");
-        desk.fold(done(&desk.task(child)));
+        fx.now += REPLACE_REPEATED_WITHIN.0;
+        assert!(is_new(&fx.apply(replace(submit_with_defaults(
+            id,
+            When::Now,
+            chain
+        )))));
+        fx.apply(done(&fx.task(id)));
+        let seq = fx.task(child).seq;
+        fx.apply(run_again(id));
+        fx.apply(done(&fx.task(id)));
+        assert_eq!(fx.task(child).seq, seq, "once for each task");
+        fx.apply(done(&fx.task(child)));
         seq
     };
     assert_ne!(
@@ -203,6 +217,6 @@ fn what_follows_a_former_task_makes_way_for_what_follows_the_new_one() {
     assert_eq!(
         runs("b", "x", &named),
         runs("c", "x", &named),
-        "one for all"
+        "an explicit id is shared"
     );
 }

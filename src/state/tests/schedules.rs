@@ -1,10 +1,9 @@
-//! Schedules, policy by policy. The planner of these cases knows one calendar: every so many
-//! milliseconds.
+//! Tests for each schedule policy. The test planner supports only fixed intervals.
 
 use super::*;
 use crate::model::limits::LATE_AFTER;
 
-/// A definition that fires every so many milliseconds.
+/// Builds a definition that fires every `ms` milliseconds.
 pub(crate) fn every(ms: u64) -> Definition {
     Definition {
         plan: ms.to_string().into(),
@@ -49,24 +48,24 @@ pub(crate) fn run_now(id: &str, tag: &str, planned: &[u64]) -> RunSchedule {
     }
 }
 
-/// What a planner would propose for one schedule, up to an instant, a few occurrences at most.
-pub(crate) fn stretch(agenda: &crate::state::Agenda, horizon: Time, max: usize) -> Stretch {
-    let period: u64 = agenda.plan.parse().unwrap();
-    let horizon = agenda.until.map_or(horizon, |until| until.min(horizon));
-    let horizon = horizon.max(agenda.watermark);
-    let all = (agenda.after.0 / period + 1..).map(|n| Time(n * period));
+/// Builds the planner's proposal for one schedule: up to `max` occurrences until `horizon`.
+pub(crate) fn stretch(input: &crate::state::PlannerInput, horizon: Time, max: usize) -> Stretch {
+    let period: u64 = input.plan.parse().unwrap();
+    let horizon = input.until.map_or(horizon, |until| until.min(horizon));
+    let horizon = horizon.max(input.watermark);
+    let all = (input.after.0 / period + 1..).map(|n| Time(n * period));
     let within = all.clone().take_while(|at| *at <= horizon);
     let occurrences: Vec<_> = within.take(max).map(|at| (at, at)).collect();
-    let whole = occurrences.len() < max;
+    let complete = occurrences.len() < max;
     let until = match occurrences.last() {
-        Some((last, _)) if !whole => *last,
+        Some((last, _)) if !complete => *last,
         _ => horizon,
     };
     Stretch {
-        id: agenda.id.clone(),
-        born: agenda.born,
-        version: agenda.version,
-        after: agenda.watermark,
+        id: input.id.clone(),
+        born: input.born,
+        version: input.version,
+        after: input.watermark,
         until,
         next: all.clone().find(|at| *at > until),
         occurrences,
@@ -81,19 +80,21 @@ pub(crate) fn fire(now: u64, stretches: Vec<Stretch>) -> FireSchedules {
     }
 }
 
-impl Desk {
+impl Fixture {
     /// Plans one schedule until nothing is left to plan.
     pub(super) fn plan(&mut self, id: &str) {
         for _ in 0..100 {
-            let Some(agenda) = self.state.agenda_of(id) else {
+            let Some(input) = self.state.planner_input(id) else {
                 return;
             };
-            let stretch = stretch(&agenda, Time(self.now), 4);
-            if stretch.occurrences.is_empty() && !agenda.waits && stretch.until == agenda.watermark
+            let stretch = stretch(&input, Time(self.now), 4);
+            if stretch.occurrences.is_empty()
+                && !input.has_startable
+                && stretch.until == input.watermark
             {
                 return;
             }
-            let outcome = self.fold(fire(self.now, vec![stretch]));
+            let outcome = self.apply(fire(self.now, vec![stretch]));
             assert_eq!(outcome, counted(1, false));
         }
         panic!("planning {id} does not end");
@@ -103,10 +104,10 @@ impl Desk {
         (*self.state.schedule(id).unwrap()).clone()
     }
 
-    /// The ledger in words: `planned fate`.
-    pub(super) fn ledger(&self, id: &str) -> Vec<String> {
-        let lines = self.schedule(id).fires.into_iter();
-        lines
+    /// Returns the run history as `planned-time outcome` strings.
+    pub(super) fn run_history(&self, id: &str) -> Vec<String> {
+        let entries = self.schedule(id).fires.into_iter();
+        entries
             .map(|f| format!("{} {:?}", f.planned.0, f.fate))
             .collect()
     }
@@ -119,95 +120,87 @@ impl Desk {
 
     pub(super) fn deliver(&mut self, id: &str) {
         for task in self.open_runs(id) {
-            self.fold(done(&task));
+            self.apply(done(&task));
         }
     }
 }
 
 #[test]
 fn an_occurrence_becomes_a_task_once() {
-    let mut desk = Desk::new();
-    desk.fold(put("shop.report", true, every(500)));
-    desk.at(1_600);
-    let agenda = desk.state.agenda_of("shop.report").unwrap();
-    let once = fire(1_600, vec![stretch(&agenda, Time(1_600), 10)]);
-    assert_eq!(desk.fold(once.clone()), counted(1, false));
+    let mut fx = Fixture::new();
+    fx.apply(put("shop.report", true, every(500)));
+    fx.at(1_600);
+    let input = fx.state.planner_input("shop.report").unwrap();
+    let once = fire(1_600, vec![stretch(&input, Time(1_600), 10)]);
+    assert_eq!(fx.apply(once.clone()), counted(1, false));
     assert_eq!(
-        desk.fold(once),
+        fx.apply(once),
         counted(0, false),
-        "another leader said the same"
+        "a duplicate proposal has no effect"
     );
-    assert_eq!(desk.ledger("shop.report"), ["1500 Fired"]);
+    assert_eq!(fx.run_history("shop.report"), ["1500 Fired"]);
     let key = Key::new("shop", "report:1:1500").unwrap();
-    let task = desk.state.task(&key).unwrap().unwrap();
+    let task = fx.state.task(&key).unwrap().unwrap();
     assert_eq!((task.stage, task.due), (Stage::Triggered, Time(1_500)));
     let Target::Http(http) = Spec::decode(&task.spec).unwrap().target else {
-        panic!("it is a request")
+        panic!("expected an HTTP target")
     };
     assert_eq!(
         http.headers["horolog-planned-at"],
         "1970-01-01T00:00:01.500Z"
     );
     assert_eq!(http.headers["horolog-schedule"], "shop.report");
-    desk.fold(done(&task));
-    let schedule = desk.schedule("shop.report");
+    fx.apply(done(&task));
+    let schedule = fx.schedule("shop.report");
     assert!(schedule.running.is_empty());
     assert_eq!(schedule.fires[0].ended, Some((Time(1_600), Stage::Done)));
     assert_eq!(schedule.watermark, Time(1_600));
-    assert_eq!(desk.state.tz_version(), "test");
+    assert_eq!(fx.state.tz_version(), "test");
 }
 
 #[test]
 fn definitions_have_versions() {
-    let mut desk = Desk::new();
+    let mut fx = Fixture::new();
     let new = |outcome: Outcome| match outcome {
         Outcome::Schedule { new, schedule } => (new, schedule.version().unwrap().number),
         other => panic!("{other:?}"),
     };
-    assert_eq!(new(desk.fold(put("a.b", true, every(500)))), (true, 1));
+    assert_eq!(new(fx.apply(put("a.b", true, every(500)))), (true, 1));
     assert_eq!(
-        new(desk.fold(put("a.b", true, every(500)))),
+        new(fx.apply(put("a.b", true, every(500)))),
         (false, 1),
         "repeated"
     );
-    let refused = |outcome, refusal| assert_eq!(outcome, Outcome::Refused(refusal));
-    refused(
-        desk.fold(put("a.b", true, every(700))),
+    let assert_rejected = |outcome, refusal| assert_eq!(outcome, Outcome::Refused(refusal));
+    assert_rejected(
+        fx.apply(put("a.b", true, every(700))),
         Refusal::ScheduleExists,
     );
-    refused(
-        desk.fold(put("a.c", false, every(700))),
-        Refusal::NoSchedule,
-    );
+    assert_rejected(fx.apply(put("a.c", false, every(700))), Refusal::NoSchedule);
     let on = |version, ms| PutSchedule {
         if_version: Some(version),
         ..put("a.b", false, every(ms))
     };
-    refused(
-        desk.fold(on(2, 700)),
+    assert_rejected(
+        fx.apply(on(2, 700)),
         Refusal::ScheduleChanged { version: 1 },
     );
-    // What the old one should have done until now is still expected.
-    desk.at(2_200);
-    assert_eq!(new(desk.fold(on(1, 700))), (true, 2));
-    desk.at(2_900).plan("a.b");
+    // The old version's occurrences up to now must still fire.
+    fx.at(2_200);
+    assert_eq!(new(fx.apply(on(1, 700))), (true, 2));
+    fx.at(2_900).plan("a.b");
     assert_eq!(
-        desk.ledger("a.b"),
+        fx.run_history("a.b"),
         ["1500 Late", "2000 Fired", "2800 Fired"]
     );
-    let versions: Vec<u32> = desk
-        .schedule("a.b")
-        .fires
-        .iter()
-        .map(|f| f.version)
-        .collect();
+    let versions: Vec<u32> = fx.schedule("a.b").fires.iter().map(|f| f.version).collect();
     assert_eq!(versions, [1, 1, 2]);
     for n in 0..40 {
-        desk.now += 10;
-        desk.fold(put("a.b", false, every(100_000 + n)));
-        desk.plan("a.b");
+        fx.now += 10;
+        fx.apply(put("a.b", false, every(100_000 + n)));
+        fx.plan("a.b");
     }
-    let schedule = desk.schedule("a.b");
+    let schedule = fx.schedule("a.b");
     assert_eq!(schedule.versions.len(), crate::model::limits::VERSIONS_KEPT);
     assert_eq!(schedule.version().unwrap().number, 42);
     let delete = |if_version| DeleteSchedule {
@@ -215,31 +208,31 @@ fn definitions_have_versions() {
         if_version,
         by: by(),
     };
-    refused(
-        desk.fold(delete(Some(1))),
+    assert_rejected(
+        fx.apply(delete(Some(1))),
         Refusal::ScheduleChanged { version: 42 },
     );
-    desk.fold(delete(None));
-    desk.at(90_000).plan("a.b");
-    assert_eq!(desk.ledger("a.b").len(), 3, "nothing fires afterwards");
-    refused(desk.fold(pause("a.b", true)), Refusal::NoSchedule);
+    fx.apply(delete(None));
+    fx.at(90_000).plan("a.b");
+    assert_eq!(fx.run_history("a.b").len(), 3, "nothing fires afterwards");
+    assert_rejected(fx.apply(pause("a.b", true)), Refusal::NoSchedule);
     assert_eq!(
-        new(desk.fold(put("a.b", true, every(500)))),
+        new(fx.apply(put("a.b", true, every(500)))),
         (true, 43),
-        "its ids go on"
+        "version numbers continue"
     );
-    desk.at(90_600).plan("a.b");
-    assert_eq!(desk.ledger("a.b").last().unwrap(), "90500 Fired");
+    fx.at(90_600).plan("a.b");
+    assert_eq!(fx.run_history("a.b").last().unwrap(), "90500 Fired");
 }
 
 #[test]
-fn what_lies_within_a_pause_is_skipped_whenever_it_is_planned() {
-    let mut desk = Desk::new();
-    desk.fold(put("a.b", true, every(500)));
-    desk.at(1_700).fold(pause("a.b", true));
-    desk.at(2_600).fold(pause("a.b", false));
-    desk.at(3_100).fold(pause("a.b", true));
-    desk.at(3_600).plan("a.b");
+fn paused_occurrences_are_skipped_when_planned_late() {
+    let mut fx = Fixture::new();
+    fx.apply(put("a.b", true, every(500)));
+    fx.at(1_700).apply(pause("a.b", true));
+    fx.at(2_600).apply(pause("a.b", false));
+    fx.at(3_100).apply(pause("a.b", true));
+    fx.at(3_600).plan("a.b");
     let expected = [
         "1500 Late",
         "2000 SkippedPaused",
@@ -247,52 +240,52 @@ fn what_lies_within_a_pause_is_skipped_whenever_it_is_planned() {
         "3000 Fired",
         "3500 SkippedPaused",
     ];
-    assert_eq!(desk.ledger("a.b"), expected);
+    assert_eq!(fx.run_history("a.b"), expected);
     assert!(LATE_AFTER < Span(2_100));
-    desk.fold(pause("a.b", false));
-    assert_eq!(desk.schedule("a.b").pauses, [], "the planner has passed it");
+    fx.apply(pause("a.b", false));
+    assert_eq!(fx.schedule("a.b").pauses, [], "the planner has passed it");
 }
 
 #[test]
-fn a_run_that_is_not_over_decides_by_the_policy() {
+fn overlap_policies() {
     let with = |overlap| Definition {
         overlap,
         queue_max: 2,
         ..every(500)
     };
-    let ledger = |overlap| {
-        let mut desk = Desk::new();
-        desk.fold(put("a.b", true, with(overlap)));
+    let run_history = |overlap| {
+        let mut fx = Fixture::new();
+        fx.apply(put("a.b", true, with(overlap)));
         for now in [1_500, 2_000, 2_500, 3_000] {
-            desk.at(now).plan("a.b");
+            fx.at(now).plan("a.b");
         }
-        let open = desk.open_runs("a.b").len();
-        desk.deliver("a.b");
-        desk.at(3_100).plan("a.b");
-        (open, desk.ledger("a.b").join(", "))
+        let open = fx.open_runs("a.b").len();
+        fx.deliver("a.b");
+        fx.at(3_100).plan("a.b");
+        (open, fx.run_history("a.b").join(", "))
     };
-    let told = |open, text: &str| (open, text.to_owned());
+    let expected = |open, text: &str| (open, text.to_owned());
     assert_eq!(
-        ledger(OverlapPolicy::Allow),
-        told(4, "1500 Fired, 2000 Fired, 2500 Fired, 3000 Fired")
+        run_history(OverlapPolicy::Allow),
+        expected(4, "1500 Fired, 2000 Fired, 2500 Fired, 3000 Fired")
     );
     let skipped = "1500 Fired, 2000 SkippedOverlap, 2500 SkippedOverlap, 3000 SkippedOverlap";
-    assert_eq!(ledger(OverlapPolicy::Skip), told(1, skipped));
+    assert_eq!(run_history(OverlapPolicy::Skip), expected(1, skipped));
     let one = "1500 Fired, 2000 Late, 2500 Coalesced, 3000 Coalesced";
-    assert_eq!(ledger(OverlapPolicy::QueueOne), told(1, one));
+    assert_eq!(run_history(OverlapPolicy::QueueOne), expected(1, one));
     let all = "1500 Fired, 2000 Late, 2500 Queued, 3000 SkippedOverlap";
-    assert_eq!(ledger(OverlapPolicy::QueueAll), told(1, all));
+    assert_eq!(run_history(OverlapPolicy::QueueAll), expected(1, all));
     assert_eq!(
-        ledger(OverlapPolicy::CancelRunning),
-        told(1, "1500 Fired, 2000 Fired, 2500 Fired, 3000 Fired")
+        run_history(OverlapPolicy::CancelRunning),
+        expected(1, "1500 Fired, 2000 Fired, 2500 Fired, 3000 Fired")
     );
 }
 
 #[test]
-fn a_cancelled_run_is_over_for_good() {
-    let mut desk = Desk::new();
+fn superseded_run_cannot_report() {
+    let mut fx = Fixture::new();
     let overlap = OverlapPolicy::CancelRunning;
-    desk.fold(put(
+    fx.apply(put(
         "a.b",
         true,
         Definition {
@@ -300,24 +293,24 @@ fn a_cancelled_run_is_over_for_good() {
             ..every(500)
         },
     ));
-    desk.at(1_500).plan("a.b");
-    let first = desk.open_runs("a.b").remove(0);
-    desk.at(2_000).plan("a.b");
-    assert!(desk.changes.contains(&Change::Closed {
+    fx.at(1_500).plan("a.b");
+    let first = fx.open_runs("a.b").remove(0);
+    fx.at(2_000).plan("a.b");
+    assert!(fx.changes.contains(&Change::Closed {
         seq: first.seq,
         fence: first.fence
     }));
-    assert!(matches!(desk.fold(done(&first)), Outcome::Stale { .. }));
-    let lines = desk.schedule("a.b").fires;
-    assert_eq!(lines[0].ended, Some((Time(2_000), Stage::Cancelled)));
-    assert_eq!(lines[1].ended, None);
+    assert!(matches!(fx.apply(done(&first)), Outcome::Stale { .. }));
+    let entries = fx.schedule("a.b").fires;
+    assert_eq!(entries[0].ended, Some((Time(2_000), Stage::Cancelled)));
+    assert_eq!(entries[1].ended, None);
 }
 
 #[test]
-fn what_was_missed_is_caught_up_with_by_the_policy() {
-    let ledger = |catch_up, max_runs| {
-        let mut desk = Desk::new();
-        desk.fold(put(
+fn catch_up_policies() {
+    let run_history = |catch_up, max_runs| {
+        let mut fx = Fixture::new();
+        fx.apply(put(
             "a.b",
             true,
             Definition {
@@ -326,17 +319,17 @@ fn what_was_missed_is_caught_up_with_by_the_policy() {
                 ..every(1_000)
             },
         ));
-        desk.at(2_000).plan("a.b");
-        // Nobody plans for eight seconds; the threshold is five.
-        desk.at(10_300).plan("a.b");
-        desk.at(11_000).plan("a.b");
-        let schedule = desk.schedule("a.b");
+        fx.at(2_000).plan("a.b");
+        // No planning happens for eight seconds; the misfire threshold is five.
+        fx.at(10_300).plan("a.b");
+        fx.at(11_000).plan("a.b");
+        let schedule = fx.schedule("a.b");
         let ran = schedule
             .fires
             .iter()
             .filter(|f| f.fate.ran())
             .map(|f| f.planned.0 / 1_000);
-        let due = desk.open_runs("a.b").into_iter().map(|task| task.due.0);
+        let due = fx.open_runs("a.b").into_iter().map(|task| task.due.0);
         (
             ran.collect::<Vec<_>>(),
             due.collect::<Vec<_>>(),
@@ -344,11 +337,11 @@ fn what_was_missed_is_caught_up_with_by_the_policy() {
         )
     };
     assert_eq!(
-        ledger(CatchUp::Skip, None),
+        run_history(CatchUp::Skip, None),
         (vec![2, 11], vec![2_000, 11_000], 8)
     );
     assert_eq!(
-        ledger(CatchUp::Once, None),
+        run_history(CatchUp::Once, None),
         (vec![2, 10, 11], vec![2_000, 10_000, 11_000], 7)
     );
     let all = |window, max| CatchUp::All {
@@ -358,29 +351,29 @@ fn what_was_missed_is_caught_up_with_by_the_policy() {
     };
     let paced = vec![2_000, 8_000, 10_320, 10_340, 11_000];
     assert_eq!(
-        ledger(all(60_000, 3), None),
+        run_history(all(60_000, 3), None),
         (vec![2, 8, 9, 10, 11], paced, 5)
     );
     let paced = vec![2_000, 9_000, 10_320, 11_000];
     assert_eq!(
-        ledger(all(1_500, 100), None),
+        run_history(all(1_500, 100), None),
         (vec![2, 9, 10, 11], paced, 6)
     );
     assert_eq!(
-        ledger(CatchUp::Once, Some(2)),
+        run_history(CatchUp::Once, Some(2)),
         (vec![2, 10], vec![2_000, 10_000], 7)
     );
     assert_eq!(
-        ledger(all(60_000, 3), Some(3)),
+        run_history(all(60_000, 3), Some(3)),
         (vec![2, 8, 9], vec![2_000, 8_000, 10_320], 6)
     );
 }
 
 #[test]
 fn max_runs_ends_a_schedule() {
-    let mut desk = Desk::new();
+    let mut fx = Fixture::new();
     let max_runs = Some(2);
-    desk.fold(put(
+    fx.apply(put(
         "a.b",
         true,
         Definition {
@@ -388,20 +381,20 @@ fn max_runs_ends_a_schedule() {
             ..every(500)
         },
     ));
-    desk.at(4_000).plan("a.b");
-    assert_eq!(desk.ledger("a.b"), ["1500 Late", "2000 Late"]);
-    assert!(desk.state.agenda_of("a.b").is_none());
+    fx.at(4_000).plan("a.b");
+    assert_eq!(fx.run_history("a.b"), ["1500 Late", "2000 Late"]);
+    assert!(fx.state.planner_input("a.b").is_none());
     assert_eq!(
-        desk.schedule("a.b").version().unwrap().until,
+        fx.schedule("a.b").version().unwrap().until,
         Some(Time(2_000))
     );
 }
 
 #[test]
-fn runs_that_are_asked_for_are_the_same_when_repeated() {
-    let mut desk = Desk::new();
+fn manual_runs_are_idempotent() {
+    let mut fx = Fixture::new();
     let overlap = OverlapPolicy::Skip;
-    desk.fold(put(
+    fx.apply(put(
         "a.b",
         true,
         Definition {
@@ -409,66 +402,66 @@ fn runs_that_are_asked_for_are_the_same_when_repeated() {
             ..every(500)
         },
     ));
-    let lines = |outcome: Outcome| match outcome {
+    let summary = |outcome: Outcome| match outcome {
         Outcome::Schedule { new, schedule } => (new, schedule.fires.len()),
         other => panic!("{other:?}"),
     };
-    assert_eq!(lines(desk.fold(run_now("a.b", "r1", &[]))), (true, 1));
-    assert_eq!(lines(desk.fold(run_now("a.b", "r1", &[]))), (false, 1));
-    let refused = desk.fold(run_now("a.b", "r2", &[]));
-    assert_eq!(refused, Outcome::Refused(Refusal::ScheduleRuns));
-    // A backfill waits in line instead.
+    assert_eq!(summary(fx.apply(run_now("a.b", "r1", &[]))), (true, 1));
+    assert_eq!(summary(fx.apply(run_now("a.b", "r1", &[]))), (false, 1));
+    let rejected = fx.apply(run_now("a.b", "r2", &[]));
+    assert_eq!(rejected, Outcome::Refused(Refusal::ScheduleRuns));
+    // A backfill is queued instead.
     assert_eq!(
-        lines(desk.fold(run_now("a.b", "b1", &[500, 1_000]))),
+        summary(fx.apply(run_now("a.b", "b1", &[500, 1_000]))),
         (true, 2)
     );
-    desk.deliver("a.b");
-    desk.at(1_200).plan("a.b");
-    assert_eq!(desk.open_runs("a.b")[0].key.id.as_ref(), "b:b1:500");
-    desk.deliver("a.b");
-    desk.plan("a.b");
-    assert_eq!(desk.open_runs("a.b")[0].key.id.as_ref(), "b:b1:1000");
-    let totals: u64 = desk.schedule("a.b").totals.iter().sum();
-    assert_eq!(totals, 0, "none of them is an occurrence of the plan");
+    fx.deliver("a.b");
+    fx.at(1_200).plan("a.b");
+    assert_eq!(fx.open_runs("a.b")[0].key.id.as_ref(), "b:b1:500");
+    fx.deliver("a.b");
+    fx.plan("a.b");
+    assert_eq!(fx.open_runs("a.b")[0].key.id.as_ref(), "b:b1:1000");
+    let totals: u64 = fx.schedule("a.b").totals.iter().sum();
+    assert_eq!(totals, 0, "manual runs are not counted as occurrences");
 }
 
 #[test]
-fn a_task_with_the_same_id_makes_an_occurrence_missed() {
-    let mut desk = Desk::new();
-    desk.fold(put("shop.a", true, every(500)));
+fn id_conflict_marks_occurrence_missed() {
+    let mut fx = Fixture::new();
+    fx.apply(put("shop.a", true, every(500)));
     let taken = Submit {
         key: Key::new("shop", "a:1:1500").unwrap(),
         ..submit("x", When::At(Time(9_000)), &spec())
     };
-    desk.fold(taken);
-    desk.at(1_500).plan("shop.a");
-    assert_eq!(desk.ledger("shop.a"), ["1500 Missed"]);
+    fx.apply(taken);
+    fx.at(1_500).plan("shop.a");
+    assert_eq!(fx.run_history("shop.a"), ["1500 Missed"]);
 }
 
-/// A planner that has come to the end of a version is told, so that it looks at the next one; the
-/// changed schedule would not fire until another leader came.
+/// When a version ends, the planner must be notified of the next one. Otherwise the changed
+/// schedule would not fire until the leader changes.
 #[test]
-fn the_end_of_a_version_is_told_to_the_planner() {
-    let mut desk = Desk::new();
+fn end_of_version_requests_replanning() {
+    let mut fx = Fixture::new();
     let policy = |period, overlap| Definition {
         overlap,
         ..every(period)
     };
-    desk.fold(put("shop.a", true, policy(1_000, OverlapPolicy::Skip)));
-    desk.plan("shop.a");
-    // The watermark is behind when the change comes, as with any schedule that is not due just now.
-    desk.now += 300;
-    desk.fold(put("shop.a", false, policy(2_000, OverlapPolicy::Skip)));
-    desk.state.take_attention();
-    let agenda = desk.state.agenda_of("shop.a").unwrap();
-    assert_eq!((agenda.version, agenda.until), (1, Some(Time(desk.now))));
-    let rest = stretch(&agenda, Time(desk.now), 4);
-    desk.fold(fire(desk.now, vec![rest]));
-    assert!(desk.state.take_attention().contains("shop.a"));
-    assert_eq!(desk.state.agenda_of("shop.a").unwrap().version, 2);
-    // One that goes on needs nobody's attention.
-    desk.now += 100;
-    let agenda = desk.state.agenda_of("shop.a").unwrap();
-    desk.fold(fire(desk.now, vec![stretch(&agenda, Time(desk.now), 4)]));
-    assert!(desk.state.take_attention().is_empty());
+    fx.apply(put("shop.a", true, policy(1_000, OverlapPolicy::Skip)));
+    fx.plan("shop.a");
+    // The watermark lags when the change arrives, as for any schedule that is not due right now.
+    fx.now += 300;
+    fx.apply(put("shop.a", false, policy(2_000, OverlapPolicy::Skip)));
+    fx.state.take_replan_ids();
+    let input = fx.state.planner_input("shop.a").unwrap();
+    assert_eq!((input.version, input.until), (1, Some(Time(fx.now))));
+    let rest = stretch(&input, Time(fx.now), 4);
+    fx.apply(fire(fx.now, vec![rest]));
+    assert!(fx.state.take_replan_ids().contains("shop.a"));
+    assert_eq!(fx.state.planner_input("shop.a").unwrap().version, 2);
+    // A version that continues needs no replanning.
+    fx.now += 100;
+    let input = fx.state.planner_input("shop.a").unwrap();
+    fx.apply(fire(fx.now, vec![stretch(&input, Time(fx.now), 4)]));
+    assert!(fx.state.take_replan_ids().is_empty());
 }

@@ -1,13 +1,13 @@
-//! A task comes in.
+//! Tests for submitting tasks: idempotency, immediate triggers and completion marks.
 
 use super::*;
 
 #[test]
-fn a_new_task_waits_for_its_instant() {
-    let mut desk = Desk::new();
-    let outcome = desk.fold(submit("a", When::After(Span(500)), &spec()));
+fn new_task_is_scheduled() {
+    let mut fx = Fixture::new();
+    let outcome = fx.apply(submit("a", When::After(Span(500)), &spec()));
     assert!(matches!(outcome, Outcome::Task { new: true, .. }));
-    let task = shown(outcome);
+    let task = expect_task(outcome);
     assert_eq!(
         (task.stage, task.due, task.at),
         (Stage::Scheduled, Time(1_500), Time(1_500))
@@ -16,37 +16,37 @@ fn a_new_task_waits_for_its_instant() {
         (task.created, task.index, task.fence.attempt),
         (Time(1_000), 2, 0)
     );
-    assert_eq!(desk.changes, []);
-    assert_eq!(desk.kinds("a"), ["submitted"]);
-    assert_eq!(desk.rows("a")[0].by, Some(by()));
+    assert_eq!(fx.changes, []);
+    assert_eq!(fx.row_kinds("a"), ["submitted"]);
+    assert_eq!(fx.rows("a")[0].by, Some(by()));
 }
 
 #[test]
-fn the_same_submit_again_shows_the_task_as_it_is_now() {
-    let mut desk = Desk::new();
+fn duplicate_submit_returns_current_task() {
+    let mut fx = Fixture::new();
     let first = submit("a", When::After(Span(500)), &spec());
-    let created = shown(desk.fold(first.clone()));
-    desk.trigger(1_500);
-    let again = desk.at(9_000).fold(first);
+    let created = expect_task(fx.apply(first.clone()));
+    fx.trigger(1_500);
+    let again = fx.at(9_000).apply(first);
     assert!(matches!(again, Outcome::Task { new: false, .. }));
-    let task = shown(again);
+    let task = expect_task(again);
     assert_eq!(
         (task.seq, task.due),
         (created.seq, Time(1_500)),
-        "the first due stands"
+        "the original due time is kept"
     );
     assert_eq!(task.stage, Stage::Triggered);
     assert_eq!(
-        desk.kinds("a"),
+        fx.row_kinds("a"),
         ["submitted", "triggered"],
         "I-3: nothing was written"
     );
 }
 
 #[test]
-fn the_same_id_with_other_content_is_refused_without_effect() {
-    let mut desk = Desk::new();
-    let before = desk.submit_at("a", 5_000);
+fn rejects_same_id_with_different_content() {
+    let mut fx = Fixture::new();
+    let before = fx.submit_at("a", 5_000);
     let other = Spec {
         expires_at: Some(Time(9)),
         ..spec()
@@ -56,117 +56,112 @@ fn the_same_id_with_other_content_is_refused_without_effect() {
         submit("a", When::At(Time(5_001)), &spec()),
         submit("a", When::Now, &spec()),
     ] {
-        assert_eq!(desk.fold(event), Outcome::Refused(Refusal::Content));
+        assert_eq!(fx.apply(event), Outcome::Refused(Refusal::Content));
     }
-    assert_eq!(desk.task("a"), before, "I-34");
+    assert_eq!(fx.task("a"), before, "I-34");
 }
 
 #[test]
-fn content_is_compared_as_first_sent_even_after_a_change() {
-    let mut desk = Desk::new();
-    desk.submit_at("a", 5_000);
-    desk.fold(change_due("a", 7_000));
-    assert_eq!(desk.submit_at("a", 5_000).due, Time(7_000));
-    let changed = desk.fold(submit("a", When::At(Time(7_000)), &spec()));
+fn duplicate_check_uses_original_content() {
+    let mut fx = Fixture::new();
+    fx.submit_at("a", 5_000);
+    fx.apply(change_due("a", 7_000));
+    assert_eq!(fx.submit_at("a", 5_000).due, Time(7_000));
+    let changed = fx.apply(submit("a", When::At(Time(7_000)), &spec()));
     assert_eq!(changed, Outcome::Refused(Refusal::Content));
 }
 
 #[test]
-fn equal_ids_of_two_applications_are_two_tasks() {
-    let mut desk = Desk::new();
-    let first = desk.submit_at("a", 5_000);
+fn ids_are_scoped_to_application() {
+    let mut fx = Fixture::new();
+    let first = fx.submit_at("a", 5_000);
     let mut event = submit("a", When::At(Time(5_000)), &spec());
     event.key = Key::new("bank", "a").unwrap();
     assert!(matches!(
-        desk.fold(event),
+        fx.apply(event),
         Outcome::Task { new: true, task } if task.seq > first.seq
     ));
 }
 
 #[test]
-fn what_is_due_now_is_triggered_in_the_same_fold() {
-    let mut desk = Desk::new();
+fn due_task_triggers_on_submit() {
+    let mut fx = Fixture::new();
     for (id, when) in [
         ("now", When::Now),
         ("past", When::At(Time(3))),
         ("zero", When::After(Span(0))),
     ] {
-        let task = shown(desk.fold(submit(id, when, &spec())));
+        let task = expect_task(fx.apply(submit(id, when, &spec())));
         assert_eq!(
             (task.stage, task.fence.attempt, task.owner),
             (Stage::Triggered, 1, OWNER)
         );
-        let Change::Triggered { seq, fence, at, .. } = desk.changes[0] else {
-            panic!("{:?}", desk.changes)
+        let Change::Triggered { seq, fence, at, .. } = fx.changes[0] else {
+            panic!("{:?}", fx.changes)
         };
         assert_eq!((seq, fence, at), (task.seq, task.fence, task.at));
-        assert_eq!(desk.kinds(id), ["submitted", "triggered"]);
+        assert_eq!(fx.row_kinds(id), ["submitted", "triggered"]);
     }
     assert_eq!(
-        desk.task("past").at,
+        fx.task("past").at,
         Time(3),
-        "lateness is counted from here"
+        "the delay is measured from the due time"
     );
 }
 
 #[test]
-fn what_is_due_behind_the_hand_is_triggered_in_the_same_fold() {
-    let mut desk = Desk::new();
-    desk.fold(trigger(1_200, 10));
+fn task_due_before_last_trigger_triggers_on_submit() {
+    let mut fx = Fixture::new();
+    fx.apply(trigger(1_200, 10));
     assert_eq!(
-        desk.submit_at("a", 1_200).stage,
+        fx.submit_at("a", 1_200).stage,
         Stage::Triggered,
         "held by its owner"
     );
-    assert_eq!(desk.submit_at("b", 1_201).stage, Stage::Scheduled);
+    assert_eq!(fx.submit_at("b", 1_201).stage, Stage::Scheduled);
 }
 
 #[test]
-fn a_mark_before_the_submit_means_born_done() {
-    let mut desk = Desk::new();
+fn marked_task_is_done_on_submit() {
+    let mut fx = Fixture::new();
     let mark = Complete {
         mark: true,
         ..complete("a")
     };
-    assert_eq!(desk.fold(mark.clone()), Outcome::Marked);
-    assert_eq!(
-        desk.fold(mark),
-        Outcome::Marked,
-        "again, as often as you like"
-    );
-    let outcome = desk.fold(submit("a", When::Now, &spec()));
+    assert_eq!(fx.apply(mark.clone()), Outcome::Marked);
+    assert_eq!(fx.apply(mark), Outcome::Marked, "marking is idempotent");
+    let outcome = fx.apply(submit("a", When::Now, &spec()));
     assert!(matches!(outcome, Outcome::Task { new: true, .. }));
-    assert_eq!(shown(outcome).stage, Stage::Done);
-    assert_eq!(desk.kinds("a"), ["submitted", "done"]);
+    assert_eq!(expect_task(outcome).stage, Stage::Done);
+    assert_eq!(fx.row_kinds("a"), ["submitted", "done"]);
     assert!(
-        !desk
-            .changes
+        !fx.changes
             .iter()
             .any(|c| matches!(c, Change::Triggered { .. })),
-        "never called"
+        "never delivered"
     );
-    assert_eq!(desk.trigger(9_000), counted(0, false));
+    assert_eq!(fx.trigger(9_000), counted(0, false));
 }
 
 #[test]
-fn a_mark_is_used_up_by_its_task() {
-    let mut desk = Desk::new();
-    desk.fold(Complete {
+fn submit_consumes_mark() {
+    let mut fx = Fixture::new();
+    fx.apply(Complete {
         mark: true,
         ..complete("a")
     });
-    desk.submit_at("a", 5_000);
-    desk.fold(retire(9_000, 9_000, 10));
-    assert_eq!(desk.submit_at("a", 5_000).stage, Stage::Scheduled);
+    fx.submit_at("a", 5_000);
+    fx.apply(retire(9_000, 9_000, 10));
+    assert_eq!(fx.submit_at("a", 5_000).stage, Stage::Scheduled);
 }
 
 #[test]
 fn only_success_leaves_a_mark() {
-    let mut desk = Desk::new();
+    let mut fx = Fixture::new();
     let failed = Complete {
         mark: true,
         ..complete_failed("a")
     };
-    assert_eq!(desk.fold(failed), Outcome::Refused(Refusal::Unknown));
-    assert_eq!(desk.submit_at("a", 5_000).stage, Stage::Scheduled);
+    assert_eq!(fx.apply(failed), Outcome::Refused(Refusal::Unknown));
+    assert_eq!(fx.submit_at("a", 5_000).stage, Stage::Scheduled);
 }

@@ -4,54 +4,54 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fold::Folded;
-use super::run::{Key, Run, Seen};
-use super::words::{items, number, task_key, text};
+use super::json_values::{items, number, task_key, text};
+use super::log_replay::ReplayedLog;
+use super::recorded_run::{RecordedRun, TaskKey, TaskVersion};
 use super::{Findings, Verdict};
 
 const NAME: &str = "backups";
 
-pub fn check(run: &Run, folded: &Folded) -> Verdict {
-    let mut found = Findings::default();
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
+    let mut findings = Findings::default();
     for restore in run.records("restore") {
         if let Some(error) = restore["error"].as_str() {
-            found.wrong(format!("I-41: a restore failed: {error}"));
+            findings.violation(format!("I-41: a restore failed: {error}"));
             continue;
         }
         let index = number(&restore["index"]);
         let tasks = items(&restore["tasks"]).iter();
-        let tasks = tasks.filter_map(|task| Some((task_key(task), Seen::of(task)?)));
-        let tasks: BTreeMap<Key, Seen> = tasks.collect();
-        has_acknowledged_writes(run, restore, &tasks, &mut found);
-        match folded.last {
-            0 => found.undecided(|| format!("the state at index {index}: the log was purged")),
-            _ => compare_with_log(folded, restore, &tasks, &mut found),
+        let tasks = tasks.filter_map(|task| Some((task_key(task), TaskVersion::from_json(task)?)));
+        let tasks: BTreeMap<TaskKey, TaskVersion> = tasks.collect();
+        check_acknowledged_writes(run, restore, &tasks, &mut findings);
+        match replayed.last_index {
+            0 => findings.undecided(|| format!("the state at index {index}: the log was purged")),
+            _ => compare_with_log(replayed, restore, &tasks, &mut findings),
         }
-        is_paused(restore, &tasks, &mut found);
-        has_higher_fences(run, restore, &mut found);
-        found.note(format!("restored {} tasks at index {index}", tasks.len()));
+        check_paused(restore, &tasks, &mut findings);
+        check_higher_fences(run, restore, &mut findings);
+        findings.note(format!("restored {} tasks at index {index}", tasks.len()));
     }
-    found.verdict(NAME)
+    findings.verdict(NAME)
 }
 
-fn has_acknowledged_writes(
-    run: &Run,
+fn check_acknowledged_writes(
+    run: &RecordedRun,
     restore: &Value,
-    tasks: &BTreeMap<Key, Seen>,
-    found: &mut Findings,
+    tasks: &BTreeMap<TaskKey, TaskVersion>,
+    findings: &mut Findings,
 ) {
     let (index, sent_us) = (number(&restore["index"]), number(&restore["sent"]));
     for op in run
         .ops
         .iter()
-        .filter(|op| op.is_ok() && op.ended_us < sent_us)
+        .filter(|op| op.is_ok() && op.completed_us < sent_us)
     {
-        if let Some((key, seen)) = op.key.as_ref().zip(Seen::of(&op.got)) {
-            found.check(seen.index <= index && tasks.contains_key(key), || {
+        if let Some((key, version)) = op.key.as_ref().zip(TaskVersion::from_json(&op.response)) {
+            findings.check(version.index <= index && tasks.contains_key(key), || {
                 format!(
                     "I-41: the backup at index {index} lacks {} of index {}",
                     op.name(),
-                    seen.index
+                    version.index
                 )
             });
         }
@@ -59,15 +59,15 @@ fn has_acknowledged_writes(
 }
 
 fn compare_with_log(
-    folded: &Folded,
+    replayed: &ReplayedLog,
     restore: &Value,
-    tasks: &BTreeMap<Key, Seen>,
-    found: &mut Findings,
+    tasks: &BTreeMap<TaskKey, TaskVersion>,
+    findings: &mut Findings,
 ) {
     let index = number(&restore["index"]);
-    let keys: BTreeSet<&Key> = folded.model.versions.keys().chain(tasks.keys()).collect();
+    let keys: BTreeSet<&TaskKey> = replayed.model.versions.keys().chain(tasks.keys()).collect();
     for key in keys {
-        let (logged, restored) = (folded.model.version_at(key, index), tasks.get(key));
+        let (logged, restored) = (replayed.model.version_at(key, index), tasks.get(key));
         let matches = match (logged, restored) {
             (Some(logged), Some(restored)) if restored.index > index => {
                 // The new cluster triggers and redispatches due tasks; the pause holds them there.
@@ -83,10 +83,10 @@ fn compare_with_log(
                     && ["scheduled", "triggered"].contains(&restored.stage.as_str())
                     && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
             }
-            (Some(_), None) => folded.model.retired.contains(key),
+            (Some(_), None) => replayed.model.purged.contains(key),
             _ => logged == restored,
         };
-        found.check(matches, || {
+        findings.check(matches, || {
             format!(
                 "I-41: {key:?} was {logged:?} at index {index}, and is restored as {restored:?}"
             )
@@ -94,78 +94,81 @@ fn compare_with_log(
     }
 }
 
-/// The pause of the schedule that a task is a run of.
-struct Pause {
+/// The pause of the schedule that created a task.
+struct SchedulePause {
     by_restore: bool,
-    /// A pause covers only later occurrences, so the new cluster still creates the runs that the old one owed.
+    /// Whether the run was planned after the pause began. A restored cluster still creates earlier
+    /// runs that the original cluster had not yet created.
     covers_run: bool,
 }
 
-fn pause_of_run(restore: &Value, (app, id): &Key) -> Option<Pause> {
+fn pause_of_run(restore: &Value, (app, id): &TaskKey) -> Option<SchedulePause> {
     let (name, rest) = id.split_once(':')?;
     let planned_ms: i64 = rest.rsplit(':').next()?.parse().ok()?;
     let (mut schedules, wanted) = (items(&restore["schedules"]).iter(), format!("{app}.{name}"));
     let pause = &schedules.find(|schedule| schedule["id"] == wanted)?["paused"];
     let since: jiff::Timestamp = pause["since"].as_str()?.parse().ok()?;
-    Some(Pause {
+    Some(SchedulePause {
         by_restore: pause["by"] == "restore",
         covers_run: planned_ms > since.as_millisecond(),
     })
 }
 
-/// The old cluster would have skipped such a run too.
-fn is_run_in_operator_pause(restore: &Value, key: &Key) -> bool {
+/// Returns whether the task is a run planned during an operator's pause, which the original cluster
+/// would have skipped too.
+fn is_run_in_operator_pause(restore: &Value, key: &TaskKey) -> bool {
     pause_of_run(restore, key).is_some_and(|pause| pause.covers_run && !pause.by_restore)
 }
 
-fn is_paused(restore: &Value, tasks: &BTreeMap<Key, Seen>, found: &mut Findings) {
+fn check_paused(restore: &Value, tasks: &BTreeMap<TaskKey, TaskVersion>, findings: &mut Findings) {
     let apps: BTreeSet<&str> = tasks.keys().map(|(app, _)| app.as_str()).collect();
     for app in apps {
         let mut listed = items(&restore["apps"]).iter();
-        found.check(
+        findings.check(
             listed.any(|a| a["app"] == app && a["paused"] == true),
             || format!("I-41: application {app} is not paused after a restore"),
         );
     }
     for schedule in items(&restore["schedules"]) {
-        found.check(schedule["state"] != "active", || {
+        findings.check(schedule["state"] != "active", || {
             format!(
                 "I-41: schedule {} is active after a restore",
                 text(&schedule["id"])
             )
         });
     }
-    found.check(items(&restore["leased"]).is_empty(), || {
+    findings.check(items(&restore["leased"]).is_empty(), || {
         format!("I-41: a restored cluster leased {}", restore["leased"])
     });
 }
 
-/// The restored cluster shares the receiver with the original one, so this also finds its deliveries.
-fn has_higher_fences(run: &Run, restore: &Value, found: &mut Findings) {
+/// Checks that the restored cluster's first fencing token exceeds all earlier ones. Both clusters
+/// share the sink, so this also detects deliveries made by the restored cluster.
+fn check_higher_fences(run: &RecordedRun, restore: &Value, findings: &mut Findings) {
     let leased = run.records("grant").map(|r| number(&r["task"]["fence"]));
     let delivered = run.sink.iter().map(|delivery| delivery.fence);
     let highest = leased.chain(delivered).max().unwrap_or(0);
     let fence = number(&restore["fence"]);
-    found.check(fence > highest, || {
+    findings.check(fence > highest, || {
         format!("I-41: the first fence after a resume is {fence}, but {highest} was used before")
     });
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::build::{Build, fence, item, us};
+    use super::super::run_builder::{RunBuilder, fence, item, us};
     use super::NAME;
     use serde_json::{Value, json};
 
-    /// A restore of the good run at index 6.
-    fn run(change: impl FnOnce(&mut Value)) -> Build {
+    /// Builds the valid run with a restore at index 6, modified by `change`.
+    fn run(change: impl FnOnce(&mut Value)) -> RunBuilder {
         let mut restore = json!({
             "sent": us(350), "index": 6, "fence": fence(9, 1).to_string(),
             "tasks": [item("a", 4, "scheduled", 1_000, 0), item("b", 6, "cancelled", 5_200, 0)],
             "apps": [{ "app": "app", "paused": true }], "schedules": [{ "state": "paused" }],
         });
         change(&mut restore);
-        Build::but(|b| b.record("restore", 9_000, restore))
+        RunBuilder::valid_with(|b| b.record("restore", 9_000, restore))
     }
 
     #[test]

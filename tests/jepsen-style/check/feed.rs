@@ -7,9 +7,9 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
-use super::fold::Folded;
-use super::run::Run;
-use super::words::{items, number, task_key, text};
+use super::json_values::{items, number, task_key, text};
+use super::log_replay::ReplayedLog;
+use super::recorded_run::RecordedRun;
 use super::{Findings, Verdict};
 
 const NAME: &str = "change feed";
@@ -28,25 +28,25 @@ fn range(page: &Value) -> (Position, Position) {
     (position(&page["from"]), position(&page["to"]))
 }
 
-pub fn check(run: &Run, folded: &Folded) -> Verdict {
-    let mut found = Findings::default();
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
+    let mut findings = Findings::default();
     let mut events = Events::new();
     for page in run.records("feed") {
-        merge(page, &mut events, &mut found);
+        merge(page, &mut events, &mut findings);
     }
     for page in run.records("feed") {
         let ((from, to), node) = (range(page), &page["node"]);
         let known = events.range((Excluded(from), Included(to.max(from))));
-        found.check(known.count() <= items(&page["events"]).len(), || {
+        findings.check(known.count() <= items(&page["events"]).len(), || {
             format!("I-40: gap: node {node} omitted events between {from:?} and {to:?}")
         });
     }
-    match folded.last {
-        0 => found.undecided(|| "whether the feed matches the log: it was purged".into()),
-        _ => compare_with_log(run, folded, &events, &mut found),
+    match replayed.last_index {
+        0 => findings.undecided(|| "whether the feed matches the log: it was purged".into()),
+        _ => compare_with_log(run, replayed, &events, &mut findings),
     }
     for gone in run.records("feed-gone") {
-        found.check(run.disturbed(0, number(&gone["t"])), || {
+        findings.check(run.has_fault_between(0, number(&gone["t"])), || {
             format!(
                 "I-40: events after {} were deleted without a fault",
                 gone["from"]
@@ -54,60 +54,65 @@ pub fn check(run: &Run, folded: &Folded) -> Verdict {
         });
     }
     for stuck in run.records("feed-stuck") {
-        found.wrong(format!("I-40: no node resumes from {}", stuck["from"]));
+        findings.violation(format!("I-40: no node resumes from {}", stuck["from"]));
     }
-    found.note(format!(
+    findings.note(format!(
         "{} events in {} responses, {} ranges reported as deleted",
         events.len(),
         run.records("feed").count(),
         run.records("feed-gone").count()
     ));
-    found.verdict(NAME)
+    findings.verdict(NAME)
 }
 
 /// Checks the order within a response, and adds its events to those of the others.
-fn merge<'a>(page: &'a Value, events: &mut Events<'a>, found: &mut Findings) {
+fn merge<'a>(page: &'a Value, events: &mut Events<'a>, findings: &mut Findings) {
     let ((mut last, to), node) = (range(page), &page["node"]);
     for event in items(&page["events"]) {
         let at = position(&event["sequence"]);
         let expected = if at.0 == last.0 { last.1 + 1 } else { 1 };
-        found.check(at > last && at.1 == expected, || {
+        findings.check(at > last && at.1 == expected, || {
             let kind = if at > last { "gap" } else { "duplicate" };
             format!("I-40: {kind}: node {node} sent {at:?} after {last:?}")
         });
         let first = *events.entry(at).or_insert(event);
-        found.check(first == event, || {
+        findings.check(first == event, || {
             format!("I-40: disagreement: node {node} sent {event}, another response had {first}")
         });
         last = at;
     }
-    found.check(to >= last, || {
+    findings.check(to >= last, || {
         format!("I-40: node {node} moved the bookmark back from {last:?} to {to:?}")
     });
 }
 
-fn compare_with_log(run: &Run, folded: &Folded, events: &Events<'_>, found: &mut Findings) {
+fn compare_with_log(
+    run: &RecordedRun,
+    replayed: &ReplayedLog,
+    events: &Events<'_>,
+    findings: &mut Findings,
+) {
     let mut reported = BTreeSet::new();
     for ((index, _), event) in events.iter().filter(|(_, e)| e["stage"].is_string()) {
         let (task, stage) = (task_key(event), text(&event["stage"]));
         // Some events, such as progress, leave the task as it was before the entry.
-        let before = folded.model.version_at(&task, index.saturating_sub(1));
-        let versions = folded.model.versions.get(&task).into_iter().flatten();
+        let before = replayed.model.version_at(&task, index.saturating_sub(1));
+        let versions = replayed.model.versions.get(&task).into_iter().flatten();
         let mut possible = versions.filter(|v| v.index == *index).chain(before);
-        found.check(possible.any(|version| version.stage == stage), || {
+        findings.check(possible.any(|version| version.stage == stage), || {
             format!("I-40: the log does not explain {event}")
         });
         reported.insert((*index, task, stage));
     }
     let covered = covered(run);
-    for (task, versions) in &folded.model.versions {
+    for (task, versions) in &replayed.model.versions {
         for version in versions {
             let (index, stage) = (version.index, version.stage.as_str());
             if covered
                 .iter()
                 .any(|(from, to)| *from <= (index, 0) && index < to.0)
             {
-                found.check(reported.contains(&(index, task.clone(), stage)), || {
+                findings.check(reported.contains(&(index, task.clone(), stage)), || {
                     format!("I-40: gap: no event says that {task:?} became {stage} at {index}")
                 });
             }
@@ -116,7 +121,7 @@ fn compare_with_log(run: &Run, folded: &Folded, events: &Events<'_>, found: &mut
 }
 
 /// The union of the ranges of all responses.
-fn covered(run: &Run) -> Vec<(Position, Position)> {
+fn covered(run: &RecordedRun) -> Vec<(Position, Position)> {
     let ranges: BTreeSet<_> = run.records("feed").map(range).collect();
     let mut union: Vec<(Position, Position)> = Vec::new();
     for (from, to) in ranges {
@@ -130,12 +135,12 @@ fn covered(run: &Run) -> Vec<(Position, Position)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::build::Build;
+    use super::super::run_builder::RunBuilder;
     use super::NAME;
     use serde_json::{Value, json};
 
-    /// One response for entries 10 and 11 of the good run.
-    fn read(b: &mut Build, change: fn(&mut Vec<Value>)) {
+    /// Records one feed response for entries 10 and 11 of the valid run.
+    fn read(b: &mut RunBuilder, change: fn(&mut Vec<Value>)) {
         let events = [
             ("10-1", "a", "triggered"),
             ("10-2", "c", "triggered"),
@@ -154,7 +159,7 @@ mod tests {
 
     #[test]
     fn compares_events_with_the_log() {
-        let run = |change| Build::but(|b| read(b, change));
+        let run = |change| RunBuilder::valid_with(|b| read(b, change));
         run(|_| {}).passes(NAME);
         run(|e| drop(e.remove(0))).fails(NAME, "sent (10, 2) after (10, 0)");
         run(|e| drop(e.remove(1))).fails(NAME, "became triggered at 10");
@@ -165,7 +170,7 @@ mod tests {
     #[test]
     fn compares_responses_without_the_log() {
         let run = |change| {
-            Build::but(|b| {
+            RunBuilder::valid_with(|b| {
                 b.log.drain(..5);
                 read(b, |_| {});
                 read(b, change);
@@ -178,7 +183,7 @@ mod tests {
 
     #[test]
     fn consumer_must_be_able_to_resume() {
-        let mut b = Build::but(|b| read(b, |_| {}));
+        let mut b = RunBuilder::valid_with(|b| read(b, |_| {}));
         b.record("feed-gone", 3_000, json!({}));
         b.fails(NAME, "deleted without a fault");
         b.fault("snapshot", 2_000, 2_500);

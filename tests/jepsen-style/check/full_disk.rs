@@ -3,8 +3,8 @@
 //! The check uses probe tasks, which nothing else delays: their receiver is healthy, no client
 //! pauses or cancels them, and they fall due while the full disk is the only fault.
 
-use super::run::{Op, Run};
-use super::words::instant;
+use super::json_values::timestamp_ms;
+use super::recorded_run::{Op, RecordedRun};
 use super::{Clock, Findings, Verdict};
 
 const NAME: &str = "full disk";
@@ -15,23 +15,23 @@ pub const APP: &str = "probe";
 /// The bound on lateness, in simulated time.
 pub const LATE_MAX_US: u64 = 10_000_000;
 
-pub(super) fn probes(run: &Run) -> impl Iterator<Item = &Op> {
+pub(super) fn probes(run: &RecordedRun) -> impl Iterator<Item = &Op> {
     let submits = run.ops.iter().filter(|op| op.f == "submit" && op.is_ok());
     submits.filter(|op| op.app.as_deref() == Some(APP))
 }
 
-pub(super) fn check(run: &Run, clock: Clock) -> Verdict {
-    let mut found = Findings::default();
+pub(super) fn check(run: &RecordedRun, clock: Clock) -> Verdict {
+    let mut findings = Findings::default();
     let mut worst_us = 0;
     for probe in probes(run) {
-        let due_us = instant(&probe.asked["due_at"]).unwrap_or(0) * 1_000;
-        let mut faults = run.faults.iter().filter(|fault| fault.what == FAULT);
+        let due_us = timestamp_ms(&probe.request["due_at"]).unwrap_or(0) * 1_000;
+        let mut faults = run.faults.iter().filter(|fault| fault.family == FAULT);
         let Some(fault) = faults.find(|f| (f.from_us..f.to_us).contains(&due_us)) else {
             continue;
         };
         let first = run.sink.iter().find(|d| Some(&d.key) == probe.key.as_ref());
         let Some(delivery) = first.filter(|delivery| delivery.t_us < fault.to_us) else {
-            found.wrong(format!(
+            findings.violation(format!(
                 "I-42: {}: not delivered while the disk was full",
                 probe.name()
             ));
@@ -39,26 +39,26 @@ pub(super) fn check(run: &Run, clock: Clock) -> Verdict {
         };
         let late_us = delivery.t_us.saturating_sub(due_us);
         worst_us = worst_us.max(late_us);
-        found.check(clock == Clock::Real || late_us <= LATE_MAX_US, || {
+        findings.check(clock == Clock::Real || late_us <= LATE_MAX_US, || {
             format!("I-42: {}: {} ms late", probe.name(), late_us / 1_000)
         });
     }
-    found.note(format!(
+    findings.note(format!(
         "{} probes delivered, at most {} ms late",
-        found.checked,
+        findings.checked,
         worst_us / 1_000
     ));
-    found.verdict(NAME)
+    findings.verdict(NAME)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::build::{Build, fence, ms};
+    use super::super::run_builder::{RunBuilder, fence, ms};
     use super::*;
     use serde_json::json;
 
-    fn delivered_at(t: u64, real_time: bool) -> Build {
-        let mut b = Build::default();
+    fn delivered_at(t: u64, real_time: bool) -> RunBuilder {
+        let mut b = RunBuilder::default();
         b.real_time = real_time;
         b.fault(FAULT, 1_000, 20_000);
         b.op(

@@ -5,98 +5,107 @@
 
 use std::collections::BTreeMap;
 
-use super::fold::Folded;
-use super::holds::{self, Hold};
-use super::model::Ending;
-use super::run::Run;
-use super::{Findings, Verdict, ledger};
+use super::lease_intervals::{self, LeaseHold};
+use super::log_replay::ReplayedLog;
+use super::model::AttemptEnding;
+use super::recorded_run::RecordedRun;
+use super::{Findings, Verdict, deliveries};
 
 const NAME: &str = "lease holders";
 
-pub fn check(run: &Run, folded: &Folded) -> Verdict {
-    let mut found = Findings::default();
-    let holds = holds::all(run);
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
+    let mut findings = Findings::default();
+    let holds = lease_intervals::all(run);
     let mut by_fence = BTreeMap::new();
     for hold in &holds {
         if let Some(first) = by_fence.insert((&hold.task, hold.fence), hold) {
-            found.wrong(format!(
+            findings.violation(format!(
                 "I-38: one attempt was granted twice: {first}; {hold}"
             ));
         }
-        found.check(!(hold.lost && hold.stage == "done"), || {
+        findings.check(!(hold.lost && hold.stage == "done"), || {
             format!("I-38: a lease was reported lost, and then settled: {hold}")
         });
-        if folded.last > 0 {
-            compare_with_log(run, folded, hold, &mut found);
+        if replayed.last_index > 0 {
+            compare_with_log(run, replayed, hold, &mut findings);
         }
     }
-    holds::sweep(&holds, |hold, active| {
+    lease_intervals::sweep(&holds, |hold, active| {
         for other in active.iter().filter(|other| other.task == hold.task) {
-            found.wrong(format!("I-38: two holders at once: {other}; {hold}"));
+            findings.violation(format!("I-38: two holders at once: {other}; {hold}"));
         }
     });
-    for (task, fence) in folded.model.leases.keys() {
-        if is_done(folded, task, *fence) {
+    for (task, fence) in replayed.model.leases.keys() {
+        if is_done(replayed, task, *fence) {
             let hold = by_fence.get(&(task, *fence));
-            found.check(hold.is_some_and(|hold| hold.completed), || {
+            findings.check(hold.is_some_and(|hold| hold.completed), || {
                 format!("I-16: {task:?} is done, but no worker completed fence {fence}")
             });
         }
     }
-    if folded.last == 0 {
-        found.undecided(|| "whether the log granted each lease: it was purged".into());
+    if replayed.last_index == 0 {
+        findings.undecided(|| "whether the log granted each lease: it was purged".into());
     }
     let lost = holds.iter().filter(|hold| hold.lost).count();
-    found.note(format!("{} leases, {lost} reported lost", holds.len()));
-    found.verdict(NAME)
+    findings.note(format!("{} leases, {lost} reported lost", holds.len()));
+    findings.verdict(NAME)
 }
 
-fn is_done(folded: &Folded, task: &super::run::Key, fence: u64) -> bool {
-    let attempt = folded.model.attempt(task, fence);
-    attempt.is_some_and(|attempt| attempt.ending == Ending::Done)
+fn is_done(replayed: &ReplayedLog, task: &super::recorded_run::TaskKey, fence: u64) -> bool {
+    let attempt = replayed.model.attempt(task, fence);
+    attempt.is_some_and(|attempt| attempt.ending == AttemptEnding::Done)
 }
 
-fn compare_with_log(run: &Run, folded: &Folded, hold: &Hold<'_>, found: &mut Findings) {
-    let lease = folded.model.leases.get(&(hold.task.clone(), hold.fence));
-    found.check(lease.is_some_and(|l| l.worker == hold.worker), || {
+fn compare_with_log(
+    run: &RecordedRun,
+    replayed: &ReplayedLog,
+    hold: &LeaseHold<'_>,
+    findings: &mut Findings,
+) {
+    let lease = replayed.model.leases.get(&(hold.task.clone(), hold.fence));
+    findings.check(lease.is_some_and(|l| l.worker == hold.worker), || {
         format!("I-38: {hold}, but the log granted {lease:?}")
     });
-    if let Some(attempt) = folded.model.attempt(&hold.task, hold.fence) {
-        let latest_us = hold.from_us + ledger::clock_slack_us(run, hold.from_us);
-        found.check(latest_us >= attempt.at * 1_000, || {
+    if let Some(attempt) = replayed.model.attempt(&hold.task, hold.fence) {
+        let latest_us = hold.from_us + deliveries::clock_slack_us(run, hold.from_us);
+        findings.check(latest_us >= attempt.at * 1_000, || {
             format!("I-7: {hold}, but it was due at {} ms", attempt.at)
         });
     }
     // The response has the task's current stage, so a slow one to a failure may show a later success.
     let later = (hold.task.clone(), hold.fence + 1)..=(hold.task.clone(), u64::MAX);
-    let mut later = folded
+    let mut later = replayed
         .model
         .leases
         .range(later)
         .map(|((_, fence), _)| *fence);
-    let done = is_done(folded, &hold.task, hold.fence)
-        || (!hold.completed && later.any(|fence| is_done(folded, &hold.task, fence)));
-    found.check(hold.stage != "done" || done, || {
+    let done = is_done(replayed, &hold.task, hold.fence)
+        || (!hold.completed && later.any(|fence| is_done(replayed, &hold.task, fence)));
+    findings.check(hold.stage != "done" || done, || {
         format!("I-1: an acknowledged settlement is not in the log: {hold}")
     });
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::build::{Build, fence, outcome, us};
-    use super::super::holds::fixture::FIRST;
+    use super::super::lease_intervals::fixture::FIRST_SEQ;
+    use super::super::run_builder::{RunBuilder, fence, outcome, us};
     use super::NAME;
     use serde_json::json;
 
     /// Worker `a` holds `q0` from 5 s to 10 s.
-    fn leased() -> Build {
-        let mut b = Build::queued(&["k"]);
+    fn leased() -> RunBuilder {
+        let mut b = RunBuilder::queued(&["k"]);
         b.grant("a", (0, 1), "k", 5_000);
         b
     }
 
-    fn regrant(mut b: Build, t: u64) -> Build {
-        b.log("again", t, json!({ "attempts": [[FIRST, fence(2, 1)]] }));
+    fn regrant(mut b: RunBuilder, t: u64) -> RunBuilder {
+        b.log(
+            "again",
+            t,
+            json!({ "attempts": [[FIRST_SEQ, fence(2, 1)]] }),
+        );
         b.grant("b", (0, 2), "k", t);
         b
     }
@@ -125,7 +134,7 @@ mod tests {
 
     #[test]
     fn rejects_early_grant() {
-        let mut b = Build::queued(&["k"]);
+        let mut b = RunBuilder::queued(&["k"]);
         b.grant("a", (0, 1), "k", 3_999);
         b.fails(NAME, "I-7");
     }
@@ -141,7 +150,7 @@ mod tests {
             );
             let mut b = regrant(b, 6_001);
             b.record("settle", 7_000, json!({ "worker": "b", "outcome": "done" }));
-            b.log("done", 7_005, outcome(FIRST, fence(2, 2), 6_001, 200));
+            b.log("done", 7_005, outcome(FIRST_SEQ, fence(2, 2), 6_001, 200));
             b.record("settled", 8_000, json!({ "worker": "a", "stage": "done" }));
             b
         };
@@ -161,7 +170,7 @@ mod tests {
                 b.record("settled", 6_010, json!({ "worker": "a", "stage": "done" }));
             }
             if logged {
-                b.log("done", 6_005, outcome(FIRST, fence(2, 1), 5_000, 200));
+                b.log("done", 6_005, outcome(FIRST_SEQ, fence(2, 1), 5_000, 200));
             }
             b
         };

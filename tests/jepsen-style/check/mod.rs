@@ -1,72 +1,81 @@
-//! The checkers: whether what a run left behind keeps the promises.
+//! The checkers, which verify the files of a recorded run against the documented guarantees.
 //!
-//! Pure: a folder goes in, verdicts come out. Nothing here knows the product's code; what it must
-//! know of it is written down again, from docs/api.md and docs/stages.md, in `model/`.
+//! Checking is a pure function from a run directory to verdicts. The checkers share no code with
+//! the product. `model/` is an independent reference model, written from docs/api.md and
+//! docs/stages.md.
 //!
-//! ```text
-//! folder ─► run.rs ─► fold.rs, model/ ─► replay.rs   (1) every answer is what the log says
-//!             │              │           total.rs    (4) nothing lost, nothing from nowhere
-//!             │              │           ledger.rs   (6) every delivery is explained
-//!             │              └─────────► listing.rs  (3) lists show each task once
-//!             ├────────────────────────► linear/     (2) each task looks like one place
-//!             └─► occurrences.rs ──────► schedules.rs (5) every occurrence has one outcome, the right one
-//!                                        pauses.rs    a paused application is not called
-//!                                        sets.rs      each shard of a set is handed out once
-//!                 holds.rs ────────────► leases.rs    one lease holder per task
-//!                                        limits.rs    concurrency limits of queues and keys
-//!                                        feed.rs      no gap, duplicate or disagreement in the feed
-//!                                        backups.rs   a restore yields the state at the backup's index
-//!                                        full_disk.rs deliveries continue while one disk is full
-//! ```
+//! `recorded_run.rs` loads the directory, and `log_replay.rs` applies the merged log to the
+//! reference model.
 //!
-//! # The folder
+//! | checker | property |
+//! |---|---|
+//! | `responses.rs` | every response agrees with the log |
+//! | `linearizability/` | the operations on each task are linearizable |
+//! | `listing.rs` | a listing has each task exactly once |
+//! | `total_queue.rs` | no task is lost, and none appears from nowhere |
+//! | `schedules.rs` | every occurrence has exactly one outcome, and the correct one |
+//! | `deliveries.rs` | the log explains every delivery |
+//! | `pauses.rs` | a paused application gets no deliveries |
+//! | `shard_sets.rs` | each shard of a set is popped once |
+//! | `leases.rs` | a task has one lease holder at a time |
+//! | `queue_limits.rs` | the concurrency limits of queues and keys hold |
+//! | `feed.rs` | the change feed has no gap, duplicate or disagreement |
+//! | `backups.rs` | a restore yields the state at the backup's index |
+//! | `full_disk.rs` | deliveries continue while one disk is full |
 //!
-//! NDJSON, one object a line. `t`, `end` are microseconds since 1970 by the harness's clock.
+//! # The run directory
 //!
-//! | file | a line |
+//! `t` and `end` are microseconds since the Unix epoch, by the harness's clock.
+//!
+//! | file | content (one object per line in NDJSON files) |
 //! |---|---|
 //! | `history.ndjson` | `{"op":N,"type":"invoke"\|"ok"\|"fail"\|"unknown","process":P,"node":K,"f":…,"t":…,"app":…,"id":…,"value":{…}}` |
-//! | `sink.ndjson` | `{"t":…,"app":…,"id":…,"attempt":N,"fence":N,"due":ms,"answer":status,"end":…}`, a delivery |
-//! | `clients.ndjson` | `{"t":…,"type":…,…}`, a record of a worker, a feed consumer or a restore; see `clients/`. Optional |
+//! | `sink.ndjson` | a delivery: `{"t":…,"app":…,"id":…,"attempt":N,"fence":N,"due":ms,"answer":status,"end":…}` |
+//! | `clients.ndjson` | optional; a record of a worker, a feed consumer or a restore: `{"t":…,"type":…,…}`; see `clients/` |
 //! | `faults.ndjson` | `{"t":…,"what":"kill","nodes":[…],"phase":"begin"\|"end","detail":…}` |
 //! | `log-<node>.ndjson` | the output of `horolog log export --with-payloads` |
-//! | `status-<node>.json` | `{"cluster": /v1/cluster, "stats": /v1/stats}`, read when all was quiet |
-//! | `schedules-<node>.json` | `{"t":…,"audit": /v1/audit,"schedules":{id:{"id":…,"fires":[all pages],"watermark":…,"kept_from":…,"whole":none has given way}}}`, the same |
+//! | `status-<node>.json` | `{"cluster": /v1/cluster, "stats": /v1/stats}`, read when the cluster was idle |
+//! | `schedules-<node>.json` | `{"t":…,"audit": /v1/audit,"schedules":{id:{"id":…,"fires":[all pages],"watermark":…,"kept_from":…,"whole":no entry was evicted}}}`, also read when idle |
 //!
 //! `f` is one of submit, cancel, change, run, complete, read, list, bulk, pause and resume (of an
-//! application), shards (`{"do": make, fill or pop, "set"}`), schedule (`{"do": create, change, pause, resume, run or delete, "id", "body"}`). The `value` of an invoke
-//! is what was asked: the body (`due_at` in ms or RFC 3339, `delay`, `target`, … of a submit or a
-//! change, `again` and `wait` of a run, `ok` and `fence` of a complete, `read: "local"`, the query
-//! of a list or the body of a bulk). That of an `ok` is the answer: `status`, and of the task
-//! `index`, `stage`, `due_at`, `attempt`; `decided` is the `Horolog-Index` header, if there was
-//! one. That of a `fail` has `status` and `problem`, and `decided`. An `ok` list carries the whole
-//! walk: `tasks`, each with `app`, `id` and the same members. An operation that was not answered
-//! is `unknown`, or never ends. The fault `none` disturbs nothing.
+//! application), shards (`{"do": make, fill or pop, "set"}`) and schedule (`{"do": create, change,
+//! pause, resume, run or delete, "id", "body"}`). The content of `value` depends on `type`:
+//!
+//! * `invoke`: the request. That is `due_at` (in ms or RFC 3339), `delay`, `target`, … for a submit
+//!   or change; `again` and `wait` for a run; `ok` and `fence` for a complete; `read: "local"` for
+//!   a local read; the query of a list; the body of a bulk.
+//! * `ok`: the response's `status`, and the task's `index`, `stage`, `due_at` and `attempt`.
+//!   `decided` is the `Horolog-Index` header, if present. A list has the `tasks` of all pages, each
+//!   with `app`, `id` and the same task fields.
+//! * `fail`: `status`, `problem` and `decided`.
+//!
+//! An operation without a response is `unknown` or has no completion line. The fault `none` has no
+//! effect.
 
 mod backups;
+mod deliveries;
 mod feed;
-mod fold;
+mod final_state;
 pub mod full_disk;
-mod holds;
-mod last;
+mod json_values;
+mod lease_intervals;
 mod leases;
-mod ledger;
-mod limits;
-mod linear;
+mod linearizability;
 mod listing;
+mod log_replay;
 mod model;
 mod occurrences;
 mod pauses;
-mod policy;
-mod replay;
-mod run;
+mod queue_limits;
+mod recorded_run;
+mod responses;
+mod retry_policy;
 mod schedules;
-mod sets;
-mod total;
-mod words;
+mod shard_sets;
+mod total_queue;
 
 #[cfg(test)]
-mod build;
+mod run_builder;
 
 use std::path::Path;
 
@@ -78,44 +87,45 @@ pub enum Clock {
     Simulated,
 }
 
-/// What one checker says.
+/// The result of one checker.
 #[derive(Clone, Debug)]
 pub struct Verdict {
     pub name: &'static str,
-    /// Nothing wrong was found, and something was looked at.
+    /// True if at least one check was made and none failed.
     pub ok: bool,
-    /// What could not be decided; it is in neither `checked` nor a reason to pass.
+    /// Number of checks that could not be decided. They are not part of `checked` and do not count
+    /// towards a pass.
     pub undecided: u64,
-    /// How many things were looked at and decided.
+    /// Number of checks that were decided.
     pub checked: u64,
-    /// What failed, with op numbers and log indexes; or a summary.
+    /// The violations, with operation numbers and log indexes, followed by summary notes.
     pub text: String,
 }
 
-/// Findings that are printed; the rest is counted.
+/// Maximum number of violations to print; the rest are only counted.
 const SHOWN_MAX: usize = 20;
 
-/// What a checker gathers on its way to a verdict.
+/// Accumulates a checker's results until they become a `Verdict`.
 #[derive(Default)]
 struct Findings {
     checked: u64,
     undecided: u64,
-    wrong: u64,
+    violations: u64,
     shown: Vec<String>,
     notes: Vec<String>,
 }
 
 impl Findings {
-    /// One more thing was looked at; if it is wrong, says how.
-    fn check(&mut self, right: bool, text: impl FnOnce() -> String) {
+    /// Counts one check, and records the violation `text` unless `holds` is true.
+    fn check(&mut self, holds: bool, text: impl FnOnce() -> String) {
         self.checked += 1;
-        if !right {
-            self.wrong(text());
+        if !holds {
+            self.violation(text());
         }
     }
 
-    fn wrong(&mut self, text: String) {
-        self.wrong += 1;
+    fn violation(&mut self, text: String) {
+        self.violations += 1;
         if self.shown.len() < SHOWN_MAX {
             self.shown.push(text);
         }
@@ -124,27 +134,28 @@ impl Findings {
     fn undecided(&mut self, text: impl FnOnce() -> String) {
         self.undecided += 1;
         if self.undecided == 1 {
-            self.notes.push(format!("undecided, for one: {}", text()));
+            self.notes
+                .push(format!("undecided, for example: {}", text()));
         }
     }
 
-    /// Something to say that is neither right nor wrong.
+    /// Adds an informational line to the verdict.
     fn note(&mut self, text: String) {
         self.notes.push(text);
     }
 
     fn verdict(mut self, name: &'static str) -> Verdict {
-        let hidden = self.wrong - self.shown.len() as u64;
+        let hidden = self.violations - self.shown.len() as u64;
         if hidden > 0 {
             self.shown.push(format!("… and {hidden} more"));
         }
-        if self.checked == 0 && self.wrong == 0 {
+        if self.checked == 0 && self.violations == 0 {
             self.notes.push("nothing was checked".into());
         }
         self.shown.append(&mut self.notes);
         Verdict {
             name,
-            ok: self.wrong == 0 && self.checked > 0,
+            ok: self.violations == 0 && self.checked > 0,
             undecided: self.undecided,
             checked: self.checked,
             text: self.shown.join("\n"),
@@ -152,37 +163,37 @@ impl Findings {
     }
 }
 
-/// Runs every checker over a folder.
+/// Runs all applicable checkers on a run directory.
 pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
-    let (run, found) = run::Run::load(dir);
-    let folded = fold::fold(&run);
+    let (run, findings) = recorded_run::RecordedRun::load(dir);
+    let replayed = log_replay::replay(&run);
     let mut verdicts = vec![
-        found.verdict("well-formed"),
-        replay::check(&run, &folded),
-        linear::check(&run),
-        listing::check(&run, &folded),
-        total::check(&run, &folded),
-        ledger::check(&run, &folded, clock),
+        findings.verdict("well-formed"),
+        responses::check(&run, &replayed),
+        linearizability::check(&run),
+        listing::check(&run, &replayed),
+        total_queue::check(&run, &replayed),
+        deliveries::check(&run, &replayed, clock),
     ];
-    if schedules::concerns(&run) {
-        verdicts.push(schedules::check(&run, &folded, clock));
+    if schedules::applies_to(&run) {
+        verdicts.push(schedules::check(&run, &replayed, clock));
     }
-    if pauses::concerns(&folded) {
-        verdicts.push(pauses::check(&run, &folded));
+    if pauses::applies_to(&replayed) {
+        verdicts.push(pauses::check(&run, &replayed));
     }
-    if sets::concerns(&run) {
-        verdicts.push(sets::check(&run, &folded));
+    if shard_sets::applies_to(&run) {
+        verdicts.push(shard_sets::check(&run, &replayed));
     }
     let has = |kind| run.records(kind).next().is_some();
     if has("grant") {
-        verdicts.push(leases::check(&run, &folded));
-        verdicts.push(limits::check(&run, &folded));
+        verdicts.push(leases::check(&run, &replayed));
+        verdicts.push(queue_limits::check(&run, &replayed));
     }
     if has("feed") || has("feed-stuck") {
-        verdicts.push(feed::check(&run, &folded));
+        verdicts.push(feed::check(&run, &replayed));
     }
     if has("restore") {
-        verdicts.push(backups::check(&run, &folded));
+        verdicts.push(backups::check(&run, &replayed));
     }
     if full_disk::probes(&run).next().is_some() {
         verdicts.push(full_disk::check(&run, clock));

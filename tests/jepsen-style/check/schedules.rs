@@ -1,125 +1,129 @@
-//! Checker 5: every occurrence of every schedule has exactly one outcome, and the right one.
+//! Checks that every occurrence of every schedule has exactly one outcome, and the correct one.
 //!
-//! What should have fired is worked out from the definitions in the log and the spans of their
-//! versions (`occurrences.rs`), and what became of it by the model (`model/schedules.rs`). Held
-//! against both: the lines of the ledger that the nodes told in the end, what they call proven, the
-//! jitter that the log gives, and, as the truth about runs, what the sink saw.
+//! The expected occurrences are computed from the definitions in the log and the time ranges of
+//! their versions (`occurrences.rs`). The expected outcomes come from the reference model
+//! (`model/schedules.rs`). They are compared with the run histories and audit results that the
+//! nodes reported at the end, the jitter in the log, and the deliveries that the sink recorded.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fold::Folded;
-use super::model::{Ending, Fired, Schedule};
-use super::occurrences::within;
-use super::run::{Delivery, Key, Run};
-use super::words::{instant, span};
+use super::json_values::{duration_ms, timestamp_ms};
+use super::log_replay::ReplayedLog;
+use super::model::{AttemptEnding, RunHistoryEntry, Schedule};
+use super::occurrences::occurrences_between;
+use super::recorded_run::{Delivery, RecordedRun, TaskKey};
 use super::{Clock, Findings, Verdict};
 
 const NAME: &str = "schedules";
-/// An occurrence has its outcome so long after its instant, when all is well.
-const TAKEN_WITHIN_MS: u64 = 5_000;
-/// Clocks of nodes, and that of the harness, differ by no more in the end.
-const JUST_MS: u64 = 2_000;
-/// A fault is felt so long after it ended.
-const FELT_US: u64 = 15_000_000;
-/// The sink may write down the end of an answer so long after its last byte was read.
-const WRITTEN_US: u64 = 250_000;
+/// Without faults, an occurrence has its outcome within this time after it is due.
+const MAX_OUTCOME_DELAY_MS: u64 = 5_000;
+/// Maximum skew between the nodes' clocks and the harness's clock at the end of a run.
+const FINAL_CLOCK_SKEW_MS: u64 = 2_000;
+/// How long a fault can have effects after it ends.
+const FAULT_RECOVERY_US: u64 = 15_000_000;
+/// How long after a node has read a response the sink may record the end of the delivery.
+const SINK_RECORD_DELAY_US: u64 = 250_000;
 
-/// Whether the run had any schedules.
-pub fn concerns(run: &Run) -> bool {
+/// Returns whether the run used any schedules.
+pub fn applies_to(run: &RecordedRun) -> bool {
     !run.schedules.is_empty() || run.ops.iter().any(|op| op.f == "schedule")
 }
 
-/// Applications and names of the schedules that somebody asked for.
-pub struct Names(BTreeSet<(String, String)>);
+/// The application and name of every schedule that appears in the history.
+pub struct ScheduleNames(BTreeSet<(String, String)>);
 
-impl Names {
-    pub fn of(run: &Run) -> Names {
-        let asked = run.ops.iter().filter(|op| op.f == "schedule");
-        let names = asked.filter_map(|op| op.asked["id"].as_str()?.split_once('.'));
-        Names(
+impl ScheduleNames {
+    pub fn from_run(run: &RecordedRun) -> ScheduleNames {
+        let schedule_ops = run.ops.iter().filter(|op| op.f == "schedule");
+        let names = schedule_ops.filter_map(|op| op.request["id"].as_str()?.split_once('.'));
+        ScheduleNames(
             names
                 .map(|(group, name)| (group.into(), name.into()))
                 .collect(),
         )
     }
 
-    /// Whether a task is, by its name, a run of one of them.
-    pub fn have_run(&self, (app, id): &Key) -> bool {
+    /// Returns whether the task's id marks it as a run of one of these schedules.
+    pub fn owns_task(&self, (app, id): &TaskKey) -> bool {
         let name = id.split_once(':');
         name.is_some_and(|(name, _)| self.0.contains(&(app.clone(), name.to_owned())))
     }
 }
 
-pub fn check(run: &Run, folded: &Folded, clock: Clock) -> Verdict {
-    let mut found = Findings::default();
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog, clock: Clock) -> Verdict {
+    let mut findings = Findings::default();
     if run.schedules.is_empty() {
-        found.wrong("there were schedules, and no node told their ledgers".into());
+        findings
+            .violation("the run used schedules, but no node reported their run histories".into());
     }
     let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
-    for (node, told) in &run.schedules {
-        let audit = &told["audit"];
-        found.check(audit["differences"] == 0, || {
+    for (node, report) in &run.schedules {
+        let audit = &report["audit"];
+        findings.check(audit["differences"] == 0, || {
             format!("I-25: node {node}: the audit finds {audit}")
         });
-        let t_ms = told["t"].as_u64().unwrap_or(0) / 1_000;
-        let ids: BTreeSet<&String> = told["schedules"]
+        let t_ms = report["t"].as_u64().unwrap_or(0) / 1_000;
+        let ids: BTreeSet<&String> = report["schedules"]
             .as_object()
             .into_iter()
             .flat_map(|all| all.keys())
             .collect();
         for id in &ids {
-            let told = &told["schedules"][id.as_str()];
-            once(*node, id, told, &mut found);
-            match folded.model.schedules.get(*id) {
-                Some(s) => ledger(*node, s, told, t_ms, clock, &mut found),
-                None if folded.last == 0 => {
-                    found.undecided(|| format!("{id}: the beginning of the log was purged"));
+            let report = &report["schedules"][id.as_str()];
+            check_no_duplicates(*node, id, report, &mut findings);
+            match replayed.model.schedules.get(*id) {
+                Some(schedule) => {
+                    check_run_history(*node, schedule, report, t_ms, clock, &mut findings)
                 }
-                None => found.wrong(format!("I-4: {id}: the log does not know it")),
+                None if replayed.last_index == 0 => {
+                    findings.undecided(|| format!("{id}: the start of the log was purged"));
+                }
+                None => findings.violation(format!("I-4: {id}: the schedule is not in the log")),
             }
         }
-        for (id, s) in &folded.model.schedules {
-            found.check(ids.contains(id) || s.deleted, || {
-                format!("node {node} does not tell of {id}")
+        for (id, schedule) in &replayed.model.schedules {
+            findings.check(ids.contains(id) || schedule.deleted, || {
+                format!("node {node} does not report schedule {id}")
             });
         }
     }
-    for (id, s) in &folded.model.schedules {
-        s.lines
+    for (id, schedule) in &replayed.model.schedules {
+        schedule
+            .history
             .iter()
-            .for_each(|line| *outcomes.entry(line.fate).or_default() += 1);
+            .for_each(|line| *outcomes.entry(line.outcome).or_default() += 1);
         if clock == Clock::Simulated {
-            planned_in_time(run, id, s, &mut found);
+            check_on_time(run, id, schedule, &mut findings);
         }
-        at_once(run, folded, id, s, &mut found);
+        check_no_overlap(run, replayed, id, schedule, &mut findings);
     }
-    if folded.last > 0 {
-        acknowledged(run, folded, &mut found);
-        due_when_planned(folded, &mut found);
+    if replayed.last_index > 0 {
+        check_acknowledged(run, replayed, &mut findings);
+        check_due_times(replayed, &mut findings);
     }
-    found.note(format!(
+    findings.note(format!(
         "{} schedules, outcomes {outcomes:?}",
-        folded.model.schedules.len()
+        replayed.model.schedules.len()
     ));
-    found.verdict(NAME)
+    findings.verdict(NAME)
 }
 
-/// Lines about occurrences of the plan, by version and instant.
-fn planned(told: &Value) -> impl Iterator<Item = ((u64, u64), &Value)> {
-    let lines = told["fires"].as_array().into_iter().flatten();
+/// Returns the run history entries of planned occurrences, keyed by version and planned time.
+fn planned_entries(report: &Value) -> impl Iterator<Item = ((u64, u64), &Value)> {
+    let lines = report["fires"].as_array().into_iter().flatten();
     let lines = lines.filter(|line| line["cause"] == "planned");
     lines.filter_map(|line| {
         let version = line["version"].as_u64()?;
-        Some(((version, instant(&line["planned"])?), line))
+        Some(((version, timestamp_ms(&line["planned"])?), line))
     })
 }
 
-/// I-22: no occurrence has two lines.
-fn once(node: u64, id: &str, told: &Value, found: &mut Findings) {
+/// I-22: no occurrence has two run history entries.
+fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
-    for (at, _) in planned(told) {
-        found.check(seen.insert(at.1), || {
+    for (at, _) in planned_entries(report) {
+        findings.check(seen.insert(at.1), || {
             format!(
                 "I-22: node {node}: {id}: {} has two outcomes (version {})",
                 at.1, at.0
@@ -128,69 +132,87 @@ fn once(node: u64, id: &str, told: &Value, found: &mut Findings) {
     }
 }
 
-/// I-25: the lines are the expected ones, and each says what became of it.
-fn ledger(node: u64, s: &Schedule, told: &Value, t_ms: u64, clock: Clock, found: &mut Findings) {
-    let lines: BTreeMap<(u64, u64), &Value> = planned(told).collect();
-    let watermark = instant(&told["watermark"]).unwrap_or(0);
-    let kept_from = match told["whole"] == true {
+/// I-25: the run history has exactly the expected entries, each with the expected outcome.
+fn check_run_history(
+    node: u64,
+    schedule: &Schedule,
+    report: &Value,
+    t_ms: u64,
+    clock: Clock,
+    findings: &mut Findings,
+) {
+    let lines: BTreeMap<(u64, u64), &Value> = planned_entries(report).collect();
+    let watermark = timestamp_ms(&report["watermark"]).unwrap_or(0);
+    let kept_from = match report["whole"] == true {
         true => 0,
-        false => instant(&told["kept_from"]).unwrap_or(0) + 1,
+        false => timestamp_ms(&report["kept_from"]).unwrap_or(0) + 1,
     };
     let horizon = match clock {
         Clock::Real => watermark,
-        Clock::Simulated => watermark.max(t_ms.saturating_sub(TAKEN_WITHIN_MS)),
+        Clock::Simulated => watermark.max(t_ms.saturating_sub(MAX_OUTCOME_DELAY_MS)),
     };
     let mut expected = BTreeSet::new();
-    for version in &s.versions {
+    for version in &schedule.versions {
         let until = version.until.unwrap_or(horizon).min(horizon);
         let text = version.definition["plan"].as_str().unwrap_or_default();
         let plan: Value = serde_json::from_str(text).unwrap_or_default();
-        match within(&plan, version.from, until) {
+        match occurrences_between(&plan, version.from, until) {
             Some(all) => expected.extend(all.into_iter().map(|at| (version.number, at))),
-            None => found.undecided(|| format!("which instants {plan} has")),
+            None => {
+                findings.undecided(|| format!("the occurrences of the unsupported plan {plan}"))
+            }
         }
     }
-    let id = told["id"].as_str().unwrap_or("?");
+    let id = report["id"].as_str().unwrap_or("?");
     for (version, at) in expected.iter().filter(|(_, at)| *at >= kept_from) {
-        found.check(lines.contains_key(&(*version, *at)), || {
+        findings.check(lines.contains_key(&(*version, *at)), || {
             format!("I-25: node {node}: {id}: {at} (version {version}) has no outcome")
         });
     }
-    let model = s.lines.iter().filter(|line| line.cause == "planned");
-    let model: BTreeMap<(u64, u64), &Fired> = model
+    let model = schedule
+        .history
+        .iter()
+        .filter(|line| line.cause == "planned");
+    let model: BTreeMap<(u64, u64), &RunHistoryEntry> = model
         .map(|line| ((line.version, line.planned), line))
         .collect();
     for (at, line) in &lines {
-        found.check(expected.contains(at), || {
+        findings.check(expected.contains(at), || {
             format!(
-                "I-21: node {node}: {id}: {} (version {}) was never to fire: {line}",
+                "I-21: node {node}: {id}: {} (version {}) is not an expected occurrence: {line}",
                 at.1, at.0
             )
         });
         match model.get(at) {
-            Some(own) => same(node, id, (own, line), t_ms, found),
-            None => found.wrong(format!(
-                "I-25: node {node}: {id}: the log has nothing of {line}"
+            Some(modelled) => check_entry(node, id, (modelled, line), t_ms, findings),
+            None => findings.violation(format!(
+                "I-25: node {node}: {id}: the log has no outcome for {line}"
             )),
         }
     }
-    let asked = |own: &&Fired| own.cause != "planned";
-    let others = told["fires"].as_array().into_iter().flatten();
+    let is_requested = |modelled: &&RunHistoryEntry| modelled.cause != "planned";
+    let others = report["fires"].as_array().into_iter().flatten();
     let others = others.filter(|line| line["cause"] != "planned").count();
-    found.check(
-        others == s.lines.iter().filter(asked).count() || kept_from > 0,
-        || format!("node {node}: {id}: {others} lines of runs that were asked for"),
+    findings.check(
+        others == schedule.history.iter().filter(is_requested).count() || kept_from > 0,
+        || format!("node {node}: {id}: unexpected number of manual and backfill runs: {others}"),
     );
 }
 
-/// What a line says is what the log comes to.
-fn same(node: u64, id: &str, (own, line): (&Fired, &Value), t_ms: u64, found: &mut Findings) {
+/// Checks a reported run history entry against the model's entry.
+fn check_entry(
+    node: u64,
+    id: &str,
+    (modelled, line): (&RunHistoryEntry, &Value),
+    t_ms: u64,
+    findings: &mut Findings,
+) {
     let outcome = line["outcome"].as_str().unwrap_or_default();
-    let fate = match (outcome, line["reason"].as_str()) {
+    let reported = match (outcome, line["reason"].as_str()) {
         ("skipped", Some(reason)) => format!("skipped/{reason}"),
         _ => outcome.to_owned(),
     };
-    let broken = match (own.fate, fate.as_str()) {
+    let invariant = match (modelled.outcome, reported.as_str()) {
         ("skipped/overlap" | "coalesced" | "queued", _) | (_, "skipped/overlap") => "I-20",
         ("skipped/catch_up", _) | (_, "skipped/catch_up" | "coalesced") => "I-23",
         _ => "I-25",
@@ -199,64 +221,79 @@ fn same(node: u64, id: &str, (own, line): (&Fired, &Value), t_ms: u64, found: &m
         let text = |name: &str| line["task"][name].as_str().unwrap_or_default().to_owned();
         (text("app"), text("id"))
     };
-    let ran = ["fired", "late"].contains(&own.fate);
-    // What ended about when the node was asked may not have ended for it.
-    let just = own.ended.is_some_and(|(at, _)| at + JUST_MS >= t_ms) && line["stage"].is_null();
-    let ended = just || line["stage"].as_str() == own.ended.map(|(_, stage)| stage);
-    let right = fate == own.fate
-        && line["index"].as_u64() == Some(own.index)
-        && (!ran || key(line) == own.key)
+    let ran = ["fired", "late"].contains(&modelled.outcome);
+    // A run that ended around the time of the query may not yet show as ended on that node.
+    let just_ended = modelled
+        .ended
+        .is_some_and(|(at, _)| at + FINAL_CLOCK_SKEW_MS >= t_ms)
+        && line["stage"].is_null();
+    let ended = just_ended || line["stage"].as_str() == modelled.ended.map(|(_, stage)| stage);
+    let is_correct = reported == modelled.outcome
+        && line["index"].as_u64() == Some(modelled.index)
+        && (!ran || key(line) == modelled.key)
         && ended;
-    found.check(right, || {
-        format!("{broken}: node {node}: {id}: says {line}; the log comes to {own:?}")
+    findings.check(is_correct, || {
+        format!("{invariant}: node {node}: {id}: reports {line}; the model has {modelled:?}")
     });
-    let early = own.fate == "fired" && own.decided > own.planned + 1_000;
-    found.check(!early, || {
-        format!("I-25: {id}: {own:?} is late, and not called so")
+    let is_unmarked_late =
+        modelled.outcome == "fired" && modelled.decided > modelled.planned + 1_000;
+    findings.check(!is_unmarked_late, || {
+        format!("I-25: {id}: {modelled:?} is late, but not marked as late")
     });
 }
 
-/// I-8: away from faults an occurrence is taken up in time.
-fn planned_in_time(run: &Run, id: &str, s: &Schedule, found: &mut Findings) {
-    let own = s
-        .lines
+/// I-8: without faults, every occurrence is processed on time.
+fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mut Findings) {
+    let entries = schedule
+        .history
         .iter()
         .filter(|line| line.cause == "planned" && !line.waited);
-    for line in own.filter(|line| line.fate != "cancelled") {
-        let from = (line.planned * 1_000).saturating_sub(FELT_US);
-        if !run.disturbed(from, line.planned * 1_000) {
+    for line in entries.filter(|line| line.outcome != "cancelled") {
+        let from = (line.planned * 1_000).saturating_sub(FAULT_RECOVERY_US);
+        if !run.has_fault_between(from, line.planned * 1_000) {
             let late = line.decided.saturating_sub(line.planned);
-            found.check(late <= TAKEN_WITHIN_MS, || {
-                format!("I-8: {id}: {line:?}: {late} ms late, and nothing had been disturbed")
+            findings.check(late <= MAX_OUTCOME_DELAY_MS, || {
+                format!("I-8: {id}: {line:?}: {late} ms late without any fault")
             });
         }
     }
 }
 
-/// I-20: at the receiver, no two runs of a schedule that does not allow it, unless the log shows why:
-/// the one before lost its owner, was given up by its caller, or gave its place up.
-fn at_once(run: &Run, folded: &Folded, id: &str, s: &Schedule, found: &mut Findings) {
+/// I-20: runs of a schedule that forbids overlap do not overlap at the receiver, unless the log
+/// shows that the earlier attempt was redispatched, timed out or was replaced.
+fn check_no_overlap(
+    run: &RecordedRun,
+    replayed: &ReplayedLog,
+    id: &str,
+    schedule: &Schedule,
+    findings: &mut Findings,
+) {
     let allows = |definition: &Value| definition["overlap"] == "allow";
-    if s.versions.iter().any(|v| allows(&v.definition)) {
+    if schedule.versions.iter().any(|v| allows(&v.definition)) {
         return;
     }
-    // Who is asked for in vain of a queue, or beside one, is another's matter: only what ran.
-    let keys: BTreeSet<_> = s.lines.iter().map(|line| &line.key).collect();
-    let own = run.sink.iter().filter(|d| keys.contains(&d.key));
+    // Only deliveries are compared, so skipped and queued occurrences play no part.
+    let keys: BTreeSet<_> = schedule.history.iter().map(|line| &line.key).collect();
+    let deliveries = run.sink.iter().filter(|d| keys.contains(&d.key));
     let mut open: Vec<&Delivery> = Vec::new();
-    for delivery in own {
-        open.retain(|before| before.end_us > delivery.t_us + WRITTEN_US);
+    for delivery in deliveries {
+        open.retain(|before| before.end_us > delivery.t_us + SINK_RECORD_DELAY_US);
         for before in open.iter().filter(|before| before.key != delivery.key) {
-            let attempt = folded.model.attempt(&before.key, before.fence);
+            let attempt = replayed.model.attempt(&before.key, before.fence);
             let answered = attempt.is_some_and(|attempt| {
-                let told = attempt.reported.is_some_and(|(_, status, _)| status != 0);
-                // A node that slept may tell late what the log had given up or handed out again.
-                let over = [Ending::Replaced, Ending::Redispatched, Ending::Deadline];
-                told && !over.contains(&attempt.ending)
+                let has_status = attempt.reported.is_some_and(|(_, status, _)| status != 0);
+                // A paused node may report an outcome late, after the attempt timed out or was
+                // redispatched.
+                let abandoned = [
+                    AttemptEnding::Replaced,
+                    AttemptEnding::Redispatched,
+                    AttemptEnding::Deadline,
+                ];
+                has_status && !abandoned.contains(&attempt.ending)
             });
-            found.check(!answered, || {
+            findings.check(!answered, || {
                 format!(
-                    "I-20: {id}: {} came at {} us while {} was still open",
+                    "I-20: {id}: {} arrived at {} us while {} was still in flight",
                     delivery.key.1, delivery.t_us, before.key.1
                 )
             });
@@ -265,22 +302,22 @@ fn at_once(run: &Run, folded: &Folded, id: &str, s: &Schedule, found: &mut Findi
     }
 }
 
-/// I-1: what was answered of a schedule is in the log, at the index of the answer.
-fn acknowledged(run: &Run, folded: &Folded, found: &mut Findings) {
+/// I-1: every acknowledged schedule operation is in the log, at the index in its response.
+fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     for op in run.ops.iter().filter(|op| op.f == "schedule" && op.is_ok()) {
-        let kind = match op.asked["do"].as_str().unwrap_or_default() {
+        let kind = match op.request["do"].as_str().unwrap_or_default() {
             "create" | "change" => "putschedule",
             "pause" | "resume" => "pauseschedule",
             "delete" => "deleteschedule",
             "calendar" => "keepmemo",
             _ => "runschedule",
         };
-        let id = op.asked["id"].as_str().unwrap_or_default();
-        let Some(index) = op.got["decided"].as_u64() else {
+        let id = op.request["id"].as_str().unwrap_or_default();
+        let Some(index) = op.response["decided"].as_u64() else {
             continue;
         };
         let decided = (index, id.to_owned(), kind.to_owned());
-        found.check(folded.model.decided.contains(&decided), || {
+        findings.check(replayed.model.schedule_events.contains(&decided), || {
             format!(
                 "I-1: {} of {id}: index {index} of the log has no {kind}",
                 op.name()
@@ -289,23 +326,27 @@ fn acknowledged(run: &Run, folded: &Folded, found: &mut Findings) {
     }
 }
 
-/// I-7, I-24: a run is due when it was planned, and later by no more than its jitter.
-fn due_when_planned(folded: &Folded, found: &mut Findings) {
-    for (id, s) in &folded.model.schedules {
-        for line in s.lines.iter().filter(|line| line.cause == "planned") {
-            let definition = s.versions.iter().find(|v| v.number == line.version);
+/// I-7, I-24: a run is due at its planned time, delayed by at most the schedule's jitter.
+fn check_due_times(replayed: &ReplayedLog, findings: &mut Findings) {
+    for (id, schedule) in &replayed.model.schedules {
+        for line in schedule
+            .history
+            .iter()
+            .filter(|line| line.cause == "planned")
+        {
+            let definition = schedule.versions.iter().find(|v| v.number == line.version);
             let plan = definition.and_then(|v| v.definition["plan"].as_str());
             let plan: Value = plan
                 .and_then(|text| serde_json::from_str(text).ok())
                 .unwrap_or_default();
-            let jitter = span(&plan["jitter"]).unwrap_or(0);
-            let attempts = folded.model.attempts.get(&line.key);
+            let jitter = duration_ms(&plan["jitter"]).unwrap_or(0);
+            let attempts = replayed.model.attempts.get(&line.key);
             let first = attempts.and_then(|all| all.values().next());
-            let Some(first) = first.filter(|_| line.fate == "fired") else {
+            let Some(first) = first.filter(|_| line.outcome == "fired") else {
                 continue;
             };
-            let right = (line.planned..=line.planned + jitter).contains(&first.due);
-            found.check(right, || {
+            let is_correct = (line.planned..=line.planned + jitter).contains(&first.due);
+            findings.check(is_correct, || {
                 format!("I-24: {id}: {line:?} was due at {}", first.due)
             });
         }

@@ -9,9 +9,9 @@ use super::queues::{APP, QUEUES};
 use super::{Env, Phase, Request};
 
 pub const PATH: &str = "/v1/backup";
-/// A backup waits for a checkpoint.
+/// Timeout of a backup request, which has to wait for a checkpoint.
 const BACKUP_TIMEOUT_MS: u64 = 10_000;
-/// How long a restored cluster is given to hand out a task although it is paused.
+/// How long to poll a restored cluster to verify that it leases no task while paused.
 const PAUSED_WAIT_MS: u64 = 300;
 
 pub struct Backup {
@@ -20,7 +20,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// The record of its restore, from its log index and the result of [`inspect`].
+    /// Builds the `restore` record from the backup's log index and the result of [`inspect`].
     pub fn record(&self, restored: Result<(u64, Value), String>) -> Value {
         let mut record = match restored {
             Ok((index, mut found)) => {

@@ -12,10 +12,10 @@ use super::{Env, Phase, RETRY_MS, Request, Response};
 
 /// The position before the first log entry with events.
 const START: &str = "00000000000000001-00000000";
-/// A node that installed a snapshot responds 410 while it cannot reach a node with older events,
-/// so the consumer skips ahead only after this many of them.
+/// Number of 410 responses after which the consumer skips ahead. A node that installed a snapshot
+/// also responds 410 while it cannot reach a node with older events.
 const GONE_TRIES: u32 = 10;
-/// Reads that may fail once the cluster has recovered.
+/// Number of reads that may fail after the cluster has recovered.
 const FINAL_TRIES: u32 = 100;
 
 pub async fn consume(env: &mut impl Env, interval_ms: u64) {

@@ -2,7 +2,7 @@
 //! consumers and a backup job.
 //!
 //! A client performs all I/O through an [`Env`] and records what it observes in `clients.ndjson`.
-//! The checkers `leases`, `limits`, `feed` and `backups` read those records.
+//! The checkers `leases`, `queue_limits`, `feed` and `backups` read those records.
 
 pub mod backup;
 mod feed;
@@ -31,7 +31,7 @@ pub struct Request {
     pub method: &'static str,
     pub path: String,
     pub body: Option<Value>,
-    /// The client closes the connection after this.
+    /// Time after which the client closes the connection.
     pub timeout_ms: u64,
 }
 
@@ -89,7 +89,7 @@ pub trait Env {
         self.sleep(ms).await;
     }
 
-    /// The body of a successful response. After a failure, waits before returning `None`.
+    /// Returns the body of a successful response. After a failure, waits before returning `None`.
     async fn call(&mut self, request: Request) -> Option<Value> {
         let response = self.send(request).await.filter(|r| r.status / 100 == 2);
         if response.is_none() {
@@ -103,7 +103,7 @@ pub trait Env {
 pub enum Role {
     Producer,
     Worker(&'static str),
-    /// With the mean interval between two reads, in milliseconds.
+    /// A change-feed consumer, with its mean interval between reads in milliseconds.
     Consumer(u64),
     Backup,
 }

@@ -79,8 +79,9 @@ struct Worker<'a, E> {
 }
 
 impl<E: Env> Worker<'_, E> {
-    /// Never true once the faults have ended, so that the queues drain.
-    fn chance(&mut self, percent: u64) -> bool {
+    /// Returns true with the given probability, but never after the faults have ended, so that the
+    /// queues drain.
+    fn with_probability(&mut self, percent: u64) -> bool {
         self.env.phase() == Phase::Load && self.env.below(100) < percent
     }
 
@@ -96,7 +97,7 @@ impl<E: Env> Worker<'_, E> {
     async fn poll(&mut self) {
         self.polls += 1;
         let queues = [&QUEUES[..1], &QUEUES[1..], &QUEUES[..]][self.env.below(3) as usize];
-        let wait_ms = match self.chance(70) {
+        let wait_ms = match self.with_probability(70) {
             true => 2_000,
             false => self.env.below(2) * 300,
         };
@@ -108,13 +109,13 @@ impl<E: Env> Worker<'_, E> {
             timeout_ms,
             ..Request::json("POST", "/v1/leases", body.clone())
         };
-        let timeout_ms = match self.chance(10) {
+        let timeout_ms = match self.with_probability(10) {
             true => 1 + self.env.below(300),
             false => wait_ms + TIMEOUT_MS,
         };
         let sent = self.env.now_us();
         let mut response = self.env.call(request(timeout_ms)).await;
-        if response.is_none() && self.chance(50) {
+        if response.is_none() && self.with_probability(50) {
             response = self.env.call(request(wait_ms + TIMEOUT_MS)).await;
         }
         let tasks = response.and_then(|body| body["tasks"].as_array().cloned());
@@ -146,23 +147,23 @@ impl<E: Env> Worker<'_, E> {
     }
 
     async fn process(&mut self) {
-        if self.chance(2) {
+        if self.with_probability(2) {
             // The worker hangs.
             return self.abandoned.append(&mut self.tasks);
         }
-        if self.chance(15) {
+        if self.with_probability(15) {
             // An operator cancels a task; the worker learns of it from its next extension.
             let id = self.tasks[0]["id"].as_str().unwrap_or_default();
             self.env.cancel(APP, id);
             self.env.sleep_between(200, 800).await;
         }
-        let duration_ms = match self.chance(4) {
+        let duration_ms = match self.with_probability(4) {
             true => LEASE_MS + self.env.below(LEASE_MS),
             false => self.env.below(300),
         };
         let end_us = self.env.now_us() + duration_ms * 1_000;
         while self.env.phase() == Phase::Load && self.env.now_us() < end_us {
-            if self.chance(60) && !self.extend().await {
+            if self.with_probability(60) && !self.extend().await {
                 break;
             }
             self.env.sleep(duration_ms.min(LEASE_MS / 8)).await;
@@ -195,7 +196,7 @@ impl<E: Env> Worker<'_, E> {
     async fn settle(&mut self) {
         let mut leases = Vec::new();
         for n in 0..self.tasks.len() {
-            let (outcome, mut item) = match (self.chance(30), self.env.below(5)) {
+            let (outcome, mut item) = match (self.with_probability(30), self.env.below(5)) {
                 (false, _) => ("done", json!({})),
                 (true, 0) => ("failed", json!({ "ok": false, "final": true })),
                 (true, 1 | 2) => ("failed", json!({ "ok": false })),

@@ -1,9 +1,9 @@
-//! A file of a stopped node rots: a bit turns, the end is missing, a block lies where another was.
+//! Corrupts a file of a stopped node: a flipped bit, a truncation, or a block written over another.
 //!
-//! The node is started on the rotten file behind a cut network: it may notice and refuse, or not
-//! notice because the bit means nothing; what it shows of its state must be true (I-28). Then the
-//! file is put back as it was. Nobody heard of what the node did meanwhile, so that this is no
-//! disk that forgot.
+//! The node is then started on the corrupt file, isolated from its peers. It may detect the
+//! corruption and exit, or keep running if the corruption is harmless, but any state that it
+//! reports must be correct (I-28). Afterwards the original files are restored. No peer saw what the
+//! node did in between, so the restore does not act as a loss of durable data.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -11,96 +11,102 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::partition::isolated;
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::site::Site;
+use super::partition::isolating_links;
+use super::{ActiveFault, FaultError};
+use crate::rng::Rng;
 use crate::support::node::binary;
+use crate::test_cluster::TestCluster;
 
 const LOG: &str = "log.append";
 const STORE: &str = "state/state.redb";
-/// What is written at once.
+/// Size of a disk block, in bytes.
 const BLOCK: u64 = 4_096;
 
-pub fn log(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    rot(site, chance, LOG, Damage::flip)
+pub fn log(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    corrupt(cluster, rng, LOG, Corruption::flip)
 }
 
-pub fn store(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    rot(site, chance, STORE, Damage::flip)
+pub fn store(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    corrupt(cluster, rng, STORE, Corruption::flip)
 }
 
-pub fn truncate(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let name = *chance.pick(&[LOG, STORE]);
-    rot(site, chance, name, Damage::truncate)
+pub fn truncate(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let name = *rng.pick(&[LOG, STORE]);
+    corrupt(cluster, rng, name, Corruption::truncate)
 }
 
-pub fn misplaced(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let name = *chance.pick(&[LOG, STORE]);
-    rot(site, chance, name, Damage::misplace)
+pub fn misplaced(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let name = *rng.pick(&[LOG, STORE]);
+    corrupt(cluster, rng, name, Corruption::misplace)
 }
 
-type Draw = fn(&Path, &mut Chance) -> std::io::Result<Damage>;
+type ChooseCorruption = fn(&Path, &mut Rng) -> std::io::Result<Corruption>;
 
-fn rot(site: &mut Site, chance: &mut Chance, name: &str, draw: Draw) -> Result<Begun, Trouble> {
-    let running = site.running();
-    if running.len() < site.nodes.len() {
-        return Err(Trouble::Failed("not all nodes run".into()));
+fn corrupt(
+    cluster: &mut TestCluster,
+    rng: &mut Rng,
+    name: &str,
+    choose: ChooseCorruption,
+) -> Result<ActiveFault, FaultError> {
+    let running = cluster.running();
+    if running.len() < cluster.nodes.len() {
+        return Err(FaultError::Failed("not all nodes are running".into()));
     }
-    let victim = *chance.pick(&running);
+    let victim = *rng.pick(&running);
     let others: Vec<u64> = running.into_iter().filter(|id| *id != victim).collect();
-    site.node(victim).kill();
-    let dir = site.node(victim).dir.clone();
-    let copy = site.root.join("sound");
-    let failed = |e: std::io::Error| Trouble::Failed(e.to_string());
+    cluster.node(victim).kill();
+    let dir = cluster.node(victim).dir.clone();
+    let copy = cluster.root.join("sound");
+    let failed = |e: std::io::Error| FaultError::Failed(e.to_string());
     copy_dir(&dir, &copy).map_err(failed)?;
-    let (damage, noticed) = meaning(&copy, name, draw, chance).map_err(failed)?;
-    damage.done_to(&dir.join(name)).map_err(failed)?;
-    let ways = isolated(site, victim);
-    site.part(ways).map_err(Trouble::Failed)?;
-    site.node(victim).start();
+    let (corruption, detected) = choose_detectable(&copy, name, choose, rng).map_err(failed)?;
+    corruption.apply_to(&dir.join(name)).map_err(failed)?;
+    let links = isolating_links(cluster, victim);
+    cluster.partition(links).map_err(FaultError::Failed)?;
+    cluster.node(victim).start();
     let detail = json!({
-        "file": name, "damage": format!("{damage:?}").to_lowercase(), "verify_noticed": noticed,
+        "file": name, "damage": format!("{corruption:?}").to_lowercase(), "verify_noticed": detected,
     });
-    let mut begun = Begun::new(vec![victim], detail, move |site| {
-        let noticed = !site.node(victim).runs();
-        let differs = compare(site, victim, &others);
-        if !noticed {
-            site.node(victim).kill();
+    let mut fault = ActiveFault::new(vec![victim], detail, move |cluster| {
+        let detected = !cluster.node(victim).is_started();
+        let divergence = find_divergence(cluster, victim, &others);
+        if !detected {
+            cluster.node(victim).kill();
         }
-        let back = empty(&dir).and_then(|()| copy_dir(&copy, &dir));
-        back.and_then(|()| fs::remove_dir_all(&copy))
+        let restored = clear_dir(&dir).and_then(|()| copy_dir(&copy, &dir));
+        restored
+            .and_then(|()| fs::remove_dir_all(&copy))
             .map_err(|e| e.to_string())?;
-        site.unite()?;
-        site.node(victim).start();
-        match differs {
-            None => Ok(json!({ "refused_to_run": noticed })),
-            Some(why) => Err(format!("I-28: {why}")),
+        cluster.heal_partition()?;
+        cluster.node(victim).start();
+        match divergence {
+            None => Ok(json!({ "refused_to_run": detected })),
+            Some(message) => Err(format!("I-28: {message}")),
         }
     });
-    begun.may_die = vec![victim];
-    Ok(begun)
+    fault.may_exit = vec![victim];
+    Ok(fault)
 }
 
-/// What becomes of a file.
+/// A corruption of a file.
 #[derive(Debug)]
-enum Damage {
+enum Corruption {
     Flip { byte: u64, bit: u64 },
     Truncate { to: u64 },
     Misplace { from: u64, to: u64 },
 }
 
-impl Damage {
-    fn done_to(&self, path: &Path) -> std::io::Result<()> {
+impl Corruption {
+    fn apply_to(&self, path: &Path) -> std::io::Result<()> {
         let file = fs::File::options().read(true).write(true).open(path)?;
         match *self {
-            Damage::Flip { byte: at, bit } => {
+            Corruption::Flip { byte: at, bit } => {
                 let mut byte = [0];
                 file.read_exact_at(&mut byte, at)?;
                 file.write_all_at(&[byte[0] ^ (1 << bit)], at)?;
             }
-            Damage::Truncate { to } => file.set_len(to)?,
-            Damage::Misplace { from, to } => {
+            Corruption::Truncate { to } => file.set_len(to)?,
+            Corruption::Misplace { from, to } => {
                 let mut block = vec![0; BLOCK as usize];
                 file.read_exact_at(&mut block, from)?;
                 file.write_all_at(&block, to)?;
@@ -109,70 +115,70 @@ impl Damage {
         file.sync_all()
     }
 
-    /// Any bit of a byte that is not 0.
-    fn flip(path: &Path, chance: &mut Chance) -> std::io::Result<Damage> {
-        const LOOKS: u32 = 400;
+    /// Chooses a random bit, preferably in a non-zero byte.
+    fn flip(path: &Path, rng: &mut Rng) -> std::io::Result<Corruption> {
+        const MAX_SAMPLES: u32 = 400;
         let file = fs::File::open(path)?;
         let length = file.metadata()?.len();
         let mut byte = [0];
         let mut at = 0;
-        for _ in 0..LOOKS {
-            at = chance.below(length);
+        for _ in 0..MAX_SAMPLES {
+            at = rng.below(length);
             file.read_exact_at(&mut byte, at)?;
             if byte != [0] {
                 break;
             }
         }
-        let bit = chance.below(8);
-        Ok(Damage::Flip { byte: at, bit })
+        let bit = rng.below(8);
+        Ok(Corruption::Flip { byte: at, bit })
     }
 
-    fn truncate(path: &Path, chance: &mut Chance) -> std::io::Result<Damage> {
+    fn truncate(path: &Path, rng: &mut Rng) -> std::io::Result<Corruption> {
         let length = fs::metadata(path)?.len();
-        Ok(Damage::Truncate {
-            to: chance.below(length),
+        Ok(Corruption::Truncate {
+            to: rng.below(length),
         })
     }
 
-    /// One block over another.
-    fn misplace(path: &Path, chance: &mut Chance) -> std::io::Result<Damage> {
+    /// Chooses a block to copy over a different one.
+    fn misplace(path: &Path, rng: &mut Rng) -> std::io::Result<Corruption> {
         let blocks = fs::metadata(path)?.len() / BLOCK;
-        let from = chance.below(blocks);
-        let to = (from + 1 + chance.below(blocks - 1)) % blocks;
-        Ok(Damage::Misplace {
+        let from = rng.below(blocks);
+        let to = (from + 1 + rng.below(blocks - 1)) % blocks;
+        Ok(Corruption::Misplace {
             from: from * BLOCK,
             to: to * BLOCK,
         })
     }
 }
 
-/// A damage that means something, as `log verify` tells on a copy; much of a file is free space.
-/// After some tries any will do. Says whether it was noticed.
-fn meaning(
-    sound: &Path,
+/// Chooses a corruption that `log verify` detects on a copy, since much of a file is unused space.
+/// After `TRIES` attempts, any corruption is accepted. Also returns whether it was detected.
+fn choose_detectable(
+    original: &Path,
     name: &str,
-    draw: Draw,
-    chance: &mut Chance,
-) -> std::io::Result<(Damage, bool)> {
+    choose: ChooseCorruption,
+    rng: &mut Rng,
+) -> std::io::Result<(Corruption, bool)> {
     const TRIES: u32 = 10;
-    let probe = sound.with_file_name("probe");
+    let probe = original.with_file_name("probe");
     let mut tried = 0;
     loop {
         tried += 1;
-        copy_dir(sound, &probe)?;
-        let damage = draw(&probe.join(name), chance)?;
-        damage.done_to(&probe.join(name))?;
+        copy_dir(original, &probe)?;
+        let corruption = choose(&probe.join(name), rng)?;
+        corruption.apply_to(&probe.join(name))?;
         let verified = binary().args(["log", "verify"]).arg(&probe).output()?;
         fs::remove_dir_all(&probe)?;
-        let noticed = !verified.status.success();
-        if noticed || tried == TRIES {
-            return Ok((damage, noticed));
+        let detected = !verified.status.success();
+        if detected || tried == TRIES {
+            return Ok((corruption, detected));
         }
     }
 }
 
-/// The directory itself stays: it may be a file system of its own.
-pub(super) fn empty(dir: &Path) -> std::io::Result<()> {
+/// Deletes the contents of `dir`, but not the directory, which may be a mount point.
+pub(super) fn clear_dir(dir: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
@@ -192,7 +198,7 @@ pub(super) fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
             true => copy_dir(&entry.path(), &target)?,
             false => {
                 fs::copy(entry.path(), &target)?;
-                // A power cut may follow.
+                // Sync the copy, because a power cut may follow.
                 fs::File::open(target)?.sync_all()?;
             }
         }
@@ -200,20 +206,24 @@ pub(super) fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// How the hashes that a node shows of its own state differ from those of others.
-fn compare(site: &Site, victim: u64, others: &[u64]) -> Option<String> {
-    let of = |id: u64| own_hashes(&site.ask(id, "/v1/cluster")?.json(), id);
-    let own = of(victim)?;
-    others.iter().filter_map(|id| of(*id)).find_map(|theirs| {
-        let wrong = own
-            .iter()
-            .find(|(index, hash)| theirs.get(*index).is_some_and(|t| t != *hash));
-        wrong.map(|(index, _)| format!("node {victim} serves a wrong state at index {index}"))
-    })
+/// Describes the first state hash of `victim` that differs from another node's at the same index.
+fn find_divergence(cluster: &TestCluster, victim: u64, others: &[u64]) -> Option<String> {
+    let hashes_of = |id: u64| reported_hashes(&cluster.get(id, "/v1/cluster")?.json(), id);
+    let own = hashes_of(victim)?;
+    others
+        .iter()
+        .filter_map(|id| hashes_of(*id))
+        .find_map(|peer_hashes| {
+            let mismatch = own
+                .iter()
+                .find(|(index, hash)| peer_hashes.get(*index).is_some_and(|t| t != *hash));
+            mismatch
+                .map(|(index, _)| format!("node {victim} serves a wrong state at index {index}"))
+        })
 }
 
-/// Hashes by index, as a node says of itself.
-pub fn own_hashes(view: &Value, id: u64) -> Option<BTreeMap<u64, String>> {
+/// Extracts node `id`'s state hashes, by index, from its `/v1/cluster` response.
+pub fn reported_hashes(view: &Value, id: u64) -> Option<BTreeMap<u64, String>> {
     let nodes = view["nodes"].as_array()?;
     let own = nodes.iter().find(|node| node["id"] == id)?;
     let hashes = own["state_hashes"].as_array()?.iter();

@@ -1,4 +1,4 @@
-//! Disks that are full, stand still, fail, or lose power. See `disks.rs`.
+//! Disk faults: full, stalled, failing, and power loss. `loop_disk.rs` provides the disks.
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
@@ -6,127 +6,138 @@ use serde_json::json;
 use std::fs::File;
 use std::path::Path;
 
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::disks::Disk;
-use crate::site::Site;
+use super::{ActiveFault, FaultError};
+use crate::loop_disk::LoopDisk;
+use crate::rng::Rng;
+use crate::test_cluster::TestCluster;
 
-/// What a full disk is filled with, bytes.
-const LARGEST: u64 = 64 << 20;
-const SMALLEST: u64 = 1 << 10;
+/// Largest and smallest allocation when filling a disk, in bytes.
+const MAX_FILL_CHUNK: u64 = 64 << 20;
+const MIN_FILL_CHUNK: u64 = 1 << 10;
 pub(super) const FILLER: &str = "filler";
 
-/// The disk of a node.
-fn disk(site: &mut Site, node: u64) -> Result<&mut Disk, Trouble> {
-    let why = site.no_disks.clone();
-    site.disks.get_mut(&node).ok_or(why)
+/// Returns a node's disk, or the reason why the run has no disks.
+fn node_disk(cluster: &mut TestCluster, node: u64) -> Result<&mut LoopDisk, FaultError> {
+    let error = cluster.disk_error.clone();
+    cluster.disks.get_mut(&node).ok_or(error)
 }
 
-/// The same, where it is known to be there.
-fn there(site: &mut Site, node: u64) -> Result<&mut Disk, String> {
-    site.disks.get_mut(&node).ok_or("it has no disk".into())
+/// Returns the disk of a node that is known to have one.
+fn existing_disk(cluster: &mut TestCluster, node: u64) -> Result<&mut LoopDisk, String> {
+    cluster
+        .disks
+        .get_mut(&node)
+        .ok_or("the node has no disk".into())
 }
 
 /// Grows a file until its disk is full, and returns its size.
 pub(super) fn fill(path: &Path) -> std::io::Result<u64> {
     let file = File::options().create(true).append(true).open(path)?;
-    let (mut at, mut piece) = (file.metadata()?.len(), LARGEST);
-    // Large pieces first, then what still fits.
-    while piece >= SMALLEST {
-        match fallocate(&file, FallocateFlags::empty(), at, piece) {
-            Ok(()) => at += piece,
-            Err(Errno::NOSPC) => piece /= 2,
+    let (mut size, mut chunk) = (file.metadata()?.len(), MAX_FILL_CHUNK);
+    // Allocate large chunks first, then smaller ones until nothing fits.
+    while chunk >= MIN_FILL_CHUNK {
+        match fallocate(&file, FallocateFlags::empty(), size, chunk) {
+            Ok(()) => size += chunk,
+            Err(Errno::NOSPC) => chunk /= 2,
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(at)
+    Ok(size)
 }
 
-pub fn full(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    let filler = disk(site, victim)?.path().join(FILLER);
-    let filled = fill(&filler).map_err(|e| Trouble::Failed(e.to_string()))?;
-    let detail = json!({ "leader": site.leader(), "filled": filled });
-    let mut begun = Begun::new(vec![victim], detail, move |site| {
-        // For good: a power cut that follows must not bring it back.
-        let gone = std::fs::remove_file(&filler).and_then(|()| {
-            let dir = filler.parent().expect("it lies in one");
+pub fn full(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    let filler = node_disk(cluster, victim)?.path().join(FILLER);
+    let filled = fill(&filler).map_err(|e| FaultError::Failed(e.to_string()))?;
+    let detail = json!({ "leader": cluster.leader(), "filled": filled });
+    let mut fault = ActiveFault::new(vec![victim], detail, move |cluster| {
+        // Sync the deletion, so that a later power cut does not bring the file back.
+        let removed = std::fs::remove_file(&filler).and_then(|()| {
+            let dir = filler
+                .parent()
+                .expect("the filler file has a parent directory");
             File::open(dir)?.sync_all()
         });
-        gone.map_err(|e| e.to_string())?;
-        let ended = !site.node(victim).runs();
-        if ended {
-            site.node(victim).start();
+        removed.map_err(|e| e.to_string())?;
+        let exited = !cluster.node(victim).is_started();
+        if exited {
+            cluster.node(victim).start();
         }
-        Ok(json!({ "ended_by_itself": ended }))
+        Ok(json!({ "ended_by_itself": exited }))
     });
-    begun.may_die = vec![victim];
-    Ok(begun)
+    fault.may_exit = vec![victim];
+    Ok(fault)
 }
 
-/// Writes and syncs wait; nothing is lost.
-pub fn stalled(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    let detail = json!({ "leader": site.leader() });
-    disk(site, victim)?.stalled(true).map_err(Trouble::Failed)?;
-    Ok(Begun::new(vec![victim], detail, move |site| {
-        there(site, victim)?.stalled(false)?;
-        Ok(json!("goes on"))
+/// Blocks all writes and syncs without losing data.
+pub fn stalled(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    let detail = json!({ "leader": cluster.leader() });
+    node_disk(cluster, victim)?
+        .set_frozen(true)
+        .map_err(FaultError::Failed)?;
+    Ok(ActiveFault::new(vec![victim], detail, move |cluster| {
+        existing_disk(cluster, victim)?.set_frozen(false)?;
+        Ok(json!("unfrozen"))
     }))
 }
 
-/// Every write and sync fails, and what was not synced is gone. A node cannot go on from there: it
-/// must end, and not be believed in what it says meanwhile.
-pub fn errors(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    let detail = json!({ "leader": site.leader() });
-    disk(site, victim)?.cut().map_err(Trouble::Failed)?;
-    let mut begun = Begun::new(vec![victim], detail, move |site| {
-        let ended = !site.node(victim).runs();
-        if !ended {
-            site.node(victim).kill();
+/// Fails every write and sync, and discards unsynced data. The node cannot recover from that: it
+/// must exit, and must acknowledge nothing in the meantime.
+pub fn errors(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    let detail = json!({ "leader": cluster.leader() });
+    node_disk(cluster, victim)?
+        .cut_power()
+        .map_err(FaultError::Failed)?;
+    let mut fault = ActiveFault::new(vec![victim], detail, move |cluster| {
+        let exited = !cluster.node(victim).is_started();
+        if !exited {
+            cluster.node(victim).kill();
         }
-        restore(site, victim)?;
-        Ok(json!({ "ended_by_itself": ended }))
+        remount_and_start(cluster, victim)?;
+        Ok(json!({ "ended_by_itself": exited }))
     });
-    begun.may_die = vec![victim];
-    Ok(begun)
+    fault.may_exit = vec![victim];
+    Ok(fault)
 }
 
-pub fn power_one(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    power(site, vec![victim])
+pub fn power_one(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    cut_power(cluster, vec![victim])
 }
 
-pub fn power_all(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    let nodes = site.running();
-    power(site, nodes)
+pub fn power_all(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let nodes = cluster.running();
+    cut_power(cluster, nodes)
 }
 
-/// Processes are gone, and so is what they had not synced.
-fn power(site: &mut Site, nodes: Vec<u64>) -> Result<Begun, Trouble> {
-    let detail = json!({ "leader": site.leader() });
+/// Kills `nodes` and discards their unsynced writes.
+fn cut_power(cluster: &mut TestCluster, nodes: Vec<u64>) -> Result<ActiveFault, FaultError> {
+    let detail = json!({ "leader": cluster.leader() });
     for id in &nodes {
-        disk(site, *id)?;
+        node_disk(cluster, *id)?;
     }
     for id in &nodes {
-        site.node(*id).kill();
-        disk(site, *id)?.cut().map_err(Trouble::Failed)?;
+        cluster.node(*id).kill();
+        node_disk(cluster, *id)?
+            .cut_power()
+            .map_err(FaultError::Failed)?;
     }
-    let again = nodes.clone();
-    Ok(Begun::new(nodes, detail, move |site| {
-        for id in again {
-            restore(site, id)?;
+    let to_restart = nodes.clone();
+    Ok(ActiveFault::new(nodes, detail, move |cluster| {
+        for id in to_restart {
+            remount_and_start(cluster, id)?;
         }
-        Ok(json!("power is back"))
+        Ok(json!("power restored"))
     }))
 }
 
-/// Mounts what is left, and starts the node on it.
-fn restore(site: &mut Site, node: u64) -> Result<(), String> {
-    let disk = there(site, node)?;
+/// Remounts the node's disk and restarts the node.
+fn remount_and_start(cluster: &mut TestCluster, node: u64) -> Result<(), String> {
+    let disk = existing_disk(cluster, node)?;
     disk.unmount()?;
     disk.mount()?;
-    site.node(node).start();
+    cluster.node(node).start();
     Ok(())
 }

@@ -1,16 +1,17 @@
-//! One node's disk stays full until probe tasks, which are spread over the shards, were delivered.
+//! Keeps one node's disk full until probe tasks, which are spread over the shards, have been
+//! delivered.
 
 use serde_json::json;
 use std::fs;
 
-use super::{Begun, Trouble, disk};
-use crate::chance::Chance;
+use super::{ActiveFault, FaultError, disk};
 use crate::check::full_disk::APP;
-use crate::site::Site;
+use crate::rng::Rng;
 use crate::support::now_ms;
-use crate::work::{self, Caller, Request};
+use crate::test_cluster::TestCluster;
+use crate::workload::{self, Request, WorkloadClient};
 
-/// Enough that each of three nodes almost certainly owns one.
+/// Number of probe tasks: enough that each of three nodes almost certainly owns one.
 const PROBES: u32 = 16;
 /// How long to wait until every node owns shards. On an overloaded machine the leader keeps them all.
 const SPREAD_WAIT_MS: u64 = 10_000;
@@ -18,41 +19,45 @@ const BALLAST_BYTES: u64 = 256 << 10;
 /// More than a follower applies from memory while its writes block.
 const UNSYNCED_BYTES: u64 = 5 * BALLAST_BYTES;
 
-pub fn stays(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
+pub fn stays_full(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
     let give_up_ms = now_ms() + SPREAD_WAIT_MS;
-    site.wait(|site| {
-        let view = site.ask(site.leader()?, "/v1/cluster")?.json();
+    cluster.wait(|cluster| {
+        let view = cluster.get(cluster.leader()?, "/v1/cluster")?.json();
         let owns = |id: &u64| view["shards"]["owned"][id.to_string()].as_u64() > Some(0);
-        (site.ids().iter().all(owns) || now_ms() > give_up_ms).then_some(())
+        (cluster.ids().iter().all(owns) || now_ms() > give_up_ms).then_some(())
     });
-    let mut begun = disk::full(site, chance)?;
-    let (victim, make_space, caller) = (begun.nodes[0], begun.end, site.caller(chance));
-    begun.end = Box::new(move |site| {
-        let probed = probe(site, victim, caller);
-        let detail = make_space(site)?;
+    let mut fault = disk::full(cluster, rng)?;
+    let (victim, make_space, client) = (fault.nodes[0], fault.end, cluster.fault_client(rng));
+    fault.end = Box::new(move |cluster| {
+        let probed = probe(cluster, victim, client);
+        let detail = make_space(cluster)?;
         probed.ok_or("the healthy majority accepts no submit")?;
         Ok(detail)
     });
-    Ok(begun)
+    Ok(fault)
 }
 
-/// Polls, and meanwhile takes any space that the victim frees.
-fn wait<T>(site: &mut Site, victim: u64, mut poll: impl FnMut(&Site) -> Option<T>) -> Option<T> {
-    let filler = site.node(victim).dir.join(disk::FILLER);
-    site.wait_tolerating(&[victim], |site| {
+/// Polls until `poll` returns a value, refilling any disk space that the victim frees.
+fn wait_while_full<T>(
+    cluster: &mut TestCluster,
+    victim: u64,
+    mut poll: impl FnMut(&TestCluster) -> Option<T>,
+) -> Option<T> {
+    let filler = cluster.node(victim).dir.join(disk::FILLER);
+    cluster.wait_tolerating(&[victim], |cluster| {
         disk::fill(&filler).expect("the filler can be written");
-        poll(site)
+        poll(cluster)
     })
 }
 
-fn probe(site: &mut Site, victim: u64, mut caller: Caller) -> Option<()> {
-    let doors = site.doors.read().unwrap().clone();
-    let (healthy, door) = doors.into_iter().find(|(id, _)| *id != victim)?;
-    let submit = |site: &mut Site, caller: &mut Caller| {
-        wait(site, victim, |_| {
-            let id = caller.shared.id("p");
-            caller
-                .submit_at(healthy, door, APP, &id)
+fn probe(cluster: &mut TestCluster, victim: u64, mut client: WorkloadClient) -> Option<()> {
+    let endpoints = cluster.endpoints.read().unwrap().clone();
+    let (healthy, endpoint) = endpoints.into_iter().find(|(id, _)| *id != victim)?;
+    let submit = |cluster: &mut TestCluster, client: &mut WorkloadClient| {
+        wait_while_full(cluster, victim, |_| {
+            let id = client.shared.unique_id("p");
+            client
+                .submit_at(healthy, endpoint, APP, &id)
                 .is_ok()
                 .then_some(id)
         })
@@ -60,27 +65,29 @@ fn probe(site: &mut Site, victim: u64, mut caller: Caller) -> Option<()> {
 
     // The victim can append until its preallocated log file is used up. A conflicting submit takes
     // space in the log and leaves the state unchanged.
-    let mut pending = vec![submit(site, &mut caller)?];
-    let mut ballast = work::task(APP, &pending[0], now_ms(), &site.sink.url("ok"));
+    let mut pending = vec![submit(cluster, &mut client)?];
+    let mut ballast = workload::task(APP, &pending[0], now_ms(), &cluster.sink.url("ok"));
     ballast["target"]["http"]["body"] = json!("x".repeat(BALLAST_BYTES as usize));
     let ballast = Request::new("POST", "/v1/tasks").json(&ballast);
-    let log = fs::metadata(site.node(victim).dir.join("log.append")).expect("a log file");
+    let log = fs::metadata(cluster.node(victim).dir.join("log.append")).expect("a log file");
     for _ in 0..(log.len() + UNSYNCED_BYTES).div_ceil(BALLAST_BYTES) {
-        wait(site, victim, |_| {
-            caller
-                .exchange(door, &ballast)
+        wait_while_full(cluster, victim, |_| {
+            client
+                .exchange(endpoint, &ballast)
                 .ok()
                 .filter(|r| r.status == 409)
         })?;
     }
 
     for _ in 1..PROBES {
-        pending.push(submit(site, &mut caller)?);
+        pending.push(submit(cluster, &mut client)?);
     }
     // After the deadline, the checker reports the probes that are missing.
-    wait(site, victim, |site| {
+    wait_while_full(cluster, victim, |cluster| {
         while let Some(id) = pending.last() {
-            let task = site.ask(healthy, &format!("/v1/tasks/{APP}/{id}"))?.json();
+            let task = cluster
+                .get(healthy, &format!("/v1/tasks/{APP}/{id}"))?
+                .json();
             task["finished_at"].as_str()?;
             pending.pop();
         }

@@ -1,66 +1,71 @@
-//! Too much at once; somebody who was away for too long; and nothing at all.
+//! Load faults: overload, a flooding application, a node that lags until it needs a snapshot, and
+//! no fault at all.
 
 use serde_json::json;
 use std::sync::atomic::Ordering;
 
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::site::Site;
+use super::{ActiveFault, FaultError};
+use crate::rng::Rng;
+use crate::test_cluster::TestCluster;
 
-/// The workload of an overload, as a multiple of the usual.
-const TENFOLD: u64 = 10;
-/// With so much, the log gets longer than a node that is away may lag.
-const BUSY: u64 = 4;
+/// Workload multiplier during an overload.
+const OVERLOAD_FACTOR: u64 = 10;
+/// Workload multiplier at which the log is purged beyond the position of a stopped node.
+const LAGGING_FACTOR: u64 = 4;
 
-/// Quiet runs find bugs too.
-pub fn nothing(_: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    Ok(Begun::new(vec![], json!(null), |_| Ok(json!(null))))
+/// Injects nothing, because fault-free runs find bugs too.
+pub fn no_fault(_: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    Ok(ActiveFault::new(vec![], json!(null), |_| Ok(json!(null))))
 }
 
-pub fn tenfold(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    site.pressure.set(TENFOLD);
-    Ok(Begun::new(vec![], json!({ "times": TENFOLD }), |site| {
-        site.pressure.set(1);
-        Ok(json!(null))
-    }))
+pub fn tenfold(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    cluster.load.set_multiplier(OVERLOAD_FACTOR);
+    Ok(ActiveFault::new(
+        vec![],
+        json!({ "times": OVERLOAD_FACTOR }),
+        |cluster| {
+            cluster.load.set_multiplier(1);
+            Ok(json!(null))
+        },
+    ))
 }
 
-/// One application floods the cluster; what it sends beyond its bound is refused.
-pub fn greedy(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    let pressure = site.pressure.clone();
-    let sent = move || {
-        let (taken, refused) = (&pressure.taken, &pressure.refused);
+/// Makes one application flood the cluster. Submits beyond its rate limit are rejected.
+pub fn greedy(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let load = cluster.load.clone();
+    let counts = move || {
+        let (accepted, rejected) = (&load.accepted, &load.rejected);
         (
-            taken.load(Ordering::Relaxed),
-            refused.load(Ordering::Relaxed),
+            accepted.load(Ordering::Relaxed),
+            rejected.load(Ordering::Relaxed),
         )
     };
-    let before = sent();
-    site.pressure.let_greedy(true);
-    Ok(Begun::new(vec![], json!(null), move |site| {
-        site.wait(|_| (sent().0 > before.0).then_some(()));
-        site.pressure.let_greedy(false);
-        let now = sent();
-        let (taken, refused) = (now.0 - before.0, now.1 - before.1);
-        match taken {
-            0 => Err("no task of it was taken".into()),
-            _ => Ok(json!({ "taken": taken, "refused": refused })),
+    let before = counts();
+    cluster.load.set_greedy(true);
+    Ok(ActiveFault::new(vec![], json!(null), move |cluster| {
+        cluster.wait(|_| (counts().0 > before.0).then_some(()));
+        cluster.load.set_greedy(false);
+        let now = counts();
+        let (accepted, rejected) = (now.0 - before.0, now.1 - before.1);
+        match accepted {
+            0 => Err("no task of the greedy application was accepted".into()),
+            _ => Ok(json!({ "taken": accepted, "refused": rejected })),
         }
     }))
 }
 
-/// A node is down while the others write and purge more than it can get from their logs.
-pub fn lagging(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let leader = site.leader();
-    let mut nodes = site.running();
+/// Stops a follower while the others write and purge their logs, so that it needs a snapshot.
+pub fn lagging(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let leader = cluster.leader();
+    let mut nodes = cluster.running();
     nodes.retain(|id| Some(*id) != leader);
-    let victim = *chance.pick(&nodes);
-    site.node(victim).kill();
-    site.pressure.set(BUSY);
+    let victim = *rng.pick(&nodes);
+    cluster.node(victim).kill();
+    cluster.load.set_multiplier(LAGGING_FACTOR);
     let detail = json!({ "leader": leader });
-    Ok(Begun::new(vec![victim], detail, move |site| {
-        site.pressure.set(1);
-        site.node(victim).start();
-        Ok(json!("started again"))
+    Ok(ActiveFault::new(vec![victim], detail, move |cluster| {
+        cluster.load.set_multiplier(1);
+        cluster.node(victim).start();
+        Ok(json!("restarted"))
     }))
 }

@@ -1,41 +1,43 @@
-//! The faults. Each is a function that begins one, and says how to end it.
+//! The catalogue of faults (nemeses). Each is a function that injects the fault and returns a
+//! closure that ends it.
 //!
-//! A fault that cannot be installed fails the run; one for which a tool is missing is skipped, and
-//! the report says so.
+//! A fault that cannot be injected fails the run. A fault that needs a missing tool or privilege is
+//! skipped, and the report says so.
 
 mod bitrot;
-pub use bitrot::own_hashes;
+pub use bitrot::reported_hashes;
 pub mod clock;
+mod connections;
 mod disk;
-mod files;
 mod full_disk;
 mod load;
-mod members;
+mod lost_files;
+mod membership;
 mod netns;
 mod partition;
 mod processes;
 mod receiver;
-mod wire;
 
 use serde_json::Value;
 
-use crate::chance::Chance;
 use crate::check::full_disk::FAULT as FULL_DISK;
-use crate::site::Site;
+use crate::rng::Rng;
+use crate::test_cluster::TestCluster;
 
-/// Why a fault is not there.
+/// Why a fault was not injected.
 #[derive(Clone, Debug)]
-pub enum Trouble {
-    /// This machine lacks something.
+pub enum FaultError {
+    /// This machine lacks a tool, kernel feature or privilege.
     Skipped(String),
-    /// It should have worked.
+    /// Injection should have worked, but failed.
     Failed(String),
 }
 
-impl Trouble {
-    /// What a program said: whether it, the kernel or a permission is missing here.
-    pub fn lacking(why: String) -> Trouble {
-        const LACKS: [&str; 7] = [
+impl FaultError {
+    /// Classifies a tool's error output: `Skipped` if it indicates a missing program, kernel
+    /// feature or permission, otherwise `Failed`.
+    pub fn from_tool_error(message: String) -> FaultError {
+        const UNAVAILABLE_PATTERNS: [&str; 7] = [
             "No such file",
             "not permitted",
             "ermission denied",
@@ -44,177 +46,185 @@ impl Trouble {
             "nknown filesystem",
             "setup loop device",
         ];
-        match LACKS.iter().any(|lack| why.contains(lack)) {
-            true => Trouble::Skipped(why),
-            false => Trouble::Failed(why),
+        match UNAVAILABLE_PATTERNS
+            .iter()
+            .any(|pattern| message.contains(pattern))
+        {
+            true => FaultError::Skipped(message),
+            false => FaultError::Failed(message),
         }
     }
 }
 
-/// Ends a fault; says what came of it.
+/// Ends a fault and returns details for `faults.ndjson`.
 ///
 /// # Errors
-/// When it turns out that it did nothing, or that something broke that it must not break.
-type End = Box<dyn FnOnce(&mut Site) -> Result<Value, String>>;
+/// If the fault turned out to have no effect, or caused a violation.
+type EndFault = Box<dyn FnOnce(&mut TestCluster) -> Result<Value, String>>;
 
-/// A fault that has begun.
-pub struct Begun {
+/// An injected fault that has not ended yet.
+pub struct ActiveFault {
     pub nodes: Vec<u64>,
     pub detail: Value,
-    /// Nodes that may end by themselves meanwhile.
-    pub may_die: Vec<u64>,
-    pub end: End,
+    /// Nodes that are allowed to exit while the fault is active.
+    pub may_exit: Vec<u64>,
+    pub end: EndFault,
 }
 
-impl Begun {
+impl ActiveFault {
     fn new(
         nodes: Vec<u64>,
         detail: Value,
-        end: impl FnOnce(&mut Site) -> Result<Value, String> + 'static,
-    ) -> Begun {
-        Begun {
+        end: impl FnOnce(&mut TestCluster) -> Result<Value, String> + 'static,
+    ) -> ActiveFault {
+        ActiveFault {
             nodes,
             detail,
-            may_die: Vec::new(),
+            may_exit: Vec::new(),
             end: Box::new(end),
         }
     }
 }
 
-type Begin = fn(&mut Site, &mut Chance) -> Result<Begun, Trouble>;
+type InjectFault = fn(&mut TestCluster, &mut Rng) -> Result<ActiveFault, FaultError>;
 
-/// A kind of fault.
-pub struct Kind {
-    /// What `--nemesis` calls it.
+/// A kind of fault that a plan can schedule.
+pub struct FaultKind {
+    /// The name that `--nemesis` selects it by.
     pub family: &'static str,
-    pub what: &'static str,
-    /// How long it lasts, ms, from and to.
+    pub variant: &'static str,
+    /// Minimum and maximum duration, in milliseconds.
     pub hold_ms: (u64, u64),
-    /// Only once in the life of a cluster.
+    /// Whether the fault may occur only once per cluster.
     pub once: bool,
-    /// Takes long; a short run leaves it out.
+    /// Whether the fault lasts too long for a short run.
     pub slow: bool,
-    pub begin: Begin,
+    pub inject: InjectFault,
 }
 
-impl std::fmt::Debug for Kind {
+impl std::fmt::Debug for FaultKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.name())
     }
 }
 
-impl Kind {
+impl FaultKind {
     pub fn name(&self) -> String {
-        format!("{}/{}", self.family, self.what)
+        format!("{}/{}", self.family, self.variant)
     }
 }
 
 const BRIEF: (u64, u64) = (100, 500);
 const SHORT: (u64, u64) = (1_000, 3_000);
-/// Longer than the nodes of a `fast` cluster need to elect another leader.
-const MIDDLE: (u64, u64) = (1_500, 4_000);
-/// Longer than a jump of the clock must last to be believed.
+/// Longer than a leader election with the `fast` timing.
+const MEDIUM: (u64, u64) = (1_500, 4_000);
+/// Longer than a clock jump must persist before a node accepts it.
 const LONG: (u64, u64) = (4_500, 6_000);
 
-/// Longer than leases and time-outs.
-const AWAY: (u64, u64) = (8_000, 25_000);
+/// Longer than all leases and timeouts.
+const VERY_LONG: (u64, u64) = (8_000, 25_000);
 
-const fn kind(family: &'static str, what: &'static str, hold_ms: (u64, u64), begin: Begin) -> Kind {
-    Kind {
+const fn kind(
+    family: &'static str,
+    variant: &'static str,
+    hold_ms: (u64, u64),
+    inject: InjectFault,
+) -> FaultKind {
+    FaultKind {
         family,
-        what,
+        variant,
         hold_ms,
         once: false,
         slow: false,
-        begin,
+        inject,
     }
 }
 
-/// Need nodes with disks of their own.
-pub const DISKS: [&str; 3] = ["disk", FULL_DISK, "power"];
-/// Needs nodes in namespaces of their own, where they speak past the wires.
+/// Fault families that need a loop-device disk for each node.
+pub const DISK_FAMILIES: [&str; 3] = ["disk", FULL_DISK, "power"];
+/// The fault family that runs nodes in network namespaces, bypassing the proxies.
 pub const NETNS: &str = "netns";
-/// Need the wires between nodes.
-pub const WIRED: [&str; 2] = ["partition", "wire"];
+/// Fault families that need the TCP proxies between nodes.
+pub const PROXY_FAMILIES: [&str; 2] = ["partition", "wire"];
 
-/// All there are.
-pub const FAULTS: &[Kind] = &[
-    kind("none", "quiet", SHORT, load::nothing),
+/// Every kind of fault, grouped by family.
+pub const FAULTS: &[FaultKind] = &[
+    kind("none", "quiet", SHORT, load::no_fault),
     kind("kill", "one", SHORT, processes::kill_one),
-    kind("kill", "minority", MIDDLE, processes::kill_minority),
+    kind("kill", "minority", MEDIUM, processes::kill_minority),
     kind("kill", "all", SHORT, processes::kill_all),
     kind("restart", "after-lease", BRIEF, processes::kill_after_lease),
-    kind("pause", "leader", MIDDLE, processes::pause_leader),
-    kind("pause", "any", MIDDLE, processes::pause_any),
-    Kind {
+    kind("pause", "leader", MEDIUM, processes::pause_leader),
+    kind("pause", "any", MEDIUM, processes::pause_any),
+    FaultKind {
         slow: true,
-        ..kind("pause", "long", AWAY, processes::pause_any)
+        ..kind("pause", "long", VERY_LONG, processes::pause_any)
     },
-    kind("partition", "halves", MIDDLE, partition::halves),
-    kind("partition", "ring", MIDDLE, partition::ring),
-    kind("partition", "one-way", MIDDLE, partition::one_way),
-    kind("partition", "leader", MIDDLE, partition::leader),
-    kind("partition", "bridge", MIDDLE, partition::bridge),
-    kind(NETNS, "halves", MIDDLE, netns::halves),
-    kind(NETNS, "ring", MIDDLE, netns::ring),
-    kind(NETNS, "one-way", MIDDLE, netns::one_way),
-    kind(NETNS, "leader", MIDDLE, netns::leader),
-    kind(NETNS, "bridge", MIDDLE, netns::bridge),
-    kind(NETNS, "unplugged", MIDDLE, netns::unplugged),
-    kind(NETNS, "narrow", MIDDLE, netns::narrow),
-    kind("wire", "delay", MIDDLE, wire::delay),
-    kind("wire", "half-open", MIDDLE, wire::half_open),
-    kind("wire", "truncate", MIDDLE, wire::truncate),
-    kind("wire", "corrupt", MIDDLE, wire::corrupt),
-    kind("client", "cut", SHORT, wire::client_cut),
-    kind("client", "delay", SHORT, wire::client_delay),
-    kind("client", "truncate", MIDDLE, wire::client_truncate),
-    kind("clock", "ahead", LONG, clock::ahead),
-    kind("clock", "back", LONG, clock::back),
-    kind("clock", "little", LONG, clock::little),
-    kind("bitrot", "log", MIDDLE, bitrot::log),
-    kind("bitrot", "store", MIDDLE, bitrot::store),
-    kind("bitrot", "truncate", MIDDLE, bitrot::truncate),
-    kind("bitrot", "misplaced", MIDDLE, bitrot::misplaced),
-    kind("disk", "full", MIDDLE, disk::full),
-    kind("disk", "stalled", MIDDLE, disk::stalled),
-    kind("disk", "errors", MIDDLE, disk::errors),
-    // Each time doubles the size of the log.
-    Kind {
+    kind("partition", "halves", MEDIUM, partition::halves),
+    kind("partition", "ring", MEDIUM, partition::ring),
+    kind("partition", "one-way", MEDIUM, partition::one_way),
+    kind("partition", "leader", MEDIUM, partition::leader),
+    kind("partition", "bridge", MEDIUM, partition::bridge),
+    kind(NETNS, "halves", MEDIUM, netns::halves),
+    kind(NETNS, "ring", MEDIUM, netns::ring),
+    kind(NETNS, "one-way", MEDIUM, netns::one_way),
+    kind(NETNS, "leader", MEDIUM, netns::leader),
+    kind(NETNS, "bridge", MEDIUM, netns::bridge),
+    kind(NETNS, "unplugged", MEDIUM, netns::unplugged),
+    kind(NETNS, "narrow", MEDIUM, netns::narrow),
+    kind("wire", "delay", MEDIUM, connections::delay),
+    kind("wire", "half-open", MEDIUM, connections::half_open),
+    kind("wire", "truncate", MEDIUM, connections::truncate),
+    kind("wire", "corrupt", MEDIUM, connections::corrupt),
+    kind("client", "cut", SHORT, connections::client_cut),
+    kind("client", "delay", SHORT, connections::client_delay),
+    kind("client", "truncate", MEDIUM, connections::client_truncate),
+    kind("clock", "ahead", LONG, clock::jump_forward),
+    kind("clock", "back", LONG, clock::jump_back),
+    kind("clock", "little", LONG, clock::small_skew),
+    kind("bitrot", "log", MEDIUM, bitrot::log),
+    kind("bitrot", "store", MEDIUM, bitrot::store),
+    kind("bitrot", "truncate", MEDIUM, bitrot::truncate),
+    kind("bitrot", "misplaced", MEDIUM, bitrot::misplaced),
+    kind("disk", "full", MEDIUM, disk::full),
+    kind("disk", "stalled", MEDIUM, disk::stalled),
+    kind("disk", "errors", MEDIUM, disk::errors),
+    // Each injection doubles the size of the log.
+    FaultKind {
         once: true,
-        ..kind(FULL_DISK, "stays", BRIEF, full_disk::stays)
+        ..kind(FULL_DISK, "stays", BRIEF, full_disk::stays_full)
     },
-    kind("files", "log", BRIEF, files::log),
-    kind("files", "any", BRIEF, files::any),
+    kind("files", "log", BRIEF, lost_files::log),
+    kind("files", "any", BRIEF, lost_files::any),
     kind("power", "one", SHORT, disk::power_one),
     kind("power", "all", SHORT, disk::power_all),
-    kind("receiver", "evil", MIDDLE, receiver::evil),
+    kind("receiver", "evil", MEDIUM, receiver::misbehaving),
     kind("receiver", "hanging", SHORT, receiver::hanging),
     kind("overload", "tenfold", SHORT, load::tenfold),
-    kind("overload", "greedy", MIDDLE, load::greedy),
-    kind("snapshot", "lagging", MIDDLE, load::lagging),
-    kind("lead", "moved", SHORT, members::lead),
-    kind("drain", "drained", MIDDLE, members::drain),
-    Kind {
+    kind("overload", "greedy", MEDIUM, load::greedy),
+    kind("snapshot", "lagging", MEDIUM, load::lagging),
+    kind("lead", "moved", SHORT, membership::transfer_leadership),
+    kind("drain", "drained", MEDIUM, membership::drain),
+    FaultKind {
         once: true,
-        ..kind("add", "node", SHORT, members::add)
+        ..kind("add", "node", SHORT, membership::add)
     },
-    Kind {
+    FaultKind {
         once: true,
-        ..kind("remove", "node", SHORT, members::remove)
+        ..kind("remove", "node", SHORT, membership::remove)
     },
-    Kind {
+    FaultKind {
         once: true,
-        ..kind("replace", "node", SHORT, members::replace)
+        ..kind("replace", "node", SHORT, membership::replace)
     },
 ];
 
-/// The names that `--nemesis` takes.
+/// Returns the family names that `--nemesis` accepts.
 pub fn families() -> impl Iterator<Item = &'static str> {
     let mut last = "";
     FAULTS.iter().filter_map(move |kind| {
-        let new = kind.family != last;
+        let is_new = kind.family != last;
         last = kind.family;
-        new.then_some(kind.family)
+        is_new.then_some(kind.family)
     })
 }

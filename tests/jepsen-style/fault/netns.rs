@@ -1,81 +1,84 @@
-//! Partitions of a real network: packets are lost, cables pulled, lines slow. See `net.rs`.
+//! Faults of a real network: packet loss, a disconnected link, and limited bandwidth. See
+//! `netns_network.rs`.
 
 use serde_json::json;
 
-use super::partition::{self, Shape};
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::net::Net;
-use crate::site::Site;
+use super::partition::{self, Topology};
+use super::{ActiveFault, FaultError};
+use crate::netns_network::NetnsNetwork;
+use crate::rng::Rng;
+use crate::test_cluster::TestCluster;
 
-fn net(site: &mut Site) -> Result<&mut Net, Trouble> {
-    site.net.as_mut().map_err(|why| why.clone())
+fn network(cluster: &mut TestCluster) -> Result<&mut NetnsNetwork, FaultError> {
+    cluster.net.as_mut().map_err(|error| error.clone())
 }
 
-fn healed(site: &mut Site) -> Result<(), String> {
-    site.net.as_mut().map_or(Ok(()), Net::heal)
+fn heal(cluster: &mut TestCluster) -> Result<(), String> {
+    cluster.net.as_mut().map_or(Ok(()), NetnsNetwork::heal)
 }
 
-/// `Net::cut` has looked whether it is so.
-fn cut(site: &mut Site, (nodes, ways): Shape) -> Result<Begun, Trouble> {
-    let detail = json!({ "leader": site.leader(), "cut": ways });
-    net(site)?.cut(&ways).map_err(Trouble::Failed)?;
-    Ok(Begun::new(nodes, detail, |site| {
-        healed(site).map(|()| json!("healed"))
+/// Cuts the links. `NetnsNetwork::cut` itself verifies that this took effect.
+fn cut(cluster: &mut TestCluster, (nodes, links): Topology) -> Result<ActiveFault, FaultError> {
+    let detail = json!({ "leader": cluster.leader(), "cut": links });
+    network(cluster)?.cut(&links).map_err(FaultError::Failed)?;
+    Ok(ActiveFault::new(nodes, detail, |cluster| {
+        heal(cluster).map(|()| json!("healed"))
     }))
 }
 
-pub fn halves(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = partition::halves_of(site, chance);
-    cut(site, shape)
+pub fn halves(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = partition::halves_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-pub fn ring(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = partition::ring_of(site, chance);
-    cut(site, shape)
+pub fn ring(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = partition::ring_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-pub fn one_way(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = partition::one_way_of(site, chance);
-    cut(site, shape)
+pub fn one_way(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = partition::one_way_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-pub fn leader(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = partition::leader_of(site, chance);
-    cut(site, shape)
+pub fn leader(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = partition::leader_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-pub fn bridge(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = partition::bridge_of(site, chance);
-    cut(site, shape)
+pub fn bridge(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = partition::bridge_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-/// A node's cable is pulled: it sees nobody, neither nodes nor clients nor receivers.
-pub fn unplugged(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    let detail = json!({ "leader": site.leader() });
-    net(site)?.plugged(victim, false).map_err(Trouble::Failed)?;
-    Ok(Begun::new(vec![victim], detail, move |site| {
-        let net = site.net.as_ref().map_err(|_| "there is no network")?;
-        net.plugged(victim, true).map(|()| json!("plugged in"))
+/// Takes a node's link down, cutting it off from peers, clients and receivers.
+pub fn unplugged(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    let detail = json!({ "leader": cluster.leader() });
+    network(cluster)?
+        .set_link_up(victim, false)
+        .map_err(FaultError::Failed)?;
+    Ok(ActiveFault::new(vec![victim], detail, move |cluster| {
+        let net = cluster.net.as_ref().map_err(|_| "there is no network")?;
+        net.set_link_up(victim, true).map(|()| json!("plugged in"))
     }))
 }
 
-/// A line on which most packets wait or are lost.
-pub fn narrow(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    let kbit = chance.between(16, 200);
-    let detail = json!({ "leader": site.leader(), "kbit": kbit });
-    net(site)?
-        .slow(victim, Some(kbit))
-        .map_err(Trouble::Failed)?;
-    Ok(Begun::new(vec![victim], detail, move |site| {
-        let net = site.net.as_ref().map_err(|_| "there is no network")?;
-        let held = net.held(victim)?;
-        net.slow(victim, None)?;
-        match held {
-            0 => Err("the line was wide enough for everything".into()),
-            held => Ok(json!({ "held": held })),
+/// Limits a node's bandwidth so much that most packets are delayed or dropped.
+pub fn narrow(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    let kbit = rng.between(16, 200);
+    let detail = json!({ "leader": cluster.leader(), "kbit": kbit });
+    network(cluster)?
+        .limit_bandwidth(victim, Some(kbit))
+        .map_err(FaultError::Failed)?;
+    Ok(ActiveFault::new(vec![victim], detail, move |cluster| {
+        let net = cluster.net.as_ref().map_err(|_| "there is no network")?;
+        let throttled = net.throttled_packets(victim)?;
+        net.limit_bandwidth(victim, None)?;
+        match throttled {
+            0 => Err("the bandwidth limit was never reached".into()),
+            throttled => Ok(json!({ "held": throttled })),
         }
     }))
 }

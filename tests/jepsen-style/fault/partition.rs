@@ -1,127 +1,127 @@
-//! Partitions: who hears whom no more.
+//! Network partitions: their topologies, and their injection through the TCP proxies.
 
 use serde_json::json;
 
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::site::Site;
-use crate::wires::Mood;
+use super::{ActiveFault, FaultError};
+use crate::rng::Rng;
+use crate::tcp_proxy::LinkMode;
+use crate::test_cluster::TestCluster;
 
-type Ways = Vec<(u64, u64)>;
+type Links = Vec<(u64, u64)>;
 
-/// Cuts these ways; when it ends they must have kept something from passing.
-fn cut(site: &mut Site, (nodes, ways): Shape) -> Result<Begun, Trouble> {
-    if site.wires.strangers() > 0 {
-        return Err(Trouble::Failed(
-            "there are connections between nodes whose caller is not known".into(),
+/// Cuts the links. Ending the fault fails if no traffic was blocked.
+fn cut(cluster: &mut TestCluster, (nodes, links): Topology) -> Result<ActiveFault, FaultError> {
+    if cluster.proxies.unidentified_peers() > 0 {
+        return Err(FaultError::Failed(
+            "the proxies could not identify the source of some peer connections".into(),
         ));
     }
-    let detail = json!({ "leader": site.leader(), "cut": ways });
-    site.wires.set(ways, Mood::Cut);
-    Ok(Begun::new(nodes, detail, |site| {
-        site.wait(|site| site.wires.has_hit().then_some(()));
-        match site.wires.clear() {
-            0 => Err("nothing was kept from passing".into()),
-            held => Ok(json!({ "held": held })),
+    let detail = json!({ "leader": cluster.leader(), "cut": links });
+    cluster.proxies.set(links, LinkMode::Cut);
+    Ok(ActiveFault::new(nodes, detail, |cluster| {
+        cluster.wait(|cluster| cluster.proxies.has_hit().then_some(()));
+        match cluster.proxies.clear() {
+            0 => Err("the partition blocked no traffic".into()),
+            blocked => Ok(json!({ "held": blocked })),
         }
     }))
 }
 
-/// Both ways between two groups.
-fn between(left: &[u64], right: &[u64]) -> Ways {
+/// Returns the links between two groups, in both directions.
+fn links_between(left: &[u64], right: &[u64]) -> Links {
     let pairs = left
         .iter()
         .flat_map(|a| right.iter().map(move |b| (*a, *b)));
     pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect()
 }
 
-fn shuffled(site: &Site, chance: &mut Chance) -> Vec<u64> {
-    let mut nodes = site.ids();
-    chance.shuffle(&mut nodes);
+fn shuffled(cluster: &TestCluster, rng: &mut Rng) -> Vec<u64> {
+    let mut nodes = cluster.ids();
+    rng.shuffle(&mut nodes);
     nodes
 }
 
-/// Around whom, and which ways are cut.
-pub type Shape = (Vec<u64>, Ways);
+/// A partition: the nodes that it is centred on, and the directed links to cut.
+pub type Topology = (Vec<u64>, Links);
 
-pub fn halves(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = halves_of(site, chance);
-    cut(site, shape)
+pub fn halves(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = halves_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-pub fn halves_of(site: &Site, chance: &mut Chance) -> Shape {
-    let nodes = shuffled(site, chance);
+pub fn halves_topology(cluster: &TestCluster, rng: &mut Rng) -> Topology {
+    let nodes = shuffled(cluster, rng);
     let (left, right) = nodes.split_at(nodes.len() / 2);
-    (left.to_vec(), between(left, right))
+    (left.to_vec(), links_between(left, right))
 }
 
-pub fn ring(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = ring_of(site, chance);
-    cut(site, shape)
+pub fn ring(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = ring_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-/// Each hears only its neighbours; three hear only the one before them.
-pub fn ring_of(site: &Site, chance: &mut Chance) -> Shape {
-    let nodes = shuffled(site, chance);
+/// Each node can reach only its two neighbours in a ring. With three nodes, only its successor.
+pub fn ring_topology(cluster: &TestCluster, rng: &mut Rng) -> Topology {
+    let nodes = shuffled(cluster, rng);
     let count = nodes.len();
-    let mut ways = Ways::new();
+    let mut links = Links::new();
     for from in 0..count {
         for to in (0..count).filter(|to| *to != from) {
             let ahead = (to + count - from) % count;
-            let hears = ahead == 1 || (count > 3 && ahead == count - 1);
-            if !hears {
-                ways.push((nodes[from], nodes[to]));
+            let is_connected = ahead == 1 || (count > 3 && ahead == count - 1);
+            if !is_connected {
+                links.push((nodes[from], nodes[to]));
             }
         }
     }
-    (nodes, ways)
+    (nodes, links)
 }
 
-pub fn one_way(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = one_way_of(site, chance);
-    cut(site, shape)
+pub fn one_way(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = one_way_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-/// The leader is heard by nobody, or hears nobody.
-pub fn one_way_of(site: &Site, chance: &mut Chance) -> Shape {
-    let victim = site.victim(chance);
-    let is_dumb = chance.percent(50);
-    let others = site.ids().into_iter().filter(|id| *id != victim);
-    let way = |other| match is_dumb {
+/// Cuts either all outgoing or all incoming links of one node, usually the leader.
+pub fn one_way_topology(cluster: &TestCluster, rng: &mut Rng) -> Topology {
+    let victim = cluster.choose_target(rng);
+    let cut_outgoing = rng.percent(50);
+    let others = cluster.ids().into_iter().filter(|id| *id != victim);
+    let link = |other| match cut_outgoing {
         true => (victim, other),
         false => (other, victim),
     };
-    (vec![victim], others.map(way).collect())
+    (vec![victim], others.map(link).collect())
 }
 
-pub fn leader(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = leader_of(site, chance);
-    cut(site, shape)
+pub fn leader(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = leader_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-/// The leader alone.
-pub fn leader_of(site: &Site, chance: &mut Chance) -> Shape {
-    let victim = match site.leader() {
+/// Isolates the leader.
+pub fn leader_topology(cluster: &TestCluster, rng: &mut Rng) -> Topology {
+    let victim = match cluster.leader() {
         Some(leader) => leader,
-        None => site.victim(chance),
+        None => cluster.choose_target(rng),
     };
-    (vec![victim], isolated(site, victim))
+    (vec![victim], isolating_links(cluster, victim))
 }
 
-/// What must be cut so that a node is alone.
-pub fn isolated(site: &Site, node: u64) -> Ways {
-    let others: Vec<u64> = site.ids().into_iter().filter(|id| *id != node).collect();
-    between(&[node], &others)
+/// Returns the links to cut in order to isolate `node`.
+pub fn isolating_links(cluster: &TestCluster, node: u64) -> Links {
+    let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != node).collect();
+    links_between(&[node], &others)
 }
 
-pub fn bridge(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let shape = bridge_of(site, chance);
-    cut(site, shape)
+pub fn bridge(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let topology = bridge_topology(cluster, rng);
+    cut(cluster, topology)
 }
 
-/// Two groups that only one node connects.
-pub fn bridge_of(site: &Site, chance: &mut Chance) -> Shape {
-    let nodes = shuffled(site, chance);
+/// Splits the cluster into two groups that only one node connects.
+pub fn bridge_topology(cluster: &TestCluster, rng: &mut Rng) -> Topology {
+    let nodes = shuffled(cluster, rng);
     let (left, right) = nodes[1..].split_at((nodes.len() - 1) / 2);
-    (vec![nodes[0]], between(left, right))
+    (vec![nodes[0]], links_between(left, right))
 }

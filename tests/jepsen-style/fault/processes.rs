@@ -1,85 +1,85 @@
-//! kill -9 and restart; SIGSTOP and SIGCONT.
+//! Process faults: SIGKILL followed by a restart, and SIGSTOP followed by SIGCONT.
 
 use rustix::process::Signal;
 use serde_json::json;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::site::Site;
+use super::{ActiveFault, FaultError};
+use crate::rng::Rng;
 use crate::support::deadline;
+use crate::test_cluster::TestCluster;
 
-/// `kill -9`, and another start when it ends.
-fn kill(site: &mut Site, nodes: Vec<u64>) -> Begun {
-    let leader = site.leader();
+/// Kills `nodes` with SIGKILL, and restarts them when the fault ends.
+fn kill(cluster: &mut TestCluster, nodes: Vec<u64>) -> ActiveFault {
+    let leader = cluster.leader();
     for id in &nodes {
-        site.node(*id).kill();
+        cluster.node(*id).kill();
     }
-    let again = nodes.clone();
-    Begun::new(nodes, json!({ "leader": leader }), move |site| {
-        again.iter().for_each(|id| site.node(*id).start());
-        Ok(json!("started again"))
+    let to_restart = nodes.clone();
+    ActiveFault::new(nodes, json!({ "leader": leader }), move |cluster| {
+        to_restart.iter().for_each(|id| cluster.node(*id).start());
+        Ok(json!("restarted"))
     })
 }
 
-pub fn kill_one(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = site.victim(chance);
-    Ok(kill(site, vec![victim]))
+pub fn kill_one(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = cluster.choose_target(rng);
+    Ok(kill(cluster, vec![victim]))
 }
 
-/// As many as the cluster bears, the leader among them.
-pub fn kill_minority(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let mut nodes = site.running();
-    chance.shuffle(&mut nodes);
-    let leader = site.leader();
+/// Kills the largest minority, including the leader.
+pub fn kill_minority(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let mut nodes = cluster.running();
+    rng.shuffle(&mut nodes);
+    let leader = cluster.leader();
     nodes.sort_by_key(|id| Some(*id) != leader);
-    nodes.truncate((site.nodes.len() - 1) / 2);
-    Ok(kill(site, nodes))
+    nodes.truncate((cluster.nodes.len() - 1) / 2);
+    Ok(kill(cluster, nodes))
 }
 
-pub fn kill_all(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    let nodes = site.running();
-    Ok(kill(site, nodes))
+pub fn kill_all(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let nodes = cluster.running();
+    Ok(kill(cluster, nodes))
 }
 
 /// Kills all nodes as soon as a worker receives a lease. That leaves the lease in the tail of the
 /// log, which a restarted node has not applied yet.
-pub fn kill_after_lease(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    let work = site.work.upgrade().expect("the workload runs");
-    let grants = || work.grants.load(Ordering::Relaxed);
+pub fn kill_after_lease(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let workload = cluster.workload.upgrade().expect("the workload is running");
+    let grants = || workload.grants.load(Ordering::Relaxed);
     let (before, start) = (grants(), Instant::now());
     while grants() == before {
         if start.elapsed() > deadline() {
-            return Err(Trouble::Failed("no worker receives a lease".into()));
+            return Err(FaultError::Failed("no worker receives a lease".into()));
         }
         std::thread::sleep(Duration::from_micros(200));
     }
-    let nodes = site.running();
+    let nodes = cluster.running();
     for id in &nodes {
-        site.node(*id).signal(Signal::KILL);
+        cluster.node(*id).signal(Signal::KILL);
     }
-    Ok(kill(site, nodes))
+    Ok(kill(cluster, nodes))
 }
 
-fn pause(site: &mut Site, victim: u64) -> Begun {
-    let leader = site.leader();
-    site.node(victim).pause();
-    Begun::new(vec![victim], json!({ "leader": leader }), move |site| {
-        site.node(victim).resume();
-        Ok(json!("goes on"))
+fn pause(cluster: &mut TestCluster, victim: u64) -> ActiveFault {
+    let leader = cluster.leader();
+    cluster.node(victim).pause();
+    ActiveFault::new(vec![victim], json!({ "leader": leader }), move |cluster| {
+        cluster.node(victim).resume();
+        Ok(json!("resumed"))
     })
 }
 
-pub fn pause_leader(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = match site.leader() {
+pub fn pause_leader(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = match cluster.leader() {
         Some(leader) => leader,
-        None => site.victim(chance),
+        None => cluster.choose_target(rng),
     };
-    Ok(pause(site, victim))
+    Ok(pause(cluster, victim))
 }
 
-pub fn pause_any(site: &mut Site, chance: &mut Chance) -> Result<Begun, Trouble> {
-    let victim = *chance.pick(&site.running());
-    Ok(pause(site, victim))
+pub fn pause_any(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
+    let victim = *rng.pick(&cluster.running());
+    Ok(pause(cluster, victim))
 }

@@ -1,27 +1,32 @@
-//! A receiver that does everything wrong.
+//! Receiver faults: the sink responds slowly, with errors, with malformed responses, or not at all.
 
 use serde_json::json;
 
-use super::{Begun, Trouble};
-use crate::chance::Chance;
-use crate::sink::{EVILS, Evil};
-use crate::site::Site;
+use super::{ActiveFault, FaultError};
+use crate::rng::Rng;
+use crate::test_cluster::TestCluster;
+use crate::webhook_sink::{RECEIVER_FAULTS, ReceiverFault};
 
-fn be(site: &mut Site, evil: Vec<Evil>) -> Result<Begun, Trouble> {
-    let shown = format!("{evil:?}").to_lowercase();
-    site.sink.set_evil(evil);
-    Ok(Begun::new(vec![], json!(shown), |site| {
-        match site.sink.set_evil(vec![]) {
-            0 => Err("nobody called".into()),
+fn inject(
+    cluster: &mut TestCluster,
+    faults: Vec<ReceiverFault>,
+) -> Result<ActiveFault, FaultError> {
+    let detail = format!("{faults:?}").to_lowercase();
+    cluster.sink.set_faults(faults);
+    Ok(ActiveFault::new(
+        vec![],
+        json!(detail),
+        |cluster| match cluster.sink.set_faults(vec![]) {
+            0 => Err("no delivery arrived during the fault".into()),
             times => Ok(json!({ "times": times })),
-        }
-    }))
+        },
+    ))
 }
 
-pub fn evil(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    be(site, EVILS.to_vec())
+pub fn misbehaving(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    inject(cluster, RECEIVER_FAULTS.to_vec())
 }
 
-pub fn hanging(site: &mut Site, _: &mut Chance) -> Result<Begun, Trouble> {
-    be(site, vec![Evil::Hang])
+pub fn hanging(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
+    inject(cluster, vec![ReceiverFault::Hang])
 }

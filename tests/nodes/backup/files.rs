@@ -1,4 +1,4 @@
-//! Directory layouts, full disks, signals, and writers that share a location.
+//! Backup file handling: directory layouts, full disks, signals, and writers that share a location.
 
 use super::*;
 use crate::support::node::{program, without_settings};
@@ -83,7 +83,10 @@ fn mount_point_is_used_if_large_enough_and_left_empty_if_not() {
         // The disk fills up at a different step each time, until everything fits.
         let fits = (0..40).position(|step| {
             let output = on_tmpfs(8 + 4 * step * step, &script).unwrap();
-            let (status, error) = (done(&output), String::from_utf8_lossy(&output.stderr));
+            let (status, error) = (
+                assert_success(&output),
+                String::from_utf8_lossy(&output.stderr),
+            );
             let fits = status.starts_with("0\n");
             assert!(
                 fits || status == "1\n" && error.contains("No space left"),
@@ -134,15 +137,15 @@ fn killed_restore_blocks_serve_and_can_be_repeated() {
     child.kill().unwrap();
     child.wait().unwrap();
     node.start();
-    assert!(!node.exits().success());
-    assert!(node.said().contains("unfinished restore"));
-    done(&restore());
+    assert!(!node.wait_exit().success());
+    assert!(node.logs().contains("unfinished restore"));
+    assert_success(&restore());
 
     // As if it had been killed just before its last rename.
     fs::create_dir(dir.join(".restoring")).unwrap();
     fs::rename(dir.join("identity"), dir.join(".restoring/identity")).unwrap();
-    done(&restore());
-    fails(&restore(), "has something in it");
+    assert_success(&restore());
+    assert_fails(&restore(), "the directory is not empty");
     node.start();
     node.wait_ready();
     assert_eq!(stage(&node, "shop/later"), "scheduled");
@@ -202,7 +205,7 @@ fn save_rejects_unknown_schemes_and_special_files() {
     ] {
         let mut command = binary();
         command.args(["backup", "save", target, "--server", &node.url()]);
-        fails(&command.current_dir(root.path()).output().unwrap(), error);
+        assert_fails(&command.current_dir(root.path()).output().unwrap(), error);
     }
     assert_eq!(names(root.path()), ["link", "pipe"]);
     assert!(pipe.metadata().unwrap().file_type().is_fifo());
@@ -216,12 +219,12 @@ fn retention_counts_and_deletes_only_its_own_cluster() {
         ("HOROLOG_BACKUP_DIR", utf8(dir)),
         ("HOROLOG_BACKUP_KEEP", "2"),
     ];
-    let made = |node: &Node| {
+    let wait_backup = |node: &Node| {
         wait_for("a backup", || {
-            node.said().contains("made a backup").then_some(())
+            node.logs().contains("made a backup").then_some(())
         })
     };
-    made(&Node::single(&settings));
+    wait_backup(&Node::single(&settings));
     let mut kept = names(dir);
 
     let mut node = Node::single(&[]);
@@ -255,10 +258,10 @@ fn retention_counts_and_deletes_only_its_own_cluster() {
         .extend(settings.map(|(name, value)| (name.into(), value.into())));
     let restarted = now_ms() / 1_000;
     node.crash_and_restart();
-    made(&node);
+    wait_backup(&node);
     let (old, new): (Vec<_>, Vec<_>) = names(dir).into_iter().partition(|name| kept.contains(name));
     assert_eq!((old.len(), new.len()), (kept.len(), 1), "{old:?} {new:?}");
-    assert!(done(&backup(&["check", utf8(&dir.join(&new[0])), "--deep"])).contains(id));
+    assert!(assert_success(&backup(&["check", utf8(&dir.join(&new[0])), "--deep"])).contains(id));
     assert_eq!(metric(&mut node.client(), "horolog_backup_overdue"), 0);
     assert!(metric(&mut node.client(), "horolog_backup_last_seconds") >= restarted);
 }
@@ -270,14 +273,14 @@ fn truncated_or_corrupt_backup_is_rejected() {
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
     for (bytes, error) in [
-        (&intact[..intact.len() - 8], "its end is missing"),
-        (&intact[..intact.len() / 2], "its end is missing"),
-        (&flipped[..], "is damaged"),
-        (&b"something else"[..], "no backup of horolog"),
+        (&intact[..intact.len() - 8], "the file is truncated"),
+        (&intact[..intact.len() / 2], "the file is truncated"),
+        (&flipped[..], "is corrupt"),
+        (&b"something else"[..], "not a horolog backup"),
     ] {
         fs::write(&bad, bytes).unwrap();
-        fails(&backup(&["check", utf8(&bad)]), error);
-        fails(
+        assert_fails(&backup(&["check", utf8(&bad)]), error);
+        assert_fails(
             &backup(&["restore", utf8(&bad), "--dir", utf8(&dir)]),
             error,
         );
@@ -293,6 +296,6 @@ fn backup_period_may_be_below_a_minute() {
         ("HOROLOG_BACKUP_EVERY", "1s"),
     ]);
     wait_for("three backups", || {
-        (node.said().matches("made a backup").count() >= 3).then_some(())
+        (node.logs().matches("made a backup").count() >= 3).then_some(())
     });
 }

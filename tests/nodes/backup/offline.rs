@@ -30,13 +30,13 @@ fn best_of_a_stopped_majority_has_every_acknowledged_task() {
 
     let root = tempdir().unwrap();
     let (survivor, file) = (cluster.node(leader), root.path().join("refused"));
-    fails(
+    assert_fails(
         &backup(&["save", utf8(&file), "--dir", utf8(&survivor.dir)]),
         "stop the node first",
     );
     wait_for("the online save to suggest --dir", || {
         let online = survivor.cli(&["backup", "save", utf8(&file)]);
-        online.err.contains("backup save --dir").then_some(())
+        online.stderr.contains("backup save --dir").then_some(())
     });
 
     let followers = cluster.nodes.iter().filter(|node| node.id != leader);
@@ -46,7 +46,7 @@ fn best_of_a_stopped_majority_has_every_acknowledged_task() {
             root.path().join(format!("{}.backup", node.id)),
         );
         let output = backup(&["save", utf8(&file), "--dir", utf8(&node.dir), "--json"]);
-        let report: Value = serde_json::from_str(&done(&output)).unwrap();
+        let report: Value = serde_json::from_str(&assert_success(&output)).unwrap();
         assert!(contents(&node.dir) == before, "the directory has changed");
         (
             ["term", "index"].map(|field| report["source"][field].as_u64().unwrap()),
@@ -65,14 +65,14 @@ fn incomplete_directory_is_rejected() {
     let (mut node, _) = start_restored(root.path(), GOLDEN);
     node.kill();
     let save = || backup(&["save", "-", "--dir", utf8(&node.dir)]);
-    assert!(done(&save()).starts_with("HBAK"));
+    assert!(assert_success(&save()).starts_with("HBAK"));
     for name in ["log.append", "new/backup"] {
         let inside = node.dir.join(name);
         let output = backup(&["save", utf8(&inside), "--dir", utf8(&node.dir)]);
-        fails(&output, "inside the data directory");
+        assert_fails(&output, "inside the data directory");
     }
     fs::remove_dir_all(node.dir.join("state")).unwrap();
-    fails(&save(), "use another node");
+    assert_fails(&save(), "use another node");
     fs::remove_file(node.dir.join("log.append")).unwrap();
-    fails(&save(), "its log is missing");
+    assert_fails(&save(), "its log is missing");
 }

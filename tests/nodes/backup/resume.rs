@@ -1,8 +1,8 @@
-//! What a restored cluster holds back, and what `backup resume` releases.
+//! A restored cluster pauses its work until `backup resume` releases it.
 
 use super::*;
-use crate::support::ledger::with;
 use crate::support::receiver::Reply;
+use crate::support::run_history::with;
 
 fn lease_fence(node: &Node, queue: &str) -> u64 {
     let request = json!({ "worker": "w-2", "queues": [queue], "wait": "1s" });
@@ -20,13 +20,13 @@ fn level_7_backup_times_nothing_out_before_resume() {
     node.crash_and_restart();
     let expired = json!({ "app": "shop", "expires_at": now_ms() - 1_000 });
     let expired = with(task("expired", now_ms() - 2_000, &receiver.url), expired);
-    submit_surely(&mut node.client(), &expired);
+    submit_until_acked(&mut node.client(), &expired);
     // The trigger for this task would also process the deadlines, which have long passed.
-    submit_surely(
+    submit_until_acked(
         &mut node.client(),
         &task("canary", now_ms() + 500, &receiver.url),
     );
-    arrives(&receiver, "canary");
+    wait_delivered(&receiver, "canary");
     assert_eq!(stage(&node, "shop/accepted"), "accepted");
     assert_eq!(stage(&node, "shop/leased"), "running");
     assert_eq!(stage(&node, "shop/expired"), "triggered");
@@ -51,7 +51,7 @@ fn skip_and_pace_leave_later_retries_alone() {
     receiver.script("retry", vec![Reply::Status(500)]);
     for app in ["skip", "pace"] {
         let retry = json!({ "app": app, "retry": { "attempts": 2, "backoff": { "fixed": "1d" } } });
-        submit_surely(
+        submit_until_acked(
             &mut old.client(),
             &with(task("retry", now_ms(), &receiver.url), retry),
         );
@@ -62,7 +62,11 @@ fn skip_and_pace_leave_later_retries_alone() {
     let (node, report) = start_restored(root.path(), &save(&old, root.path()));
     assert_eq!(report["overdue"][0]["tasks"], 1, "{report}");
     let unknown = node.cli(&["backup", "resume", "nobody"]);
-    assert!(unknown.err.contains("nobody is not one of those"));
+    assert!(
+        unknown
+            .stderr
+            .contains("nobody was not paused by `backup restore`")
+    );
 
     for (app, option, outcome) in [
         ("skip", "--overdue=skip", "cancelled: 1"),
@@ -79,7 +83,7 @@ fn skip_and_pace_leave_later_retries_alone() {
 }
 
 #[test]
-fn schedules_resume_whoever_paused_or_resumed_their_application() {
+fn schedules_resume_regardless_of_application_pause() {
     let (old, receiver) = (Node::single(&[]), Receiver::start());
     for id in ["held.a", "held.off", "early.a", "named.a"] {
         create(
@@ -166,7 +170,7 @@ fn restore_warns_only_if_the_master_key_is_needed() {
         assert!(old.post("/v1/apps/shop/keys", &json!({})).is_ok());
         let (file, dir) = (save(&old, root.path()), root.path().join("new"));
         let output = backup(&["restore", &file, "--dir", utf8(&dir)]);
-        done(&output);
+        assert_success(&output);
         let warned = String::from_utf8_lossy(&output.stderr).contains("callbacks.master_key");
         assert_eq!(warned, !settings.is_empty());
     }
@@ -193,6 +197,6 @@ fn restore_warns_that_it_revives_tokens() {
     )
     .unwrap();
     let output = backup(&["restore", utf8(&file), "--dir", utf8(&dir)]);
-    done(&output);
+    assert_success(&output);
     assert!(String::from_utf8_lossy(&output.stderr).contains("valid again"));
 }

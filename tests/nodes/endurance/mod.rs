@@ -1,11 +1,12 @@
-//! What schedules promise, at full size and for as long as it takes: thousands of them, ten minutes
-//! without any node, nights in which the clocks change.
+//! Full-size, long-running tests of schedules: thousands of schedules, a ten-minute outage, and DST
+//! transitions.
 //!
-//! Each test takes minutes, so none belongs to the usual run, which has small ones of the same kind
-//! (`schedules`). `just endurance` runs them, with their figures; `just endurance away` one of them.
+//! Each test takes minutes and is ignored by default; `schedules` has small equivalents. `just
+//! endurance` runs them all and prints their measurements, and `just endurance long_outage` runs
+//! one.
 
-mod away;
-mod clock_changes;
-mod crowd;
-mod documented;
-mod slow;
+mod dst_tables;
+mod dst_transitions;
+mod long_outage;
+mod many_schedules;
+mod slow_receiver;

@@ -9,7 +9,7 @@ use std::net::{Shutdown, TcpStream};
 use crate::support::cluster::Cluster;
 use crate::support::node::Node;
 use crate::support::receiver::Receiver;
-use crate::support::{now_ms, pass_until, wait_for};
+use crate::support::{now_ms, sleep_until, wait_for};
 
 /// Enough queues for every node of three to own some.
 const QUEUES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
@@ -304,7 +304,7 @@ fn paused_tasks_expire_across_a_restart() {
         request(&node, "POST", "/v1/tasks", &task);
     }
     node.crash_and_restart();
-    pass_until(expires_at);
+    sleep_until(expires_at);
     request(&node, "POST", "/v1/apps/shop/resume", &json!({}));
     assert_eq!(poll(&node, "w", "q"), None);
     for id in ["http", "queue"] {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{QUEUES, configure, extend, request, settle};
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
-use crate::support::{pass, wait_for_count};
+use crate::support::{sleep_for, wait_for_count};
 
 /// Workers that poll through every node, and keep each lease that they get.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl Workers {
                     while !stop.load(Ordering::Relaxed) {
                         match Workers::poll(&mut client, &poll) {
                             Some(task) => leases.lock().unwrap().push(task),
-                            None => pass(Duration::from_millis(10)),
+                            None => sleep_for(Duration::from_millis(10)),
                         }
                     }
                 });

@@ -1,25 +1,26 @@
-//! Data that a released version wrote: opened with the binary under test, it says what it said, and
-//! what was under way goes on. How the data was made, and is made again: `tests/nodes/released/README.md`.
+//! Backward compatibility of stored data. The binary under test opens a data directory that a
+//! released version wrote, returns the same API responses, and resumes the unfinished work.
+//! `tests/nodes/released/README.md` describes how to regenerate the data.
 
-mod answers;
-mod make;
+mod api_snapshot;
+mod generate_data;
 
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
-use crate::support::ledger::ok;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
+use crate::support::run_history::ok;
 use crate::support::wait_for;
-use answers::{Answers, differences, told};
+use api_snapshot::{ApiSnapshot, differences, read_snapshot};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where the receiver of the tasks in the data listens: their URLs name it. A loopback address of its
-/// own, on which nothing else is expected.
+/// The receiver address in the stored tasks' URLs. A dedicated loopback address avoids port
+/// conflicts.
 const RECEIVER: &str = "127.74.0.1:7474";
-/// So that nothing that is finished retires while it is looked at, however old it is.
+/// Retention settings that keep finished tasks from being purged, however old the data is.
 const FOREVER: [(&str, &str); 3] = [
     ("HOROLOG_RETENTION_DONE", "36525d"),
     ("HOROLOG_RETENTION_DEAD", "36525d"),
@@ -30,31 +31,32 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/released")
 }
 
-/// One node that is not started yet, with settings under which what it has stays.
-fn keeps_all() -> Cluster {
+/// Configures a single node that purges nothing, without starting it.
+fn cluster_without_purge() -> Cluster {
     let set = |cluster: Cluster, (name, value): (&str, &str)| cluster.set(name, value);
     FOREVER.into_iter().fold(Cluster::new(1), set)
 }
 
-/// What `log verify` says of a stopped node's directory; it must find nothing wrong.
+/// Runs `log verify` on a stopped node's directory, asserts that it finds nothing, and returns its
+/// report.
 #[track_caller]
-fn verified(dir: &Path) -> String {
-    let ran = binary().args(["log", "verify"]).arg(dir).output().unwrap();
-    let said = String::from_utf8_lossy(&ran.stderr).into_owned();
-    assert!(ran.status.success(), "{ran:?}");
-    said
+fn verify_log(dir: &Path) -> String {
+    let output = binary().args(["log", "verify"]).arg(dir).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{output:?}");
+    report
 }
 
-/// The hash of the whole state and its index, as `log verify` tells them.
-fn state_hash(said: &str) -> &str {
-    let after = said.split("state hash ").nth(1);
+/// Extracts the state hash and its index from a `log verify` report.
+fn state_hash(report: &str) -> &str {
+    let after = report.split("state hash ").nth(1);
     let hash = after.and_then(|rest| rest.split(';').next());
-    hash.unwrap_or_else(|| panic!("no state hash in {said}"))
+    hash.unwrap_or_else(|| panic!("no state hash in {report}"))
 }
 
 #[test]
-fn what_a_released_version_wrote_opens_whole_and_goes_on() {
-    let mut cluster = keeps_all();
+fn opens_and_resumes_data_of_released_version() {
+    let mut cluster = cluster_without_purge();
     let unpacked = Command::new("tar")
         .arg("-xzf")
         .arg(folder().join("data.tar.gz"))
@@ -63,29 +65,30 @@ fn what_a_released_version_wrote_opens_whole_and_goes_on() {
         .status();
     assert!(unpacked.unwrap().success());
     let file = File::open(folder().join("answers.json")).unwrap();
-    let mut before: Answers = serde_json::from_reader(file).unwrap();
+    let mut before: ApiSnapshot = serde_json::from_reader(file).unwrap();
     let verify = before.remove("log verify").unwrap();
     assert_eq!(
-        state_hash(&verified(&cluster.nodes[0].dir)),
+        state_hash(&verify_log(&cluster.nodes[0].dir)),
         state_hash(verify.as_str().unwrap()),
-        "folded by this version, the log comes to another state"
+        "this version applies the log to a different state"
     );
 
     let receiver = Receiver::at(RECEIVER);
     cluster = cluster.start();
     let client = &mut cluster.client(1);
-    let found = differences(&before, &told(client));
+    let found = differences(&before, &read_snapshot(client));
     assert!(found.is_empty(), "{}", found.join("\n"));
-    repeats(client);
-    goes_on(client, &receiver);
+    assert_resubmit_is_idempotent(client);
+    assert_work_resumes(client, &receiver);
 
     let status = cluster.node(1).terminate();
     assert!(status.success());
-    verified(&cluster.nodes[0].dir);
+    verify_log(&cluster.nodes[0].dir);
 }
 
-/// What it stored is known again when it is sent again: as it was then, and as a client of today may say it.
-fn repeats(client: &mut Client) {
+/// Asserts that resubmitting a stored task is idempotent, both in its original form and with the
+/// defaults spelled out.
+fn assert_resubmit_is_idempotent(client: &mut Client) {
     wait_for("the newest feature level", || {
         let cluster = ok(client.get("/v1/cluster"));
         (cluster["feature_level"].as_u64()? >= 4).then_some(())
@@ -102,40 +105,47 @@ fn repeats(client: &mut Client) {
     ] {
         let again = json!({ "app": "shop", "id": "list", "due_at": "2090-01-01T00:00:00Z",
             "target": { "http": target }, "retry": retry });
-        let answer = client.post("/v1/tasks", &again).unwrap();
-        assert_eq!(answer.status, 200, "{again}: {}", answer.text());
-        let attempts = &answer.json()["retry"]["attempts"];
-        assert_eq!(*attempts, 3, "it keeps what it had");
+        let response = client.post("/v1/tasks", &again).unwrap();
+        assert_eq!(response.status, 200, "{again}: {}", response.text());
+        let attempts = &response.json()["retry"]["attempts"];
+        assert_eq!(*attempts, 3, "the stored task is unchanged");
     }
 }
 
-/// What was open, overdue or waiting in the data takes its course.
-fn goes_on(client: &mut Client, receiver: &Receiver) {
-    let came = |id: &str| {
-        wait_for(&format!("a call of {id}"), || {
+/// Asserts that the in-flight, overdue and waiting tasks in the data run to completion.
+fn assert_work_resumes(client: &mut Client, receiver: &Receiver) {
+    let wait_delivered = |id: &str| {
+        wait_for(&format!("a delivery of {id}"), || {
             receiver.arrivals().into_iter().find(|a| a.id == id)
         })
     };
-    assert_eq!(came("running").attempt, 2, "its first call was cut off");
-    (0..5).for_each(|n| drop(came(&format!("overdue-{n}"))));
+    assert_eq!(
+        wait_delivered("running").attempt,
+        2,
+        "the first attempt was interrupted"
+    );
+    (0..5).for_each(|n| drop(wait_delivered(&format!("overdue-{n}"))));
 
     let mut post = |path: &str, body: Value| ok(client.post(path, &body));
     post("/v1/apps/held/resume", json!({}));
-    came("held");
+    wait_delivered("held");
     for id in ["far", "retrying", "dead"] {
         post(
             &format!("/v1/tasks/shop/{id}/run"),
             json!({ "again": true }),
         );
-        came(id);
+        wait_delivered(id);
     }
     post("/v1/tasks/shop/accepted/done", json!({}));
-    // The last one that the group waits for.
+    // The last task that the group waits for.
     post("/v1/tasks/group/half-1/run", json!({}));
-    came("half");
+    wait_delivered("half");
     post("/v1/schedules/jobs.tick/run", json!({}));
     let popped = post("/v1/shards/consumers/pop", json!({}));
-    assert_eq!(popped["shard"], 3, "three were taken before: {popped}");
+    assert_eq!(
+        popped["shard"], 3,
+        "three shards were popped before: {popped}"
+    );
     let task = ok(client.get("/v1/tasks/shop/accepted"));
     assert_eq!(task["stage"], "done");
 }

@@ -1,55 +1,55 @@
-//! The log of a simulated node.
+//! Opens the log of a simulated node, and runs its writer as a task instead of a thread.
 
 use std::sync::Arc;
 
-use horolog::log::{LogFault, LogStore, Step, Writer};
+use horolog::log::{LogFault, LogStore, LogWriter, WriterStep};
 use tokio::sync::Notify;
 
-use super::Shared;
-use crate::disk::{Book, Disks, Scribe};
+use super::MachineState;
+use crate::disk::{Disks, LogArchive, RecordingEngine};
 
 /// Opens the log, with a task that steps its writer.
 pub fn open_log(
-    shared: &Arc<Shared>,
-    book: &Arc<Book>,
+    shared: &Arc<MachineState>,
+    archive: &Arc<LogArchive>,
     disks: &Arc<Disks>,
 ) -> Result<LogStore, LogFault> {
     let (shared, disks) = (shared.clone(), disks.clone());
     let engine = disks.engine()?;
-    if shared.site.disks_lie {
-        disks.each().iter().for_each(|disk| disk.sync_is_noop());
+    if shared.context.ignore_fsync {
+        disks.all().iter().for_each(|disk| disk.ignore_syncs());
     }
     let for_engine = shared.clone();
-    let told = move |step: &'static str| for_engine.begins(step, &disks);
-    let scribe = Scribe {
+    let on_step = move |step: &'static str| for_engine.begin_step(step, &disks);
+    let recording = RecordingEngine {
         engine,
-        book: book.clone(),
-        told: Box::new(told),
+        archive: archive.clone(),
+        on_step: Box::new(on_step),
     };
-    let (log, writer) = LogStore::stepped(Box::new(scribe))?;
+    let (log, writer) = LogStore::stepped(Box::new(recording))?;
     let bounds = log.bounds();
     let first = bounds.purged.map_or(0, |purged| purged.index + 1);
     let next = bounds.last.map_or(0, |last| last.index + 1);
-    book.found(log.read(first..next, usize::MAX)?, next);
+    archive.record_recovered(log.read(first..next, usize::MAX)?, next);
     let work = Arc::new(Notify::new());
-    let bell = work.clone();
-    log.on_work(move || bell.notify_one());
-    tokio::spawn(write(shared, writer, work));
+    let notify = work.clone();
+    log.on_work(move || notify.notify_one());
+    tokio::spawn(run_writer(shared, writer, work));
     Ok(log)
 }
 
-/// The writer's thread, as a task.
-async fn write(shared: Arc<Shared>, mut writer: Writer, work: Arc<Notify>) {
+/// Replaces the log's writer thread.
+async fn run_writer(shared: Arc<MachineState>, mut writer: LogWriter, work: Arc<Notify>) {
     loop {
         shared.wait_for_space().await;
         match writer.step() {
-            Step::Wrote => {}
-            Step::Idle => {
+            WriterStep::Wrote => {}
+            WriterStep::Idle => {
                 work.notified().await;
-                #[allow(clippy::disallowed_methods)] // What a sync takes.
-                tokio::time::sleep(shared.takes(2_000)).await;
+                #[allow(clippy::disallowed_methods)] // Simulates the duration of an fsync.
+                tokio::time::sleep(shared.blocking_delay(2_000)).await;
             }
-            Step::Over => return,
+            WriterStep::Stopped => return,
         }
     }
 }

@@ -1,31 +1,32 @@
-//! HTTP requests to a node, without a socket.
+//! Sends HTTP requests directly to a node's router, without a socket.
 
 use axum::Router;
 use axum::body::{Body, Bytes};
 use tower::ServiceExt;
 
-/// An answer of the API, as it would have come over the wire.
-pub struct Answer {
+/// A response of the API. `decided` is its `Horolog-Index` header.
+pub struct ApiResponse {
     pub status: u16,
     pub decided: Option<u64>,
     pub body: serde_json::Value,
 }
 
-/// One exchange with the API of a node.
+/// Sends a request and parses the JSON response.
 pub async fn exchange(
     router: &Router,
     request: (&str, &str, Option<&serde_json::Value>),
-) -> Answer {
+) -> ApiResponse {
     let (status, decided, bytes) = exchange_bytes(router, request).await;
     let body = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    Answer {
+    ApiResponse {
         status,
         decided,
         body: body.unwrap_or_default(),
     }
 }
 
-/// The status, the `Horolog-Index` header, and the body unless it broke off.
+/// Sends a request and returns the status, the `Horolog-Index` header, and the body if it was read
+/// completely.
 pub async fn exchange_bytes(
     router: &Router,
     (method, path, body): (&str, &str, Option<&serde_json::Value>),
@@ -37,7 +38,7 @@ pub async fn exchange_bytes(
             .body(Body::from(body.to_string())),
         None => request.body(Body::empty()),
     };
-    let request = request.expect("a request of ours is well-formed");
+    let request = request.expect("the request is well-formed");
     let Ok(response) = router.clone().oneshot(request).await;
     let decided = response.headers().get("horolog-index");
     let decided = decided.and_then(|index| index.to_str().ok()?.parse().ok());

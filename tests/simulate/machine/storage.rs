@@ -4,32 +4,38 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Machine, Shared};
-use crate::disk::{Book, Disks, End};
+use super::{Machine, MachineState};
+use crate::disk::{Disks, LogArchive, Termination};
 
 /// The interval at which the product retries a write to a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The files that a node loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Files {
+pub enum LostFiles {
     Log,
     Store,
     LogAndStore,
     Feed,
 }
 
-impl Files {
-    pub const ALL: [Files; 4] = [Files::Log, Files::Store, Files::LogAndStore, Files::Feed];
+impl LostFiles {
+    pub const ALL: [LostFiles; 4] = [
+        LostFiles::Log,
+        LostFiles::Store,
+        LostFiles::LogAndStore,
+        LostFiles::Feed,
+    ];
 }
 
-/// A copy from before the loss. It may be put back only while the node has not voted or appended.
-pub struct Intact {
+/// A copy of a node's storage from before it lost files. It may be restored only while the node has
+/// not voted or appended.
+pub struct IntactCopy {
     disks: Disks,
-    book: Book,
+    archive: LogArchive,
 }
 
-impl Shared {
+impl MachineState {
     pub(super) async fn wait_for_space(&self) {
         while self.disk_full.load(Ordering::Relaxed) {
             #[allow(clippy::disallowed_methods)] // Simulated time.
@@ -49,21 +55,21 @@ impl Machine {
     }
 
     /// Deletes files of a stopped node.
-    pub fn lose(&mut self, files: Files) {
-        if files == Files::Feed {
-            // It is absent if the node has not started since it last lost it.
+    pub fn lose_files(&mut self, files: LostFiles) {
+        if files == LostFiles::Feed {
+            // The directory is absent if the node has not started since it last lost the feed.
             let _ = std::fs::remove_dir_all(self.shared.dir().join("feed"));
             return;
         }
         let disks = self.disks.as_mut().expect("the node is stopped");
-        self.intact.get_or_insert_with(|| Intact {
-            disks: disks.after(End::Killed, &mut self.dice),
-            book: self.book.copy(),
+        self.intact.get_or_insert_with(|| IntactCopy {
+            disks: disks.after_crash(Termination::Killed, &mut self.rng),
+            archive: self.archive.copy(),
         });
-        if files != Files::Store {
+        if files != LostFiles::Store {
             disks.remove_log();
         }
-        if files != Files::Log {
+        if files != LostFiles::Log {
             disks.remove_stores();
         }
     }
@@ -74,10 +80,10 @@ impl Machine {
     }
 
     /// Undoes the loss after the node has refused to start.
-    pub fn put_files_back(&mut self) {
-        if let Some(Intact { disks, book }) = self.intact.take() {
+    pub fn restore_files(&mut self) {
+        if let Some(IntactCopy { disks, archive }) = self.intact.take() {
             self.install(disks);
-            self.book = Arc::new(book);
+            self.archive = Arc::new(archive);
         }
     }
 }

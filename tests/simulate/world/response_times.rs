@@ -1,16 +1,16 @@
 //! Upper bounds on how soon the API reacts, in simulated time. These tests step the world themselves.
 
 use super::*;
-use crate::around;
-use crate::plan::SETTLED_US;
+use crate::links_of;
+use crate::run_plan::SETTLED_US;
 
 const SECOND_US: u64 = 1_000_000;
 
 impl World {
-    /// An idle cluster with the default timing.
+    /// Returns an idle cluster with the default timing, a leader, and balanced shards.
     fn settled(dir: &tempfile::TempDir) -> World {
-        let plan = Plan::drawn(1, 0).with_timing(Timing::Steady);
-        seed_chance(plan.seed);
+        let plan = Plan::random(1, 0).with_timing(Timing::Steady);
+        seed_rng(plan.seed);
         let mut world = World::new(&plan, dir.path().to_owned());
         world.advance(SETTLED_US);
         world
@@ -21,9 +21,9 @@ impl World {
     }
 
     /// Sends a POST if there is a body, otherwise a GET, and steps until the response arrives.
-    fn request(&mut self, node: u64, path: &'static str, body: Option<Value>) -> Answer {
+    fn request(&mut self, node: u64, path: &'static str, body: Option<Value>) -> ApiResponse {
         let (sender, response) = std::sync::mpsc::channel();
-        self.machines[node as usize - 1].ask(move |router| async move {
+        self.machines[node as usize - 1].spawn_request(move |router| async move {
             let method = if body.is_some() { "POST" } else { "GET" };
             let _ = sender.send(exchange(&router, (method, path, body.as_ref())).await);
         });
@@ -54,8 +54,8 @@ fn readiness_follows_the_quorum() {
     let mut world = World::settled(&dir);
     assert!(world.all_readyz(200));
     let healed = world.now_us() + 8 * SECOND_US;
-    world.begin(
-        What::Parted([around(1), around(2)].concat(), "isolated"),
+    world.begin_fault(
+        Fault::Partition([links_of(1), links_of(2)].concat(), "isolated"),
         8 * SECOND_US,
     );
     world.within(5, |world| world.all_readyz(503));
@@ -86,7 +86,7 @@ fn submits_continue_through_a_rolling_restart() {
     let task = json!({ "app": "shop", "delay": "1h", "target": { "queue": "q" } });
     for node in 1..=3 {
         let restarted = world.now_us() + 6 * SECOND_US;
-        world.begin(What::Stops(node), 0);
+        world.begin_fault(Fault::GracefulStop(node), 0);
         while world.now_us() < restarted {
             world.within(5, |world| {
                 world
@@ -97,7 +97,7 @@ fn submits_continue_through_a_rolling_restart() {
             world.advance(100 * TICK_US);
         }
     }
-    assert_eq!(world.ledger.starts, 6);
+    assert_eq!(world.stats.starts, 6);
 }
 
 #[test]
@@ -115,8 +115,8 @@ fn cancel_waits_for_the_tasks_of_a_dead_follower_to_move() {
         assert_eq!(world.request(leader, "/v1/tasks", Some(task)).status, 201);
     }
     world.advance(SECOND_US);
-    world.begin(
-        What::Ends(End::Killed, vec![leader % 3 + 1]),
+    world.begin_fault(
+        Fault::Terminate(Termination::Killed, vec![leader % 3 + 1]),
         60 * SECOND_US,
     );
     let cancel = json!({ "filter": { "app": "shop" }, "action": "cancel" });

@@ -1,121 +1,132 @@
-//! Why a task is where it is, in plain sentences, from its rows alone.
+//! Explains a task's history in plain language.
 //!
-//! Pure: the rows are the log's events as seen from one task, so the story is the same on every
-//! node and after every replay. Lateness is split by cause, because "it was late" is the question
-//! and "whose fault" the answer that is wanted.
+//! The explanation is a pure function of the task's history rows, so it is the same on every node
+//! and after every replay. Lateness is broken down by cause, because users need to know which
+//! component delayed a task.
 
-pub(crate) mod around;
-pub(crate) mod at;
-mod local;
-mod now;
-mod then;
-pub(crate) mod words;
+mod current_status;
+pub(crate) mod incidents;
+mod local_time;
+mod past_status;
+pub(crate) mod phrases;
+pub(crate) mod time_window;
 
-use self::now::standing;
-use self::words::{Between, Lateness, Who, by, end_of, gap};
+use self::current_status::describe_current_status;
+use self::phrases::{
+    ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
+};
 use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
-use crate::queue::GIVEN_BACK;
-use crate::raft::{PERFORMER, WATCHDOG};
+use crate::queue::RELEASE_CAUSE;
+use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 
-/// The story of a task, a sentence per step, and how it stands at `now`.
+/// Returns one sentence per step of the task's history, followed by its status at `now`.
 pub fn explain(task: &Task, rows: &[Row], now: Time) -> Vec<String> {
-    let mut sentences = Story::of(task, rows).sentences;
-    sentences.extend(standing(task, now));
+    let mut sentences = Narrator::from_rows(task, rows).sentences;
+    sentences.extend(describe_current_status(task, now));
     sentences
 }
 
-/// How late the attempts of a task began that have ended, each with the row that ended it.
-pub fn lateness<'a>(task: &'a Task, rows: &'a [Row]) -> Vec<(&'a Row, Lateness)> {
-    Story::of(task, rows).attempts
+/// Returns the lateness of each finished attempt, with the row that ended it.
+pub fn attempt_lateness<'a>(task: &'a Task, rows: &'a [Row]) -> Vec<(&'a Row, LatenessBreakdown)> {
+    Narrator::from_rows(task, rows).attempts
 }
 
-struct Story<'a> {
+struct Narrator<'a> {
     task: &'a Task,
-    /// That carries it out.
-    who: Who,
-    /// The instant that the next attempt is measured against.
+    /// What executes the task.
+    executor: ExecutorKind,
+    /// The due time that the next attempt's lateness is measured from.
     due: Time,
     submitted: Time,
-    /// When the present attempt's trigger was folded.
+    /// When the current attempt's trigger was applied.
     triggered: Option<Time>,
-    /// When the first of a chain of redispatched attempts was handed out.
-    handed: Option<Time>,
-    /// Why it was handed out again.
-    between: Between,
-    attempts: Vec<(&'a Row, Lateness)>,
+    /// When the first attempt in a chain of redispatches was dispatched.
+    first_dispatched: Option<Time>,
+    /// The cause of the most recent redispatch.
+    redispatch_cause: RedispatchCause,
+    attempts: Vec<(&'a Row, LatenessBreakdown)>,
     sentences: Vec<String>,
 }
 
-impl<'a> Story<'a> {
-    fn of(task: &'a Task, rows: &'a [Row]) -> Story<'a> {
-        let mut story = Story::new(task);
-        rows.iter().for_each(|row| story.step(row));
-        story
+impl<'a> Narrator<'a> {
+    fn from_rows(task: &'a Task, rows: &'a [Row]) -> Narrator<'a> {
+        let mut narrator = Narrator::new(task);
+        rows.iter().for_each(|row| narrator.add_row(row));
+        narrator
     }
 
-    fn new(task: &'a Task) -> Story<'a> {
-        Story {
+    fn new(task: &'a Task) -> Narrator<'a> {
+        Narrator {
             task,
-            who: Who::of(Spec::decode(&task.spec).ok().as_ref()),
+            executor: ExecutorKind::from_spec(Spec::decode(&task.spec).ok().as_ref()),
             due: task.due,
             submitted: task.created,
             triggered: None,
-            handed: None,
-            between: Between::Moved,
+            first_dispatched: None,
+            redispatch_cause: RedispatchCause::ShardMoved,
             attempts: Vec::new(),
             sentences: Vec::new(),
         }
     }
 
-    fn say(&mut self, sentence: String) {
+    fn push(&mut self, sentence: String) {
         self.sentences.push(sentence);
     }
 
-    fn step(&mut self, row: &'a Row) {
+    fn add_row(&mut self, row: &'a Row) {
         match row.kind {
             RowKind::Submitted => self.submitted(row),
             RowKind::Changed => self.changed(row),
             RowKind::Run => self.run(row),
             RowKind::Triggered => self.triggered(row),
             RowKind::Redispatched => self.redispatched(row),
-            RowKind::Started if self.who == Who::Worker => {
+            RowKind::Started if self.executor == ExecutorKind::Worker => {
                 let worker = row.by.as_deref().unwrap_or("a worker");
                 let attempt = row.fence.attempt;
-                self.say(format!("{worker} fetched attempt {attempt} at {}.", row.at));
+                self.push(format!("{worker} fetched attempt {attempt} at {}.", row.at));
             }
             RowKind::Progress => {
                 let progress = row.error.as_deref().unwrap_or_default();
-                self.say(format!("At {} its worker had come so far: {progress}.", row.at));
+                self.push(format!(
+                    "At {} its worker reported progress: {progress}.",
+                    row.at
+                ));
             }
-            RowKind::Started => self.say(format!(
-                "Attempt {} was still open at {}, on node {}.",
+            RowKind::Started => self.push(format!(
+                "Attempt {} was still running at {}, on node {}.",
                 row.fence.attempt, row.at, row.node
             )),
-            RowKind::Stale => self.say(format!(
-                "A result that node {} reported at {} under the fence {} came too late and was refused.",
+            RowKind::Stale => self.push(format!(
+                "Node {} reported a result at {} with the stale fencing token {}; it was rejected.",
                 row.node,
                 row.at,
                 row.fence.number()
             )),
             RowKind::Followed => {
                 let child = row.by.as_deref().unwrap_or_default();
-                self.say(match row.error.as_deref() {
-                    None => format!("Its end started the task {child}, due at {}.", row.until),
-                    Some(why) => format!("Its end asked for the task {child}, {why}."),
+                self.push(match row.error.as_deref() {
+                    None => format!(
+                        "It started the follow-up task {child}, due at {}.",
+                        row.until
+                    ),
+                    Some(reason) => format!("Follow-up task {child}: {reason}."),
                 });
             }
             RowKind::Gathered => {
-                let part = row.by.as_deref().unwrap_or_default();
+                let child = row.by.as_deref().unwrap_or_default();
                 let end = row.error.as_deref().unwrap_or("done");
-                self.say(format!("{part}, which it waited for, was {end} at {}.", row.at));
+                self.push(format!(
+                    "Child task {child} finished as {end} at {}.",
+                    row.at
+                ));
                 self.due = row.until;
             }
             RowKind::Cancelled => {
-                self.say(format!("It was cancelled at {}{}.", row.at, by(row)));
+                self.push(format!("It was cancelled at {}{}.", row.at, by_suffix(row)));
             }
             RowKind::Expired => {
                 let text = "it was still waiting to run at its `expires_at`";
-                self.say(format!("It was given up at {}: {text}.", row.at));
+                self.push(format!("It expired at {}: {text}.", row.at));
             }
             RowKind::Accepted | RowKind::Retry | RowKind::Done | RowKind::Dead => self.ended(row),
         }
@@ -127,14 +138,14 @@ impl<'a> Story<'a> {
         let arrival = if row.until > row.at {
             format!("{} ahead", row.until.since(row.at))
         } else if row.at.since(row.until).0 == 0 {
-            "at once".to_owned()
+            "immediately".to_owned()
         } else {
             format!("{} before it was submitted", row.at.since(row.until))
         };
-        self.say(format!(
+        self.push(format!(
             "It was submitted at {}{} (log index {}), due at {}, {arrival}.",
             row.at,
-            by(row),
+            by_suffix(row),
             row.index,
             row.until
         ));
@@ -146,10 +157,10 @@ impl<'a> Story<'a> {
         }
         self.submitted = self.submitted.max(row.at.min(self.due));
         let due = self.due;
-        self.say(format!(
+        self.push(format!(
             "It was changed at {}{} (log index {}); due at {due}.",
             row.at,
-            by(row),
+            by_suffix(row),
             row.index
         ));
     }
@@ -158,11 +169,11 @@ impl<'a> Story<'a> {
         self.due = row.at;
         self.submitted = row.at;
         self.triggered = Some(row.at);
-        self.handed = Some(row.at);
-        self.say(format!(
-            "It was run by hand at {}{} (log index {}): attempt {} was handed to node {}.",
+        self.first_dispatched = Some(row.at);
+        self.push(format!(
+            "It was run manually at {}{} (log index {}): attempt {} was dispatched to node {}.",
             row.at,
-            by(row),
+            by_suffix(row),
             row.index,
             row.fence.attempt,
             row.node
@@ -171,83 +182,89 @@ impl<'a> Story<'a> {
 
     fn triggered(&mut self, row: &Row) {
         self.triggered = Some(row.at);
-        self.handed = Some(row.at);
-        self.say(format!(
-            "Attempt {} was triggered at log index {}, {}, and handed to node {}.",
+        self.first_dispatched = Some(row.at);
+        self.push(format!(
+            "Attempt {} was triggered at log index {}, {}, and dispatched to node {}.",
             row.fence.attempt,
             row.index,
-            gap(row.at, self.due, "it was due"),
+            relative_to(row.at, self.due, "it was due"),
             row.node
         ));
     }
 
     fn redispatched(&mut self, row: &Row) {
-        let handed = self.handed.unwrap_or(row.at);
+        let first_dispatched = self.first_dispatched.unwrap_or(row.at);
         self.triggered = Some(row.at);
-        self.handed = Some(handed);
-        // The fold notes the cause of the assignment where other rows note the principal.
+        self.first_dispatched = Some(first_dispatched);
+        // In a redispatch row, `by` holds the cause instead of a principal.
         let cause = row.by.as_deref().unwrap_or("no cause given");
-        let (between, why) = match cause {
-            WATCHDOG => (Between::Lost, "Nobody held its attempt any more"),
-            PERFORMER => (
-                Between::Unanswered,
-                "The node that was to carry it out for its owner did not answer",
+        let (redispatch_cause, summary) = match cause {
+            WATCHDOG => (RedispatchCause::Lost, "Its attempt was lost"),
+            REMOTE_ATTEMPT_CAUSE => (
+                RedispatchCause::NoResponse,
+                "The remote executor did not respond",
             ),
-            GIVEN_BACK => (Between::GivenBack, "Its worker did not end it"),
-            crate::state::State::RESTORE_ACTOR => (Between::Moved, "It was restored from a backup"),
-            _ => (Between::Moved, "Its shard moved"),
+            RELEASE_CAUSE => (RedispatchCause::Released, "Its worker released the lease"),
+            crate::state::State::RESTORE_ACTOR => {
+                (RedispatchCause::ShardMoved, "It was restored from a backup")
+            }
+            _ => (RedispatchCause::ShardMoved, "Its shard moved"),
         };
-        self.between = between;
-        self.say(format!(
-            "{why} ({cause}): attempt {} was handed to node {} at log index {}, {} after the \
-             one before; this does not count as a try.",
+        self.redispatch_cause = redispatch_cause;
+        self.push(format!(
+            "{summary} ({cause}): attempt {} was dispatched to node {} at log index {}, {} after \
+             the previous one; this does not count towards the retry limit.",
             row.fence.attempt,
             row.node,
             row.index,
-            row.at.since(handed)
+            row.at.since(first_dispatched)
         ));
     }
 
     fn ended(&mut self, row: &'a Row) {
         if let Some(end) = row.end.as_deref() {
-            let lateness = Lateness {
+            let lateness = LatenessBreakdown {
                 due: self.due,
                 submitted: self.submitted,
-                handed: self.handed,
+                first_dispatched: self.first_dispatched,
                 triggered: self.triggered,
-                between: self.between,
+                redispatch_cause: self.redispatch_cause,
                 started: end.started,
                 queued: end.queued,
                 waited_for: end.waited_for,
             };
-            self.say(lateness.sentence(row.fence.attempt));
+            self.push(lateness.sentence(row.fence.attempt));
             self.attempts.push((row, lateness));
-            self.say(end_of(row, end, self.who));
+            self.push(describe_attempt_end(row, end, self.executor));
         }
         match row.kind {
             RowKind::Retry => self.retried(row),
-            RowKind::Accepted => self.say(format!(
+            RowKind::Accepted => self.push(format!(
                 "The receiver accepted it (202) and its completion is awaited until {}.",
                 row.until
             )),
             RowKind::Dead => self.died(row),
             _ if row.end.is_none() => {
-                self.say(format!("It was marked done at {}{}.", row.at, by(row)));
+                self.push(format!(
+                    "It was marked done at {}{}.",
+                    row.at,
+                    by_suffix(row)
+                ));
             }
             _ => {}
         }
     }
 
     fn retried(&mut self, row: &Row) {
-        let why = match (&row.end, &row.error) {
+        let failure = match (&row.end, &row.error) {
             (None, Some(error)) => format!("Attempt {} failed: {error}. ", row.fence.attempt),
             _ => String::new(),
         };
         self.due = row.until;
         self.submitted = row.at;
-        self.handed = None;
-        self.say(format!(
-            "{why}The next try is not before {}, {} later.",
+        self.first_dispatched = None;
+        self.push(format!(
+            "{failure}It will be retried no earlier than {}, {} later.",
             row.until,
             row.until.since(row.at)
         ));
@@ -255,35 +272,37 @@ impl<'a> Story<'a> {
 
     fn died(&mut self, row: &Row) {
         let error = row.error.as_deref().unwrap_or("no reason was given");
-        self.say(format!(
-            "It was given up at {}{}: {error}{}.",
+        self.push(format!(
+            "It failed permanently at {}{}: {error}{}.",
             row.at,
-            by(row),
-            self.last_straw(row)
+            by_suffix(row),
+            self.final_failure_reason(row)
         ));
     }
 
-    /// Which rule ended it.
-    fn last_straw(&self, row: &Row) -> String {
+    /// Returns a clause that says why the task was not retried, or an empty string.
+    fn final_failure_reason(&self, row: &Row) -> String {
         let status = row.end.as_ref().map_or(0, |end| end.status);
         if matches!(status, 410 | 489) {
-            return match self.who {
-                Who::Handler | Who::Worker => {
+            return match self.executor {
+                ExecutorKind::Handler | ExecutorKind::Worker => {
                     format!(
-                        "; the {} said that it is of no use to try again",
-                        self.who.name()
+                        "; the {} reported the failure as final",
+                        self.executor.name()
                     )
                 }
-                Who::Receiver => format!("; {status} means that the receiver wants no more of it"),
+                ExecutorKind::Receiver => {
+                    format!("; {status} means that the receiver wants no retries")
+                }
             };
         }
         let attempts = Spec::decode(&self.task.spec).map(|spec| spec.retry().attempts());
         match attempts {
             Ok(1) if self.task.stage == Stage::Dead => {
-                "; its policy allows no other attempt".to_owned()
+                "; its retry policy allows only one attempt".to_owned()
             }
             Ok(attempts) if self.task.stage == Stage::Dead && self.task.tries >= attempts => {
-                format!("; all {attempts} attempts that its policy allows have failed")
+                format!("; all {attempts} attempts allowed by its retry policy have failed")
             }
             _ => String::new(),
         }
@@ -296,7 +315,7 @@ mod tests {
     use crate::model::{AttemptEnd, Epoch, Fence, Span};
 
     pub fn task(stage: Stage, at: u64) -> Task {
-        let mut task = crate::api::base::view::tests::task(
+        let mut task = crate::api::base::task_response::tests::task(
             r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}},"retry":{"attempts":2}}"#,
         );
         (task.stage, task.at, task.owner) = (stage, Time(at), 2);
@@ -337,21 +356,21 @@ mod tests {
         row
     }
 
-    pub fn story(task: &Task, rows: &[Row]) -> String {
+    pub fn explanation(task: &Task, rows: &[Row]) -> String {
         explain(task, rows, Time(12_000)).join("\n")
     }
 
     #[test]
-    fn what_kept_an_attempt_is_named() {
+    fn names_reason_for_queueing() {
         use crate::model::Wait;
-        for (waited_for, words) in [
+        for (waited_for, expected) in [
             (Wait::Turn, "2s in the queue of its target."),
             (
                 Wait::Breaker,
                 "2s in the queue of its target, whose circuit breaker was open.",
             ),
             (Wait::Paused, "2s because its application was paused."),
-            (Wait::Node, "2s until a node was there that may and can"),
+            (Wait::Node, "2s until an eligible node was available"),
         ] {
             let mut done = ended(row(3, 12_100, RowKind::Done, 1, 0), 12_000, 2_000, 200);
             if let Some(end) = &mut done.end {
@@ -362,26 +381,26 @@ mod tests {
                 row(2, 9_990, RowKind::Triggered, 1, 10_000),
                 done,
             ];
-            let story = story(&task(Stage::Done, 0), &rows);
-            assert!(story.contains(words), "{story}");
+            let text = explanation(&task(Stage::Done, 0), &rows);
+            assert!(text.contains(expected), "{text}");
         }
     }
 
     #[test]
-    fn on_time() {
+    fn explains_punctual_task() {
         let rows = [
             row(1, 1_000, RowKind::Submitted, 0, 10_000),
             row(5, 9_990, RowKind::Triggered, 1, 10_000),
             ended(row(6, 10_040, RowKind::Done, 1, 0), 10_002, 0, 200),
         ];
-        let story = story(&task(Stage::Done, 10_040), &rows);
-        for part in [
+        let text = explanation(&task(Stage::Done, 10_040), &rows);
+        for expected in [
             "9s ahead",
             "log index 5, 10ms before it was due",
             "2ms after it was due",
             "200",
         ] {
-            assert!(story.contains(part), "{part} in\n{story}");
+            assert!(text.contains(expected), "{expected} in\n{text}");
         }
     }
 
@@ -393,61 +412,61 @@ mod tests {
             row(3, 11_500, RowKind::Redispatched, 2, 10_000),
             ended(row(4, 11_900, RowKind::Done, 2, 0), 11_800, 250, 200),
         ];
-        let story = story(&task(Stage::Done, 11_900), &rows);
-        for part in [
+        let text = explanation(&task(Stage::Done, 11_900), &rows);
+        for expected in [
             "1s before it was submitted",
-            "began 1s800ms late",
+            "started 1s800ms late",
             "1s because it was submitted late",
             "200ms until its trigger was committed",
             "300ms until its shard had moved",
             "250ms in the queue of its target",
             "50ms on the node",
         ] {
-            assert!(story.contains(part), "{part} in\n{story}");
+            assert!(text.contains(expected), "{expected} in\n{text}");
         }
     }
 
     #[test]
-    fn a_performer_that_did_not_answer_is_named_as_the_cause() {
-        let mut again = row(3, 13_000, RowKind::Redispatched, 2, 10_000);
-        again.by = Some(PERFORMER.into());
+    fn explains_unresponsive_remote_executor() {
+        let mut redispatched = row(3, 13_000, RowKind::Redispatched, 2, 10_000);
+        redispatched.by = Some(REMOTE_ATTEMPT_CAUSE.into());
         let rows = [
             row(1, 9_000, RowKind::Submitted, 0, 10_000),
             row(2, 9_990, RowKind::Triggered, 1, 10_000),
-            again,
+            redispatched,
             ended(row(4, 13_100, RowKind::Done, 2, 0), 13_000, 0, 200),
         ];
-        let story = story(&task(Stage::Done, 13_100), &rows);
-        for part in [
-            "did not answer (performer): attempt 2 was handed to node 2",
-            "3s until it was handed out again because another node did not answer",
+        let text = explanation(&task(Stage::Done, 13_100), &rows);
+        for expected in [
+            "did not respond (performer): attempt 2 was dispatched to node 2",
+            "3s until it was redispatched because the remote executor did not respond",
         ] {
-            assert!(story.contains(part), "{part} in\n{story}");
+            assert!(text.contains(expected), "{expected} in\n{text}");
         }
     }
 
     #[test]
-    fn what_was_lost_and_handed_out_again_says_so() {
-        let mut again = row(3, 41_000, RowKind::Redispatched, 2, 10_000);
-        again.by = Some(WATCHDOG.into());
+    fn explains_watchdog_redispatch() {
+        let mut redispatched = row(3, 41_000, RowKind::Redispatched, 2, 10_000);
+        redispatched.by = Some(WATCHDOG.into());
         let rows = [
             row(1, 9_000, RowKind::Submitted, 0, 10_000),
             row(2, 9_990, RowKind::Triggered, 1, 10_000),
-            again,
+            redispatched,
             ended(row(4, 41_900, RowKind::Done, 2, 0), 41_000, 0, 200),
         ];
-        let story = story(&task(Stage::Done, 41_900), &rows);
-        for part in [
-            "Nobody held its attempt any more (watchdog): attempt 2 was handed to node 2",
-            "does not count as a try",
-            "began 31s late: 31s until it was missed and handed out again",
+        let text = explanation(&task(Stage::Done, 41_900), &rows);
+        for expected in [
+            "Its attempt was lost (watchdog): attempt 2 was dispatched to node 2",
+            "does not count towards the retry limit",
+            "started 31s late: 31s until the watchdog redispatched it",
         ] {
-            assert!(story.contains(part), "{part} in\n{story}");
+            assert!(text.contains(expected), "{expected} in\n{text}");
         }
     }
 
     #[test]
-    fn retries_and_death() {
+    fn explains_exhausted_retries() {
         let mut dead = ended(row(9, 11_100, RowKind::Dead, 2, 0), 11_050, 0, 500);
         dead.error = Some("HTTP 500".into());
         let rows = [
@@ -459,31 +478,33 @@ mod tests {
         ];
         let mut task = task(Stage::Dead, 11_100);
         task.tries = 2;
-        let story = story(&task, &rows);
-        for part in [
+        let text = explanation(&task, &rows);
+        for expected in [
             "HTTP 503",
-            "not before 1970-01-01T00:00:11.045Z, 1s5ms later",
+            "no earlier than 1970-01-01T00:00:11.045Z, 1s5ms later",
             "all 2 attempts",
         ] {
-            assert!(story.contains(part), "{part} in\n{story}");
+            assert!(text.contains(expected), "{expected} in\n{text}");
         }
     }
 
     #[test]
-    fn marked_and_cancelled() {
+    fn explains_manual_completion_and_cancellation() {
         let mut marked = row(2, 5_000, RowKind::Done, 0, 0);
         marked.by = Some("token".into());
         assert!(
-            story(&task(Stage::Done, 5_000), &[marked])
+            explanation(&task(Stage::Done, 5_000), &[marked])
                 .contains("marked done at 1970-01-01T00:00:05.000Z by token")
         );
         let cancelled = row(2, 5_000, RowKind::Cancelled, 0, 0);
-        assert!(story(&task(Stage::Cancelled, 5_000), &[cancelled]).contains("was cancelled"));
+        assert!(
+            explanation(&task(Stage::Cancelled, 5_000), &[cancelled]).contains("was cancelled")
+        );
     }
 
     #[test]
-    fn gone_for_the_receiver() {
+    fn explains_http_410() {
         let dead = ended(row(3, 10_050, RowKind::Dead, 1, 0), 10_001, 0, 410);
-        assert!(story(&task(Stage::Dead, 10_050), &[dead]).contains("410 means"));
+        assert!(explanation(&task(Stage::Dead, 10_050), &[dead]).contains("410 means"));
     }
 }

@@ -1,14 +1,14 @@
-//! The load generator: keep-alive connections with a runtime task each, prebuilt requests, no HTTP
+//! The load generator: one async task per keep-alive connection, with prebuilt requests and no HTTP
 //! library.
 //!
-//! In a closed loop a connection sends its next request when the previous one is answered; this
-//! measures throughput. In an open loop each request has a planned time, whatever the server does,
-//! and latency counts from that time: so a pause of the server delays every request that should
-//! have been sent meanwhile.
+//! In a closed loop, a connection sends its next request when the previous response arrives, which
+//! measures throughput. In an open loop, each request has a planned time regardless of the server,
+//! and latency is measured from that time. This avoids coordinated omission: a server pause counts
+//! against every request that should have been sent during it.
 
-pub mod pace;
+pub mod http_parser;
+pub mod pacer;
 pub mod request;
-pub mod wire;
 
 use anyhow::{Context as _, Result, bail};
 use std::net::SocketAddr;
@@ -20,78 +20,77 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::pace::{Pacer, offset};
-use self::request::{Kind, Template};
-use self::wire::{Answer, Answers};
+use self::http_parser::{ParsedResponse, ResponseParser};
+use self::pacer::{Pacer, offset};
+use self::request::{RequestSpec, RequestTemplate};
 use super::HOUR_MS;
-use super::latency::{Micros, micros, note};
+use super::latency::{LatencyHistogram, new_histogram, record_duration};
 use crate::model::Clock;
 use crate::node::SystemClock;
 
-/// Connections and batches that submit many tasks quickly.
+/// Connection count and batch size for submitting many tasks quickly.
 const FILL_CONNECTIONS: usize = 4;
 const FILL_LINES: usize = 1_000;
-/// A request that takes longer has failed.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// When the tasks are due.
+/// How due times are assigned to the generated tasks.
 #[derive(Clone, Copy, Debug)]
-pub enum Due {
-    /// All this many milliseconds after the load begins.
+pub enum DueTimes {
+    /// All due this many milliseconds after the load starts.
     At(u64),
-    /// All at this time, in epoch milliseconds.
+    /// All due at this time, in epoch milliseconds.
     Exactly(u64),
-    /// Spread evenly over a range that begins with the planned time of their submit, in
-    /// milliseconds.
+    /// Spread evenly over a range in milliseconds, relative to the planned time of each submit.
     Within { from: u64, to: u64 },
-    /// Spread evenly over a range that begins with the load, in milliseconds.
+    /// Spread evenly over a range in milliseconds, relative to the start of the load.
     Between { from: u64, to: u64 },
 }
 
-/// Requests to send.
+/// Configuration of one load run.
 #[derive(Clone)]
 pub struct Load {
     pub servers: Vec<SocketAddr>,
     pub connections: usize,
-    pub kind: Kind,
-    pub due: Due,
-    /// How long requests are sent and counted.
-    pub span: Duration,
-    /// Before that they are sent but not counted, until connections and caches are warm.
+    pub spec: RequestSpec,
+    pub due: DueTimes,
+    /// How long requests are sent and measured.
+    pub duration: Duration,
+    /// Initial period in which requests are sent but not measured, to warm connections and caches.
     pub warm_up: Duration,
-    /// Requests a second in an open loop; `None` is a closed loop.
+    /// Requests per second for an open loop; `None` for a closed loop.
     pub rate: Option<f64>,
-    /// The load ends after this many tasks, if that is sooner.
+    /// The load ends early after this many tasks.
     pub tasks_max: u64,
-    /// The next task number; loads for the same application share it.
+    /// The next task number, shared by all loads for the same application.
     pub numbers: Arc<AtomicU64>,
 }
 
-/// The result of a load.
+/// Results of a load run.
 #[derive(Debug)]
-pub struct Tally {
-    /// From the planned time in an open loop, otherwise from the send, to the whole answer.
-    pub latency: Micros,
-    /// Tasks that the server has created, warm-up included.
+pub struct LoadStats {
+    /// Time to the end of the response: from the planned time in an open loop, otherwise from the
+    /// send.
+    pub latency: LatencyHistogram,
+    /// Tasks that the server created, including during the warm-up.
     pub created: u64,
-    /// Tasks with any other answer.
-    pub refused: u64,
+    /// Tasks that the server did not create.
+    pub rejected: u64,
     /// Tasks created after the warm-up.
     pub counted: u64,
-    /// Tasks whose submit was answered after they were due.
+    /// Tasks whose submit was acknowledged after their due time.
     pub too_late: u64,
     pub seconds: f64,
-    /// Requests that an open loop planned after the warm-up, and those that it sent.
+    /// Requests that an open loop planned after the warm-up; `sent` is how many it sent.
     pub intended: u64,
     pub sent: u64,
 }
 
-impl Tally {
-    fn new() -> Tally {
-        Tally {
-            latency: micros(),
+impl LoadStats {
+    fn new() -> LoadStats {
+        LoadStats {
+            latency: new_histogram(),
             created: 0,
-            refused: 0,
+            rejected: 0,
             counted: 0,
             too_late: 0,
             seconds: 0.0,
@@ -100,37 +99,37 @@ impl Tally {
         }
     }
 
-    /// Tasks a second.
+    /// Returns tasks created per second.
     pub fn rate(&self) -> f64 {
         self.counted as f64 / self.seconds.max(f64::MIN_POSITIVE)
     }
 
-    /// Whether an open loop has sent what it planned.
+    /// Returns true if an open loop sent at least 98% of its planned requests.
     pub fn kept_up(&self) -> bool {
-        const PART: f64 = 0.98;
-        self.sent as f64 >= self.intended as f64 * PART
+        const SENT_RATIO_MIN: f64 = 0.98;
+        self.sent as f64 >= self.intended as f64 * SENT_RATIO_MIN
     }
 }
 
-/// What the connections of a load share.
-struct Run {
+/// State shared by the connections of a load run.
+struct LoadRun {
     load: Load,
     begin: Instant,
     begin_ms: u64,
     clock: SystemClock,
-    tally: Mutex<Tally>,
-    left: AtomicU64,
+    stats: Mutex<LoadStats>,
+    remaining: AtomicU64,
 }
 
 impl Load {
-    /// Requests of this kind, for tasks that are due in an hour.
-    pub fn new(servers: Vec<SocketAddr>, kind: Kind) -> Load {
+    /// Creates a load whose tasks are due in an hour.
+    pub fn new(servers: Vec<SocketAddr>, spec: RequestSpec) -> Load {
         Load {
             servers,
             connections: 1,
-            kind,
-            due: Due::At(HOUR_MS),
-            span: Duration::ZERO,
+            spec,
+            due: DueTimes::At(HOUR_MS),
+            duration: Duration::ZERO,
             warm_up: Duration::ZERO,
             rate: None,
             tasks_max: u64::MAX,
@@ -138,37 +137,37 @@ impl Load {
         }
     }
 
-    pub fn due(self, due: Due) -> Load {
+    pub fn due(self, due: DueTimes) -> Load {
         Load { due, ..self }
     }
 
-    /// Tasks for the workers of a queue, instead of calls.
-    pub fn fetched(self, queue: &str) -> Load {
-        let kind = self.kind.fetched(queue);
-        Load { kind, ..self }
+    /// Targets a worker queue instead of a URL.
+    pub fn for_queue(self, queue: &str) -> Load {
+        let spec = self.spec.for_queue(queue);
+        Load { spec, ..self }
     }
 
-    /// Several tasks in each request.
-    pub fn lines(self, lines: usize) -> Load {
-        let kind = self.kind.with_lines(lines);
-        Load { kind, ..self }
+    /// Submits batches of `lines` tasks.
+    pub fn batched(self, size: usize) -> Load {
+        let spec = self.spec.with_lines(size);
+        Load { spec, ..self }
     }
 
-    /// So many tasks, as fast as the server takes them in batches, but for no longer than `within`.
-    pub fn fill(self, tasks: u64, within: Duration) -> Load {
+    /// Submits `tasks` tasks in batches as fast as the server accepts them, for at most `timeout`.
+    pub fn fill(self, tasks: u64, timeout: Duration) -> Load {
         Load {
             connections: FILL_CONNECTIONS,
-            span: within,
+            duration: timeout,
             tasks_max: tasks,
-            ..self.lines(FILL_LINES)
+            ..self.batched(FILL_LINES)
         }
     }
 
-    /// Sends the requests, and waits for every answer.
+    /// Sends the requests and waits for all responses.
     ///
     /// # Errors
-    /// A connection broke: then the outcome is unknown.
-    pub async fn run(self) -> Result<Tally> {
+    /// Fails if a connection breaks, because the outcome of its request is then unknown.
+    pub async fn run(self) -> Result<LoadStats> {
         let mut streams = Vec::new();
         for k in 0..self.connections {
             let server = self.servers[k % self.servers.len()];
@@ -178,105 +177,104 @@ impl Load {
             streams.push(stream);
         }
         let clock = SystemClock::default();
-        let run = Arc::new(Run {
+        let run = Arc::new(LoadRun {
             begin: Instant::now(),
             begin_ms: clock.wall().0,
             clock,
-            tally: Mutex::new(Tally::new()),
-            left: AtomicU64::new(self.tasks_max),
+            stats: Mutex::new(LoadStats::new()),
+            remaining: AtomicU64::new(self.tasks_max),
             load: self,
         });
         let mut connections = JoinSet::new();
         for (k, stream) in streams.into_iter().enumerate() {
-            connections.spawn(Connection::new(run.clone(), k, stream).run());
+            connections.spawn(LoadConnection::new(run.clone(), k, stream).run());
         }
-        while let Some(ended) = connections.join_next().await {
-            ended??;
+        while let Some(result) = connections.join_next().await {
+            result??;
         }
         let run = Arc::into_inner(run).context("a connection outlived its run")?;
         Ok(run.finish())
     }
 }
 
-impl Run {
-    fn finish(self) -> Tally {
-        let spent = self.begin.elapsed().min(self.end() - self.begin);
-        let mut tally = self
-            .tally
+impl LoadRun {
+    fn finish(self) -> LoadStats {
+        let elapsed = self.begin.elapsed().min(self.end() - self.begin);
+        let mut stats = self
+            .stats
             .into_inner()
             .unwrap_or_else(PoisonError::into_inner);
-        tally.seconds = spent.saturating_sub(self.load.warm_up).as_secs_f64();
+        stats.seconds = elapsed.saturating_sub(self.load.warm_up).as_secs_f64();
         if let Some(rate) = self.load.rate {
-            tally.intended = (tally.seconds * rate) as u64;
+            stats.intended = (stats.seconds * rate) as u64;
         }
-        tally
+        stats
     }
 
     fn end(&self) -> Instant {
-        self.begin + self.load.warm_up + self.load.span
+        self.begin + self.load.warm_up + self.load.duration
     }
 
-    /// Takes `tasks` of those that are left, or the rest of them.
-    fn take(&self, tasks: u64) -> u64 {
-        let take = |left: u64| Some(left.saturating_sub(tasks));
+    /// Claims up to `tasks` of the remaining tasks, and returns how many were claimed.
+    fn claim(&self, tasks: u64) -> u64 {
+        let take = |remaining: u64| Some(remaining.saturating_sub(tasks));
         let before = self
-            .left
+            .remaining
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
         before.unwrap_or_default().min(tasks)
     }
 
     fn due_ms(&self, number: u64, intended: Instant) -> u64 {
         match self.load.due {
-            Due::At(ms) => self.begin_ms + ms,
-            Due::Exactly(ms) => ms,
-            Due::Within { from, to } => {
+            DueTimes::At(ms) => self.begin_ms + ms,
+            DueTimes::Exactly(ms) => ms,
+            DueTimes::Within { from, to } => {
                 let since = intended.saturating_duration_since(self.begin);
                 let spread = (to - from).max(1);
                 self.begin_ms + since.as_millis() as u64 + from + scatter(number) % spread
             }
-            Due::Between { from, to } => {
+            DueTimes::Between { from, to } => {
                 self.begin_ms + from + scatter(number) % (to - from).max(1)
             }
         }
     }
 
-    fn note(&self, tasks: u64, answer: Answer, intended: Instant, due_ms: u64) {
+    fn record(&self, tasks: u64, response: ParsedResponse, intended: Instant, due_ms: u64) {
         let now = Instant::now();
-        let created = match self.load.kind.lines {
-            None => u64::from(answer.status == 201),
-            Some(_) => answer.created,
+        let created = match self.load.spec.lines {
+            None => u64::from(response.status == 201),
+            Some(_) => response.created,
         };
-        let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
-        tally.created += created;
-        tally.refused += tasks - created.min(tasks);
-        if !matches!(self.load.due, Due::At(_)) && self.clock.wall().0 >= due_ms {
-            tally.too_late += tasks;
+        let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
+        stats.created += created;
+        stats.rejected += tasks - created.min(tasks);
+        if !matches!(self.load.due, DueTimes::At(_)) && self.clock.wall().0 >= due_ms {
+            stats.too_late += tasks;
         }
         if intended >= self.begin + self.load.warm_up && now <= self.end() {
-            tally.counted += created;
-            tally.sent += 1;
-            note(&mut tally.latency, now.saturating_duration_since(intended));
+            stats.counted += created;
+            stats.sent += 1;
+            record_duration(&mut stats.latency, now.saturating_duration_since(intended));
         }
     }
 }
 
-/// A connection of a load.
-struct Connection {
-    run: Arc<Run>,
+struct LoadConnection {
+    run: Arc<LoadRun>,
     number: usize,
     stream: TcpStream,
-    answers: Answers,
-    template: Template,
+    responses: ResponseParser,
+    template: RequestTemplate,
 }
 
-impl Connection {
-    fn new(run: Arc<Run>, number: usize, stream: TcpStream) -> Connection {
-        let template = run.load.kind.template();
-        Connection {
+impl LoadConnection {
+    fn new(run: Arc<LoadRun>, number: usize, stream: TcpStream) -> LoadConnection {
+        let template = run.load.spec.template();
+        LoadConnection {
             run,
             number,
             stream,
-            answers: Answers::default(),
+            responses: ResponseParser::default(),
             template,
         }
     }
@@ -288,23 +286,23 @@ impl Connection {
             let intended = match self.run.load.rate {
                 None => Instant::now(),
                 Some(rate) => {
-                    let place = turn * self.run.load.connections + self.number;
-                    let at = self.run.begin + offset(place as u64, rate);
+                    let position = turn * self.run.load.connections + self.number;
+                    let at = self.run.begin + offset(position as u64, rate);
                     pacer.until(at.min(end)).await?;
                     at
                 }
             };
-            // An open loop that has fallen behind does not send the rest.
+            // An open loop that has fallen behind drops its remaining requests.
             if intended >= end || Instant::now() >= end {
                 return Ok(());
             }
-            let kind = &self.run.load.kind;
-            let tasks = self.run.take(kind.tasks());
+            let spec = &self.run.load.spec;
+            let tasks = self.run.claim(spec.tasks());
             if tasks == 0 {
                 return Ok(());
             }
-            if tasks < kind.tasks() {
-                self.template = kind.clone().with_lines(tasks as usize).template();
+            if tasks < spec.tasks() {
+                self.template = spec.clone().with_lines(tasks as usize).template();
             }
             self.submit(tasks, intended).await?;
         }
@@ -316,27 +314,31 @@ impl Connection {
         let first = run.load.numbers.fetch_add(tasks, Ordering::Relaxed);
         let due = |number| run.due_ms(number, intended);
         let request = self.template.fill(first, due);
-        let (stream, answers) = (&mut self.stream, &mut self.answers);
-        let exchange = tokio::time::timeout(ANSWER_WITHIN, exchange(stream, request, answers));
-        let answer = exchange.await.context("a request got no answer")??;
-        self.run.note(tasks, answer, intended, due(first));
+        let (stream, responses) = (&mut self.stream, &mut self.responses);
+        let exchange = tokio::time::timeout(RESPONSE_TIMEOUT, exchange(stream, request, responses));
+        let response = exchange.await.context("a request timed out")??;
+        self.run.record(tasks, response, intended, due(first));
         Ok(())
     }
 }
 
-async fn exchange(stream: &mut TcpStream, request: &[u8], answers: &mut Answers) -> Result<Answer> {
+async fn exchange(
+    stream: &mut TcpStream,
+    request: &[u8],
+    responses: &mut ResponseParser,
+) -> Result<ParsedResponse> {
     stream.write_all(request).await?;
     loop {
-        if let Some(answer) = answers.next()? {
-            return Ok(answer);
+        if let Some(response) = responses.next()? {
+            return Ok(response);
         }
-        if stream.read_buf(answers.buffer()).await? == 0 {
+        if stream.read_buf(responses.buffer()).await? == 0 {
             bail!("the server closed a connection");
         }
     }
 }
 
-/// Spreads consecutive numbers over the whole range, in the same way in every run.
+/// Deterministically scatters consecutive numbers over a wide range.
 fn scatter(number: u64) -> u64 {
     number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20
 }
@@ -346,31 +348,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_loop_that_falls_behind_is_seen() {
-        let mut tally = Tally::new();
-        tally.intended = 1_000;
-        tally.sent = 981;
-        assert!(tally.kept_up());
-        tally.sent = 900;
-        assert!(!tally.kept_up());
+    fn detects_open_loop_falling_behind() {
+        let mut stats = LoadStats::new();
+        stats.intended = 1_000;
+        stats.sent = 981;
+        assert!(stats.kept_up());
+        stats.sent = 900;
+        assert!(!stats.kept_up());
     }
 
     #[test]
-    fn the_last_batch_is_what_is_left() {
-        let kind = Kind::new("a", "http://a/", None);
-        let run = Run {
-            load: Load::new(Vec::new(), kind),
+    fn last_batch_takes_the_remainder() {
+        let spec = RequestSpec::new("a", "http://a/", None);
+        let run = LoadRun {
+            load: Load::new(Vec::new(), spec),
             begin: Instant::now(),
             begin_ms: 0,
             clock: SystemClock::default(),
-            tally: Mutex::new(Tally::new()),
-            left: AtomicU64::new(25),
+            stats: Mutex::new(LoadStats::new()),
+            remaining: AtomicU64::new(25),
         };
-        assert_eq!([10; 4].map(|tasks| run.take(tasks)), [10, 10, 5, 0]);
+        assert_eq!([10; 4].map(|tasks| run.claim(tasks)), [10, 10, 5, 0]);
     }
 
     #[test]
-    fn dues_are_spread_evenly() {
+    fn due_times_are_spread_evenly() {
         let mut seconds = [0; 10];
         (0..10_000).for_each(|n| seconds[(scatter(n) % 10_000 / 1_000) as usize] += 1);
         assert!(

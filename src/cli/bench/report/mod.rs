@@ -1,53 +1,53 @@
-//! The report of a run: tables for people, JSON with every figure, and whether the run counts.
+//! The benchmark report: tables, JSON output, and the validity of the run.
 
-pub mod books;
-pub mod facts;
+pub mod accounting;
 pub mod progress;
+pub mod system_info;
 
 use serde::Serialize;
 use std::path::Path;
 
-use self::books::Books;
-use self::facts::Facts;
-use super::latency::{Micros, Quantiles, draw, human};
-use super::load::Tally;
-use crate::cli::output::{line, table};
+use self::accounting::TaskAccounting;
+use self::system_info::SystemInfo;
+use super::latency::{LatencyHistogram, Quantiles, format_latency, render_chart};
+use super::load::LoadStats;
+use crate::cli::output::{print_line, print_table};
 
-/// Everything that a run has measured.
+/// All results of a benchmark run.
 #[derive(Debug, Serialize)]
-pub struct Report {
-    pub facts: Facts,
-    /// Seconds of each measurement.
+pub struct BenchReport {
+    pub facts: SystemInfo,
+    /// Duration of each measurement, in seconds.
     pub seconds: u64,
-    pub figures: Vec<Figure>,
-    pub books: Vec<Books>,
-    /// Why the run does not count; empty when it does.
+    pub figures: Vec<Measurement>,
+    pub books: Vec<TaskAccounting>,
+    /// Reasons why the run is invalid; empty if it is valid.
     pub problems: Vec<String>,
-    /// Histograms as text, for people.
+    /// Rendered histograms, each with its title.
     #[serde(skip)]
     drawings: Vec<(String, Vec<String>)>,
 }
 
-/// A line of the table.
+/// One result: a row of the report's table.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Figure {
-    /// `f`, `H`, … for floors; `S1`, … for the rest.
+pub struct Measurement {
+    /// `f`, `H`, … for baselines; `S1`, … or the scenario's name for the rest.
     pub id: &'static str,
     pub what: String,
     pub value: Option<f64>,
     pub unit: &'static str,
     pub latency: Option<Quantiles>,
-    /// CPU of the nodes for each task, in microseconds.
+    /// CPU time of the nodes per task, in microseconds.
     pub cpu_us: Option<f64>,
-    /// Where tasks are synced before the answer: D2 on one disk, D3 on the disks of a majority.
+    /// Where tasks are fsynced before the response: D2 is one disk, D3 is a quorum.
     pub durability: Option<&'static str>,
-    pub against: Option<Against>,
+    pub against: Option<BaselineComparison>,
     pub goal: Option<Goal>,
 }
 
-/// The floor that a figure is compared with, from the same run.
+/// Comparison of a result with a baseline from the same run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Against {
+pub struct BaselineComparison {
     pub floor: String,
     pub value: f64,
     pub ratio: f64,
@@ -60,68 +60,68 @@ pub struct Goal {
     pub met: bool,
 }
 
-impl Figure {
-    pub fn new(id: &'static str, what: impl Into<String>) -> Figure {
-        Figure {
+impl Measurement {
+    pub fn new(id: &'static str, what: impl Into<String>) -> Measurement {
+        Measurement {
             id,
             what: what.into(),
-            ..Figure::default()
+            ..Measurement::default()
         }
     }
 
-    /// Throughput and latency of a load.
-    pub fn of(id: &'static str, what: impl Into<String>, tally: &Tally) -> Figure {
-        let figure = Figure::new(id, what).rate(tally.rate(), "/s");
-        figure.latency(&tally.latency)
+    /// Creates a result from the throughput and latency of a load.
+    pub fn from_load(id: &'static str, what: impl Into<String>, stats: &LoadStats) -> Measurement {
+        let figure = Measurement::new(id, what).value(stats.rate(), "/s");
+        figure.latency(&stats.latency)
     }
 
-    pub fn rate(self, value: f64, unit: &'static str) -> Figure {
-        Figure {
+    pub fn value(self, value: f64, unit: &'static str) -> Measurement {
+        Measurement {
             value: Some(value),
             unit,
             ..self
         }
     }
 
-    pub fn latency(self, histogram: &Micros) -> Figure {
+    pub fn latency(self, histogram: &LatencyHistogram) -> Measurement {
         let latency = Quantiles::of(histogram);
-        Figure { latency, ..self }
+        Measurement { latency, ..self }
     }
 
-    pub fn class(self, class: &'static str) -> Figure {
-        Figure {
-            durability: Some(class),
+    pub fn durability(self, durability: &'static str) -> Measurement {
+        Measurement {
+            durability: Some(durability),
             ..self
         }
     }
 
-    pub fn cpu(self, cpu_us: Option<f64>) -> Figure {
-        Figure { cpu_us, ..self }
+    pub fn cpu(self, cpu_us: Option<f64>) -> Measurement {
+        Measurement { cpu_us, ..self }
     }
 
-    /// Compares the value with that of a floor.
-    pub fn against(self, floor: impl Into<String>, value: f64) -> Figure {
+    /// Compares the result with a baseline.
+    pub fn against(self, baseline: impl Into<String>, value: f64) -> Measurement {
         let ratio = self.value.unwrap_or(f64::NAN) / value;
-        let against = Against {
-            floor: floor.into(),
+        let against = BaselineComparison {
+            floor: baseline.into(),
             value,
             ratio,
         };
-        Figure {
+        Measurement {
             against: Some(against),
             ..self
         }
     }
 
-    /// The ratio must be at least this.
-    pub fn at_least(self, ratio: f64) -> Figure {
+    /// Sets the goal that the ratio to the baseline is at least `ratio`.
+    pub fn at_least(self, ratio: f64) -> Measurement {
         let met = self.against.as_ref().is_some_and(|a| a.ratio >= ratio);
         self.goal(format!("≥ {ratio:.2}"), met)
     }
 
-    pub fn goal(self, text: impl Into<String>, met: bool) -> Figure {
+    pub fn goal(self, text: impl Into<String>, met: bool) -> Measurement {
         let text = text.into();
-        Figure {
+        Measurement {
             goal: Some(Goal { text, met }),
             ..self
         }
@@ -131,11 +131,12 @@ impl Figure {
         let micros = |pick: fn(&Quantiles) -> u64| {
             self.latency
                 .as_ref()
-                .map_or(String::new(), |q| human(pick(q)))
+                .map_or(String::new(), |q| format_latency(pick(q)))
         };
-        let value = self.value.map(|value| number(value, self.unit));
+        let value = self.value.map(|value| format_number(value, self.unit));
         let against = self.against.as_ref();
-        let floor = against.map(|a| format!("{} = {}", a.floor, number(a.value, self.unit)));
+        let baseline =
+            against.map(|a| format!("{} = {}", a.floor, format_number(a.value, self.unit)));
         let mark = |goal: &Goal| format!("{} {}", if goal.met { "✓" } else { "✗" }, goal.text);
         vec![
             self.id.to_owned(),
@@ -146,18 +147,18 @@ impl Figure {
             micros(|q| q.max_us),
             self.cpu_us
                 .map_or(String::new(), |us| format!("{us:.1} µs")),
-            self.durability.map_or("", synced).to_owned(),
-            floor.unwrap_or_default(),
+            self.durability.map_or("", durability_label).to_owned(),
+            baseline.unwrap_or_default(),
             against.map_or(String::new(), |a| format!("{:.2}", a.ratio)),
             self.goal.as_ref().map_or(String::new(), mark),
         ]
     }
 }
 
-impl Report {
-    pub fn new(dir: &Path, seconds: u64) -> Report {
-        Report {
-            facts: Facts::read(dir),
+impl BenchReport {
+    pub fn new(dir: &Path, seconds: u64) -> BenchReport {
+        BenchReport {
+            facts: SystemInfo::read(dir),
             seconds,
             figures: Vec::new(),
             books: Vec::new(),
@@ -166,63 +167,63 @@ impl Report {
         }
     }
 
-    pub fn figure(&mut self, figure: Figure) {
-        self.figures.push(figure);
+    pub fn add(&mut self, measurement: Measurement) {
+        self.figures.push(measurement);
     }
 
-    /// The run does not count if an open loop could not send in time: its figures are not those of
-    /// the server.
-    pub fn kept_up(&mut self, what: &str, tally: &Tally) {
-        if !tally.kept_up() {
+    /// Invalidates the run if an open loop fell behind, because the results would then measure the
+    /// generator and not the server.
+    pub fn check_kept_up(&mut self, what: &str, stats: &LoadStats) {
+        if !stats.kept_up() {
             self.problems.push(format!(
                 "{what}: only {} of {} requests were sent in time",
-                tally.sent, tally.intended
+                stats.sent, stats.intended
             ));
         }
     }
 
-    /// Adds closed books. The run does not count if something is wrong with them.
-    pub fn books(&mut self, books: Books) {
-        self.problems.extend(books.problems());
-        self.books.push(books);
+    /// Adds reconciled task counts. Any discrepancy invalidates the run.
+    pub fn add_accounting(&mut self, accounting: TaskAccounting) {
+        self.problems.extend(accounting.problems());
+        self.books.push(accounting);
     }
 
-    pub fn draw(&mut self, title: impl Into<String>, histogram: &Micros) {
-        self.drawings.push((title.into(), draw(histogram)));
+    pub fn add_chart(&mut self, title: impl Into<String>, histogram: &LatencyHistogram) {
+        self.drawings.push((title.into(), render_chart(histogram)));
     }
 
-    /// Everything, as JSON.
-    pub fn json(&self) -> anyhow::Result<String> {
+    /// Serialises the report as JSON.
+    pub fn to_json(&self) -> anyhow::Result<String> {
         let mut value = serde_json::to_value(self)?;
         value["valid"] = self.problems.is_empty().into();
         Ok(serde_json::to_string_pretty(&value)?)
     }
 
-    /// The tables, on standard output.
-    pub fn show(&self) {
-        line(&self.facts.line());
+    /// Prints the report to standard output.
+    pub fn print(&self) {
+        print_line(&self.facts.summary());
         let header = [
             "id",
-            "what",
-            "figure",
+            "measurement",
+            "value",
             "p50",
             "p99",
             "max",
             "CPU/task",
             "synced on",
-            "floor",
+            "baseline",
             "ratio",
             "goal",
         ];
-        table(&header, self.figures.iter().map(Figure::row));
+        print_table(&header, self.figures.iter().map(Measurement::row));
         for (title, lines) in &self.drawings {
-            line(&format!("\n{title}"));
-            lines.iter().for_each(|text| line(text));
+            print_line(&format!("\n{title}"));
+            lines.iter().for_each(|text| print_line(text));
         }
         if !self.books.is_empty() {
-            line("");
+            print_line("");
             let header = [
-                "tasks of",
+                "app",
                 "submitted",
                 "done",
                 "dead",
@@ -230,14 +231,14 @@ impl Report {
                 "pending",
                 "early",
                 "duplicates",
-                "books",
+                "accounting",
             ];
-            table(&header, self.books.iter().map(book));
+            print_table(&header, self.books.iter().map(accounting_row));
         }
     }
 }
 
-fn synced(class: &str) -> &'static str {
+fn durability_label(class: &str) -> &'static str {
     if class == "D3" {
         "a majority"
     } else {
@@ -245,25 +246,29 @@ fn synced(class: &str) -> &'static str {
     }
 }
 
-fn book(books: &Books) -> Vec<String> {
+fn accounting_row(accounting: &TaskAccounting) -> Vec<String> {
     let counts = [
-        books.submitted,
-        books.done,
-        books.dead,
-        books.cancelled,
-        books.pending,
-        books.early,
-        books.duplicates,
+        accounting.submitted,
+        accounting.done,
+        accounting.dead,
+        accounting.cancelled,
+        accounting.pending,
+        accounting.early,
+        accounting.duplicates,
     ];
-    let mut row = vec![books.app.clone()];
+    let mut row = vec![accounting.app.clone()];
     row.extend(counts.map(|count| count.to_string()));
-    let verdict = if books.balanced { "balanced" } else { "WRONG" };
+    let verdict = if accounting.balanced {
+        "balanced"
+    } else {
+        "WRONG"
+    };
     row.push(verdict.into());
     row
 }
 
-/// A short number with its unit.
-fn number(value: f64, unit: &str) -> String {
+/// Formats a number compactly, with its unit.
+fn format_number(value: f64, unit: &str) -> String {
     match value {
         v if v >= 1e7 => format!("{:.1} M{unit}", v / 1e6),
         v if v >= 1e4 => format!("{:.1} k{unit}", v / 1e3),
@@ -275,18 +280,18 @@ fn number(value: f64, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::latency::micros;
+    use crate::cli::bench::latency::new_histogram;
 
-    fn figure(value: f64) -> Figure {
-        Figure::new("S1", "64 connections")
-            .rate(value, "/s")
+    fn figure(value: f64) -> Measurement {
+        Measurement::new("S1", "64 connections")
+            .value(value, "/s")
             .against("H(64)", 100_000.0)
             .at_least(0.75)
-            .class("D2")
+            .durability("D2")
     }
 
     #[test]
-    fn a_ratio_is_held_against_its_goal() {
+    fn ratio_is_compared_with_goal() {
         let (met, missed) = (figure(80_000.0), figure(40_000.0));
         assert!(met.goal.as_ref().unwrap().met);
         assert!(!missed.goal.as_ref().unwrap().met);
@@ -299,24 +304,24 @@ mod tests {
     }
 
     #[test]
-    fn latencies_are_in_the_row() {
-        let mut histogram = micros();
+    fn row_includes_latencies() {
+        let mut histogram = new_histogram();
         histogram.record(1_500).unwrap();
-        let row = Figure::new("f", "4 KiB").latency(&histogram).row();
+        let row = Measurement::new("f", "4 KiB").latency(&histogram).row();
         assert_eq!(row[3..6], ["1.50 ms", "1.50 ms", "1.50 ms"]);
     }
 
     #[test]
-    fn unbalanced_books_make_a_run_invalid() {
-        let mut report = Report::new(Path::new("."), 1);
-        report.figure(figure(1.0));
-        assert!(report.json().unwrap().contains("\"valid\": true"));
-        let books = Books {
+    fn missing_tasks_invalidate_the_run() {
+        let mut report = BenchReport::new(Path::new("."), 1);
+        report.add(figure(1.0));
+        assert!(report.to_json().unwrap().contains("\"valid\": true"));
+        let books = TaskAccounting {
             submitted: 3,
-            ..Books::default()
+            ..TaskAccounting::default()
         };
-        report.books(books.close(&serde_json::Value::Null));
-        let json: serde_json::Value = serde_json::from_str(&report.json().unwrap()).unwrap();
+        report.add_accounting(books.reconcile(&serde_json::Value::Null));
+        let json: serde_json::Value = serde_json::from_str(&report.to_json().unwrap()).unwrap();
         assert_eq!(json["valid"], false);
         assert_eq!(json["figures"][0]["against"]["floor"], "H(64)");
         assert_eq!(json["books"][0]["balanced"], false);
@@ -324,8 +329,8 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short() {
-        let texts = [1.5, 123.4, 12_345.0, 2.5e8].map(|v| number(v, "/s"));
+    fn formats_numbers_compactly() {
+        let texts = [1.5, 123.4, 12_345.0, 2.5e8].map(|v| format_number(v, "/s"));
         assert_eq!(texts, ["1.50 /s", "123 /s", "12.3 k/s", "250.0 M/s"]);
     }
 }

@@ -1,17 +1,17 @@
-//! Shows on a terminal what is being measured.
+//! A terminal progress bar that shows the current measurement.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-/// Seldom, so as not to disturb the measurement.
+/// Redraw interval; long, so that drawing does not disturb the measurement.
 const TICK: Duration = Duration::from_millis(500);
 
-/// A bar that knows how many measurements there are.
-pub struct Progress(ProgressBar);
+/// A progress bar with one step per measurement.
+pub struct BenchProgress(ProgressBar);
 
-impl Progress {
-    pub fn new() -> Progress {
+impl BenchProgress {
+    pub fn new() -> BenchProgress {
         let target = match std::io::stderr().is_terminal() {
             true => ProgressDrawTarget::stderr(),
             false => ProgressDrawTarget::hidden(),
@@ -20,22 +20,22 @@ impl Progress {
         let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:24} {pos}/{len} {msg}");
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         bar.enable_steady_tick(TICK);
-        Progress(bar)
+        BenchProgress(bar)
     }
 
-    /// Adds measurements to come.
-    pub fn expect(&self, steps: usize) {
+    /// Adds `steps` to the total.
+    pub fn add_steps(&self, steps: usize) {
         self.0.inc_length(steps as u64);
     }
 
-    /// The next measurement begins.
-    pub fn step(&self, what: impl Into<String>) {
-        self.0.set_message(what.into());
+    /// Starts the next step.
+    pub fn step(&self, label: impl Into<String>) {
+        self.0.set_message(label.into());
         self.0.inc(1);
     }
 }
 
-impl Drop for Progress {
+impl Drop for BenchProgress {
     fn drop(&mut self) {
         self.0.finish_and_clear();
     }

@@ -1,73 +1,80 @@
-//! `bench batch`, S2: submits in batches.
+//! `horolog bench batch` (S2): throughput of batch submits.
 
 use anyhow::Result;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use crate::cli::bench::floors;
+use crate::cli::bench::baselines;
 use crate::cli::bench::load::Load;
-use crate::cli::bench::load::request::NOWHERE;
-use crate::cli::bench::report::Figure;
-use crate::cli::bench::report::books::Books;
-use crate::cli::bench::{Bench, cpu_each};
+use crate::cli::bench::load::request::UNREACHABLE_URL;
+use crate::cli::bench::report::Measurement;
+use crate::cli::bench::report::accounting::TaskAccounting;
+use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
 
-/// Connections without `--connections`: imports use few.
+/// Default number of connections. Imports use only a few.
 const CONNECTIONS: usize = 4;
 
-/// The floor for one size of batch.
-struct Floor {
+/// The baseline rate for one batch size.
+struct BatchBaseline {
     lines: usize,
     rate: f64,
 }
 
-/// Measures S2, and as its floor the smaller of W and Hb.
-pub fn run(bench: &mut Bench) -> Result<()> {
+/// Measures batch submits against the lower of baselines W and Hb.
+pub fn run(bench: &mut BenchRun) -> Result<()> {
     let connections = bench.connections(&[CONNECTIONS]);
     let (sizes, nodes) = (bench.args.lines.clone(), bench.nodes(&[1, 3]));
     let steps = connections.len() * sizes.len() * (1 + nodes.len());
-    bench.progress.expect(1 + steps);
-    let log = floors::log(bench)?;
+    bench.progress.add_steps(1 + steps);
+    let log_rate = baselines::measure_log_appends(bench)?;
     for connections in connections {
-        let mut floor = Vec::new();
+        let mut baselines = Vec::new();
         for lines in &sizes {
             let lines = *lines;
-            let rate = floors::lines(bench, lines, connections)?.min(log);
-            floor.push(Floor { lines, rate });
+            let rate = baselines::measure_batch_submits(bench, lines, connections)?.min(log_rate);
+            baselines.push(BatchBaseline { lines, rate });
         }
         for count in &nodes {
-            block_on(cluster(bench, *count, connections, &floor))?;
+            block_on(measure_cluster(bench, *count, connections, &baselines))?;
         }
     }
     Ok(())
 }
 
-/// Every size of batch against one cluster.
-async fn cluster(bench: &mut Bench, size: u16, connections: usize, floor: &[Floor]) -> Result<()> {
-    let target = bench.target(size, Vec::new()).await?;
-    let app = bench.app(&format!("batch-{size}-{connections}"));
+/// Measures every batch size on one cluster.
+async fn measure_cluster(
+    bench: &mut BenchRun,
+    size: u16,
+    connections: usize,
+    baselines: &[BatchBaseline],
+) -> Result<()> {
+    let target = bench.cluster(size, Vec::new()).await?;
+    let app = bench.unique_app(&format!("batch-{size}-{connections}"));
     let numbers = Arc::<AtomicU64>::default();
-    let mut books = Books::new(&app);
-    for at in floor {
-        let (lines, nodes) = (at.lines, target.size());
-        let what = format!("batches of {lines}, {nodes}, {connections} connections");
-        bench.progress.step(&what);
+    let mut accounting = TaskAccounting::new(&app);
+    for baseline in baselines {
+        let (lines, nodes) = (baseline.lines, target.size_label());
+        let label = format!("batches of {lines}, {nodes}, {connections} connections");
+        bench.progress.step(&label);
         let load = Load {
             numbers: numbers.clone(),
-            ..target.load(&app, NOWHERE).lines(lines)
+            ..target.load(&app, UNREACHABLE_URL).batched(lines)
         };
-        let before = target.cpu();
-        let tally = bench.send(&what, bench.timed(connections, load)).await?;
-        books.enter(&tally);
-        bench.report.figure(
-            Figure::of("S2", what, &tally)
-                .cpu(cpu_each(before, target.cpu(), tally.created))
-                .class(target.class())
-                .against("min(W, Hb)", at.rate)
+        let before = target.cpu_time_used();
+        let stats = bench
+            .run_load(&label, bench.timed(connections, load))
+            .await?;
+        accounting.add_load(&stats);
+        bench.report.add(
+            Measurement::from_load("S2", label, &stats)
+                .cpu(cpu_per_task(before, target.cpu_time_used(), stats.created))
+                .durability(target.durability())
+                .against("min(W, Hb)", baseline.rate)
                 .at_least(if target.voters > 1 { 0.40 } else { 0.70 }),
         );
     }
-    bench.close(&target, books).await?;
+    bench.reconcile(&target, accounting).await?;
     target.stop().await;
     Ok(())
 }

@@ -1,9 +1,8 @@
-//! `bench failover`, S9: how long calls pause when the leader is lost.
+//! `horolog bench failover` (S9): how long deliveries pause when the leader is lost.
 //!
-//! Tasks are submitted in advance and fall due evenly, several every few milliseconds. Then the
-//! leader is killed or paused, or another node becomes the leader. The receiver measures the
-//! longest time without a call, and the greatest lateness, which is that of a task on the lost
-//! node. Every task must arrive.
+//! Tasks are submitted in advance and become due at an even rate. Then the leader is killed or
+//! paused, or transfers leadership. The receiver measures the longest gap between deliveries, and
+//! the maximum lateness, which is that of a task on the lost node. Every task must arrive.
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
@@ -13,213 +12,235 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::cli::bench::Bench;
-use crate::cli::bench::latency::{Micros, micros, note};
-use crate::cli::bench::load::{Due, Load};
-use crate::cli::bench::report::Figure;
-use crate::cli::bench::report::books::Books;
-use crate::cli::bench::sink::Sink;
-use crate::cli::bench::target::Target;
-use crate::cli::bench::wait::{seen, until};
+use crate::cli::bench::BenchRun;
+use crate::cli::bench::cluster_under_test::BenchCluster;
+use crate::cli::bench::latency::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::load::{DueTimes, Load};
+use crate::cli::bench::poll::{poll_until, sleep_until};
+use crate::cli::bench::report::Measurement;
+use crate::cli::bench::report::accounting::TaskAccounting;
+use crate::cli::bench::sink::BenchReceiver;
 use crate::cli::block_on;
 use crate::raft::Timing;
 
-/// Tasks a second that are due, without `--rate`.
+/// Default rate at which tasks become due, per second.
 const RATE: f64 = 1_000.0;
-/// Time from the first submit to the first due time; all submits must be answered by then.
-const LEAD: Duration = Duration::from_secs(2);
+/// Time from the first submit to the first due time. All submits must complete within it.
+const LEAD_TIME: Duration = Duration::from_secs(2);
 /// Time from the first due time to the last.
-const SPAN: Duration = Duration::from_secs(6);
-/// The fault happens between these times after the first due time.
-const STRIKES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1_500));
+const DUE_PERIOD: Duration = Duration::from_secs(6);
+/// The fault is injected between these offsets from the first due time.
+const FAULT_WINDOW: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_millis(1_500));
 /// How long a leader is paused.
 const PAUSE: Duration = Duration::from_secs(5);
-/// A task that arrives later than this is lost.
-const ARRIVES_WITHIN: Duration = Duration::from_secs(90);
-/// How long the cluster may take until every node has shards again.
-const WHOLE_WITHIN: Duration = Duration::from_secs(90);
-/// Goals for the pause of the calls: median and maximum with `fast` timing, and median with a new
-/// leader.
+/// A task that arrives later than this counts as lost.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time allowed for every node to own shards again.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// Goals for the median and maximum delivery gap with `fast` timing.
 const GOAL_FAST: (Duration, Duration) = (Duration::from_millis(700), Duration::from_millis(1_500));
-const GOAL_MOVE: Duration = Duration::from_millis(50);
+/// Goal for the median delivery gap during a leadership transfer.
+const GOAL_TRANSFER: Duration = Duration::from_millis(50);
 
-/// What happens to the leader.
+/// The fault injected into the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Fault {
-    /// Its process is killed, and started again.
+pub enum LeaderFault {
+    /// Kill the leader's process, then restart it.
     Kill,
-    /// Its process is paused for 5 s.
+    /// Pause the leader's process for 5 s.
     Pause,
-    /// Another node becomes the leader.
+    /// Transfer leadership to another node.
     Move,
 }
 
-impl Fault {
+impl LeaderFault {
     fn name(self) -> &'static str {
         match self {
-            Fault::Kill => "leader killed",
-            Fault::Pause => "leader paused",
-            Fault::Move => "leader changed",
+            LeaderFault::Kill => "leader killed",
+            LeaderFault::Pause => "leader paused",
+            LeaderFault::Move => "leader changed",
         }
     }
 }
 
-/// The rounds of one kind of fault.
-struct Trial {
-    fault: Fault,
-    sink: Sink,
-    books: Books,
+/// Accumulated results of all rounds of one fault.
+struct FaultTrial {
+    fault: LeaderFault,
+    sink: BenchReceiver,
+    accounting: TaskAccounting,
     numbers: Arc<AtomicU64>,
-    /// How often the leader refused to hand over.
-    refused: u32,
-    gaps: Micros,
-    latest: Micros,
+    /// Number of rejected leadership transfers.
+    rejected: u32,
+    gaps: LatencyHistogram,
+    max_lateness: LatencyHistogram,
 }
 
 /// Measures each kind of fault with each timing.
-pub fn run(bench: &mut Bench) -> Result<()> {
+pub fn run(bench: &mut BenchRun) -> Result<()> {
     let timings = bench.args.timing.clone();
     let known = timings.iter().all(|name| Timing::parse(name).is_some());
-    ensure!(known, "--timing: write steady or fast");
+    ensure!(known, "--timing: expected steady or fast");
     let faults = match &bench.args.fault[..] {
-        [] => Fault::value_variants().to_vec(),
-        given => given.to_vec(),
+        [] => LeaderFault::value_variants().to_vec(),
+        values => values.to_vec(),
     };
-    bench.progress.expect(timings.len() * faults.len());
+    bench.progress.add_steps(timings.len() * faults.len());
     for timing in timings {
         block_on(measure(bench, &timing, &faults))?;
     }
     Ok(())
 }
 
-async fn measure(bench: &mut Bench, timing: &str, all: &[Fault]) -> Result<()> {
+async fn measure(bench: &mut BenchRun, timing: &str, all: &[LeaderFault]) -> Result<()> {
     let settings = vec![("HOROLOG_RAFT_TIMING", timing.to_owned())];
-    let mut target = bench.target(3, settings).await?;
+    let mut target = bench.cluster(3, settings).await?;
     for &fault in all {
-        let what = format!("{}, timing {timing}", fault.name());
-        bench.progress.step(&what);
-        faults(bench, &mut target, fault, &what).await?;
+        let label = format!("{}, timing {timing}", fault.name());
+        bench.progress.step(&label);
+        run_trial(bench, &mut target, fault, &label).await?;
     }
     target.stop().await;
     Ok(())
 }
 
-/// One kind of fault, again and again.
-async fn faults(bench: &mut Bench, target: &mut Target, fault: Fault, what: &str) -> Result<()> {
-    let mut trial = Trial {
+/// Injects one kind of fault for the configured number of rounds.
+async fn run_trial(
+    bench: &mut BenchRun,
+    target: &mut BenchCluster,
+    fault: LeaderFault,
+    label: &str,
+) -> Result<()> {
+    let mut trial = FaultTrial {
         fault,
-        sink: Sink::start()?,
-        books: Books::new(&bench.app(&what.replace(", ", " ").replace(' ', "-"))),
+        sink: BenchReceiver::start()?,
+        accounting: TaskAccounting::new(
+            &bench.unique_app(&label.replace(", ", " ").replace(' ', "-")),
+        ),
         numbers: Arc::default(),
-        refused: 0,
-        gaps: micros(),
-        latest: micros(),
+        rejected: 0,
+        gaps: new_histogram(),
+        max_lateness: new_histogram(),
     };
     let rounds = bench.args.rounds;
     let rate = bench.rate(RATE);
     for round in 0..rounds {
-        whole(target).await?;
-        let part = f64::from(round) / f64::from(rounds);
-        let strike = LEAD + STRIKES.0 + (STRIKES.1 - STRIKES.0).mul_f64(part);
-        trial.once(target, strike, rate).await?;
+        wait_until_healthy(target).await?;
+        let fraction = f64::from(round) / f64::from(rounds);
+        let fault_at =
+            LEAD_TIME + FAULT_WINDOW.0 + (FAULT_WINDOW.1 - FAULT_WINDOW.0).mul_f64(fraction);
+        trial.run_round(target, fault_at, rate).await?;
     }
-    target.ready().await?;
-    let books = &trial.books;
+    target.wait_ready().await?;
+    let accounting = &trial.accounting;
     target
-        .done(&books.app, books.submitted, ARRIVES_WITHIN)
+        .wait_until_done(&accounting.app, accounting.submitted, ARRIVAL_TIMEOUT)
         .await?;
-    trial.tell(bench, target, what).await
+    trial.report(bench, target, label).await
 }
 
-impl Trial {
-    /// One fault under load.
-    async fn once(&mut self, target: &mut Target, strike: Duration, rate: f64) -> Result<()> {
+impl FaultTrial {
+    /// Runs one round: submits tasks and injects the fault while they become due.
+    async fn run_round(
+        &mut self,
+        target: &mut BenchCluster,
+        fault_at: Duration,
+        rate: f64,
+    ) -> Result<()> {
         let begin = Instant::now();
-        let due = Due::Between {
-            from: LEAD.as_millis() as u64,
-            to: (LEAD + SPAN).as_millis() as u64,
+        let due = DueTimes::Between {
+            from: LEAD_TIME.as_millis() as u64,
+            to: (LEAD_TIME + DUE_PERIOD).as_millis() as u64,
         };
         let load = Load {
             numbers: self.numbers.clone(),
-            ..target.load(&self.books.app, &self.sink.url()).due(due)
+            ..target.load(&self.accounting.app, &self.sink.url()).due(due)
         };
-        let load = load.fill((rate * SPAN.as_secs_f64()) as u64, LEAD);
-        self.books.enter(&load.run().await?);
+        let load = load.fill((rate * DUE_PERIOD.as_secs_f64()) as u64, LEAD_TIME);
+        self.accounting.add_load(&load.run().await?);
         ensure!(
-            begin.elapsed() < LEAD,
-            "the machine is too slow: the submits of a round took more than {LEAD:?}"
+            begin.elapsed() < LEAD_TIME,
+            "the machine is too slow: the submits of a round took more than {LEAD_TIME:?}"
         );
-        until(begin + strike).await;
+        sleep_until(begin + fault_at).await;
         let leader = target.leader().await?;
-        self.sink.watch();
+        self.sink.start_window();
         match self.fault {
-            Fault::Kill => target.kill(leader).await?,
-            Fault::Pause => target.signal(leader, Signal::STOP)?,
-            // A refusal is counted; the pause is measured all the same.
-            Fault::Move => self.refused += u32::from(target.move_lead().await.is_err()),
+            LeaderFault::Kill => target.kill(leader).await?,
+            LeaderFault::Pause => target.signal(leader, Signal::STOP)?,
+            // Count a rejected transfer, but still measure the gap.
+            LeaderFault::Move => {
+                self.rejected += u32::from(target.transfer_leadership().await.is_err())
+            }
         }
-        if self.fault == Fault::Pause {
-            until(begin + strike + PAUSE).await;
+        if self.fault == LeaderFault::Pause {
+            sleep_until(begin + fault_at + PAUSE).await;
             target.signal(leader, Signal::CONT)?;
         }
-        let left = (LEAD + SPAN + ARRIVES_WITHIN).saturating_sub(begin.elapsed());
-        let submitted = self.books.submitted;
+        let remaining = (LEAD_TIME + DUE_PERIOD + ARRIVAL_TIMEOUT).saturating_sub(begin.elapsed());
+        let submitted = self.accounting.submitted;
         ensure!(
-            self.sink.reach(submitted, left).await,
-            "{}: only {} of {submitted} tasks have arrived within {ARRIVES_WITHIN:?}",
+            self.sink.wait_for_tasks(submitted, remaining).await,
+            "{}: only {} of {submitted} tasks have arrived within {ARRIVAL_TIMEOUT:?}",
             self.fault.name(),
             self.sink.tasks()
         );
-        let watched = self.sink.watched();
-        note(&mut self.gaps, watched.gap);
-        note(&mut self.latest, watched.latest);
-        if self.fault == Fault::Kill {
-            target.start(leader)?;
+        let window = self.sink.window();
+        record_duration(&mut self.gaps, window.max_gap);
+        record_duration(&mut self.max_lateness, window.max_lateness);
+        if self.fault == LeaderFault::Kill {
+            target.restart(leader)?;
         }
         Ok(())
     }
 
-    async fn tell(mut self, bench: &mut Bench, target: &Target, what: &str) -> Result<()> {
+    async fn report(
+        mut self,
+        bench: &mut BenchRun,
+        target: &BenchCluster,
+        label: &str,
+    ) -> Result<()> {
         let median = Duration::from_micros(self.gaps.value_at_quantile(0.5));
         let worst = Duration::from_micros(self.gaps.max());
         let rounds = bench.args.rounds;
-        let refused = match self.refused {
+        let rejected = match self.rejected {
             0 => String::new(),
-            refused => format!(" ({refused} refused)"),
+            rejected => format!(" ({rejected} rejected)"),
         };
-        let text = format!("{what}, {rounds} times{refused}: longest time without a call");
-        let mut figure = Figure::new("S9", text)
+        let text = format!("{label}, {rounds} rounds{rejected}: longest gap between deliveries");
+        let mut figure = Measurement::new("S9", text)
             .latency(&self.gaps)
-            .class(target.class());
-        if self.fault == Fault::Move {
-            figure = figure.goal("median ≤ 50 ms", median <= GOAL_MOVE);
-        } else if what.ends_with("fast") {
+            .durability(target.durability());
+        if self.fault == LeaderFault::Move {
+            figure = figure.goal("median ≤ 50 ms", median <= GOAL_TRANSFER);
+        } else if label.ends_with("fast") {
             let met = median <= GOAL_FAST.0 && worst <= GOAL_FAST.1;
             figure = figure.goal("median ≤ 0.7 s, worst ≤ 1.5 s", met);
         }
-        bench.report.figure(figure);
-        let latest = Figure::new("S9", format!("{what}: greatest lateness"));
-        bench.report.figure(latest.latency(&self.latest));
-        bench
-            .report
-            .draw(format!("{what}: longest time without a call"), &self.gaps);
-        self.books.receive(&self.sink.arrivals());
-        bench.close(target, self.books).await.map(drop)
+        bench.report.add(figure);
+        let max_lateness = Measurement::new("S9", format!("{label}: maximum lateness"));
+        bench.report.add(max_lateness.latency(&self.max_lateness));
+        bench.report.add_chart(
+            format!("{label}: longest gap between deliveries"),
+            &self.gaps,
+        );
+        self.accounting.add_arrivals(&self.sink.arrivals());
+        bench.reconcile(target, self.accounting).await.map(drop)
     }
 }
 
 /// Waits until there is a leader and every node has shards.
-async fn whole(target: &mut Target) -> Result<()> {
-    target.ready().await?;
-    let whole = async || {
-        let cluster = target.cluster().await?;
+async fn wait_until_healthy(target: &mut BenchCluster) -> Result<()> {
+    target.wait_ready().await?;
+    let probe = async || {
+        let cluster = target.status().await?;
         let owned = cluster["shards"]["owned"].as_object();
         let owners = owned.into_iter().flat_map(|owned| owned.values());
-        let at_work = owners.filter(|shards| shards.as_u64() > Some(0)).count();
-        let whole = at_work == target.voters && cluster["leader"].is_u64();
-        Ok(whole.then_some(()))
+        let active_nodes = owners.filter(|shards| shards.as_u64() > Some(0)).count();
+        let healthy = active_nodes == target.voters && cluster["leader"].is_u64();
+        Ok(healthy.then_some(()))
     };
-    seen(WHOLE_WITHIN, whole)
+    poll_until(RECOVERY_TIMEOUT, probe)
         .await?
-        .with_context(|| format!("not every node had shards within {WHOLE_WITHIN:?}"))
+        .with_context(|| format!("not every node had shards within {RECOVERY_TIMEOUT:?}"))
 }

@@ -1,16 +1,16 @@
-//! What users do with a cluster, and what may happen to one.
+//! Benchmark scenarios: typical workloads and failures.
 
+pub mod backlog;
 pub mod batch;
-pub mod cost;
+pub mod crash_recovery;
 pub mod failover;
-pub mod fair;
-pub mod far;
-mod feed;
-pub mod herd;
+pub mod fairness;
 pub mod lateness;
-pub mod pending;
-pub mod plateau;
+pub mod load_distribution;
 pub mod queue;
-pub mod recover;
-pub mod spread;
+pub mod resource_cost;
+pub mod scale_out;
+pub mod steady_state;
 pub mod submit;
+mod submit_probe;
+pub mod thundering_herd;

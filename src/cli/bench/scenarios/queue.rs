@@ -1,4 +1,4 @@
-//! `bench queue`: tasks that are submitted in batches, and fetched and ended by workers meanwhile.
+//! `horolog bench queue`: tasks are submitted in batches while workers lease and complete them.
 
 use anyhow::{Context as _, Result};
 use serde_json::json;
@@ -7,112 +7,123 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cli::bench::load::{Due, Load};
-use crate::cli::bench::report::Figure;
-use crate::cli::bench::report::books::Books;
-use crate::cli::bench::{Bench, cpu_each};
+use crate::cli::bench::load::{DueTimes, Load};
+use crate::cli::bench::report::Measurement;
+use crate::cli::bench::report::accounting::TaskAccounting;
+use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
-use crate::cli::client::Server;
+use crate::cli::client::ApiClient;
 
-/// Workers without `--connections`.
+/// Default number of workers; `--connections` overrides it.
 const WORKERS: usize = 8;
-/// Connections that submit, and tasks in each of their batches.
+/// Number of submitting connections, and their batch size.
 const SUBMITTERS: usize = 2;
-const LINES: usize = 500;
-/// Tasks that a worker has at once.
+const BATCH_SIZE: usize = 500;
+/// Maximum number of tasks that a worker leases per request.
 const LEASES: u64 = 100;
-/// How long a worker waits for one.
-const WAIT: &str = "50ms";
+/// Long poll timeout of a worker.
+const POLL_TIMEOUT: &str = "50ms";
 
-/// Measures submits alone, and then the way from submit to end.
-pub fn run(bench: &mut Bench) -> Result<()> {
+/// Measures submits alone, then end-to-end throughput from submit to completion.
+pub fn run(bench: &mut BenchRun) -> Result<()> {
     let (workers, nodes) = (bench.connections(&[WORKERS]), bench.nodes(&[1, 3]));
-    bench.progress.expect(nodes.len() * (1 + workers.len()));
+    bench.progress.add_steps(nodes.len() * (1 + workers.len()));
     for count in nodes {
-        block_on(cluster(bench, count, &workers))?;
+        block_on(measure_cluster(bench, count, &workers))?;
     }
     Ok(())
 }
 
-async fn cluster(bench: &mut Bench, size: u16, workers: &[usize]) -> Result<()> {
-    let target = bench.target(size, Vec::new()).await?;
-    let nodes = target.size();
-    let what = format!("batches of {LINES} for a queue, {nodes}");
-    bench.progress.step(&what);
-    let app = bench.app(&format!("waiting-{size}"));
+async fn measure_cluster(bench: &mut BenchRun, size: u16, workers: &[usize]) -> Result<()> {
+    let target = bench.cluster(size, Vec::new()).await?;
+    let nodes = target.size_label();
+    let label = format!("batches of {BATCH_SIZE} for a queue, {nodes}");
+    bench.progress.step(&label);
+    let app = bench.unique_app(&format!("waiting-{size}"));
     let load = Load {
         connections: SUBMITTERS,
-        span: bench.span(),
+        duration: bench.duration(),
         warm_up: bench.warm_up(),
-        ..target.load(&app, "").fetched("waiting").lines(LINES)
+        ..target
+            .load(&app, "")
+            .for_queue("waiting")
+            .batched(BATCH_SIZE)
     };
-    let tally = bench.send(&what, load).await?;
-    let alone = tally.rate();
-    let mut books = Books::new(&app);
-    books.enter(&tally);
-    bench.report.figure(Figure::of("queue", what, &tally));
-    bench.close(&target, books).await?;
+    let stats = bench.run_load(&label, load).await?;
+    let submit_rate = stats.rate();
+    let mut accounting = TaskAccounting::new(&app);
+    accounting.add_load(&stats);
+    bench
+        .report
+        .add(Measurement::from_load("queue", label, &stats));
+    bench.reconcile(&target, accounting).await?;
 
     for workers in workers {
-        let what = format!("submitted, fetched and ended, {workers} workers, {nodes}");
-        bench.progress.step(&what);
-        let app = bench.app(&format!("fetched-{size}-{workers}"));
+        let label = format!("submitted, leased and completed, {workers} workers, {nodes}");
+        bench.progress.step(&label);
+        let app = bench.unique_app(&format!("fetched-{size}-{workers}"));
         let queue = format!("bench-{workers}");
-        let tasks = (alone * bench.span().as_secs_f64() / 2.0) as u64;
+        let tasks = (submit_rate * bench.duration().as_secs_f64() / 2.0) as u64;
         let load = Load {
             connections: SUBMITTERS,
-            span: bench.span() * 10,
+            duration: bench.duration() * 10,
             tasks_max: tasks,
             ..target
                 .load(&app, "")
-                .due(Due::At(0))
-                .fetched(&queue)
-                .lines(LINES)
+                .due(DueTimes::At(0))
+                .for_queue(&queue)
+                .batched(BATCH_SIZE)
         };
-        let (before, begun) = (target.cpu(), Instant::now());
-        let ended = Arc::<AtomicU64>::default();
+        let (before, started) = (target.cpu_time_used(), Instant::now());
+        let completed = Arc::<AtomicU64>::default();
         let mut working = JoinSet::new();
         for n in 0..*workers {
             let name = format!("{app}-{n}");
-            let worker = work(target.client()?, name, queue.clone(), ended.clone(), tasks);
+            let worker = run_worker(
+                target.client()?,
+                name,
+                queue.clone(),
+                completed.clone(),
+                tasks,
+            );
             working.spawn(worker);
         }
-        let tally = load.run().await?;
+        let stats = load.run().await?;
         while let Some(worker) = working.join_next().await {
-            worker.context("a worker has panicked")??;
+            worker.context("a worker panicked")??;
         }
-        let rate = tasks as f64 / begun.elapsed().as_secs_f64();
-        let mut books = Books::new(&app);
-        books.enter(&tally);
-        books.arrived = ended.load(Ordering::Relaxed);
-        bench.report.figure(
-            Figure::new("queue", what)
-                .rate(rate, "/s")
-                .cpu(cpu_each(before, target.cpu(), tasks))
-                .against("submits alone", alone),
+        let rate = tasks as f64 / started.elapsed().as_secs_f64();
+        let mut accounting = TaskAccounting::new(&app);
+        accounting.add_load(&stats);
+        accounting.arrived = completed.load(Ordering::Relaxed);
+        bench.report.add(
+            Measurement::new("queue", label)
+                .value(rate, "/s")
+                .cpu(cpu_per_task(before, target.cpu_time_used(), tasks))
+                .against("submits alone", submit_rate),
         );
-        bench.close_ended(&target, books).await?;
+        bench.reconcile_finished(&target, accounting).await?;
     }
     target.stop().await;
     Ok(())
 }
 
-/// Fetches tasks, and ends them with the next request, until all have ended.
-async fn work(
-    server: Server,
+/// Leases tasks and completes them with the next lease request, until all tasks are complete.
+async fn run_worker(
+    server: ApiClient,
     name: String,
     queue: String,
-    ended: Arc<AtomicU64>,
+    completed: Arc<AtomicU64>,
     tasks: u64,
 ) -> Result<()> {
     let mut settle = Vec::new();
-    while ended.load(Ordering::Relaxed) < tasks {
+    while completed.load(Ordering::Relaxed) < tasks {
         let request = json!({
-            "worker": name, "queues": [queue], "max": LEASES, "wait": WAIT, "settle": settle,
+            "worker": name, "queues": [queue], "max": LEASES, "wait": POLL_TIMEOUT, "settle": settle,
         });
-        let answer = server.post("/v1/leases").json(&request).await?;
-        ended.fetch_add(settle.len() as u64, Ordering::Relaxed);
-        let leased = answer.json["tasks"].as_array().into_iter().flatten();
+        let response = server.post("/v1/leases").json(&request).await?;
+        completed.fetch_add(settle.len() as u64, Ordering::Relaxed);
+        let leased = response.json["tasks"].as_array().into_iter().flatten();
         settle = leased
             .map(|task| json!({ "lease": task["lease"] }))
             .collect();

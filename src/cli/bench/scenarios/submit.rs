@@ -1,113 +1,121 @@
-//! `bench submit`, S1: submits of one task each, due in an hour.
+//! `horolog bench submit` (S1): single-task submits, due in an hour.
 
 use anyhow::Result;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use crate::cli::bench::floors;
-use crate::cli::bench::load::request::NOWHERE;
-use crate::cli::bench::load::{Load, Tally};
-use crate::cli::bench::report::Figure;
-use crate::cli::bench::report::books::Books;
-use crate::cli::bench::target::Target;
-use crate::cli::bench::{Bench, cpu_each};
+use crate::cli::bench::baselines;
+use crate::cli::bench::cluster_under_test::BenchCluster;
+use crate::cli::bench::load::request::UNREACHABLE_URL;
+use crate::cli::bench::load::{Load, LoadStats};
+use crate::cli::bench::report::Measurement;
+use crate::cli::bench::report::accounting::TaskAccounting;
+use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
 
-/// The part of the closed loop's throughput at which an open loop runs without `--rate`.
-const OPEN_PART: f64 = 0.5;
+/// Default open-loop rate, as a fraction of the closed-loop throughput.
+const OPEN_LOOP_FRACTION: f64 = 0.5;
 /// The number of connections at which throughput has a goal.
 const GOAL_CONNECTIONS: usize = 256;
-/// The goal for the median of one client, as a multiple of its floor.
+/// Goal for the median latency of a single client, as a multiple of its baseline.
 const GOAL_LATENCY: f64 = 1.25;
 
-/// The floor for one number of connections.
-struct Floor {
+/// The baseline for one connection count.
+struct SubmitBaseline {
     connections: usize,
-    tally: Tally,
+    stats: LoadStats,
 }
 
-/// Measures S1, and H as its floor.
-pub fn run(bench: &mut Bench) -> Result<()> {
+/// Measures submits against baseline H.
+pub fn run(bench: &mut BenchRun) -> Result<()> {
     let (connections, sizes) = (bench.connections(&[1, 64, 256]), bench.nodes(&[1, 3]));
     let steps = 1 + connections.len() * (1 + 2 * sizes.len());
-    bench.progress.expect(steps);
-    let sync_us = floors::append(bench, floors::disk::SIZES[0], 1)?;
-    let mut floor = Vec::new();
+    bench.progress.add_steps(steps);
+    let sync_us = baselines::measure_fsync(bench, baselines::disk::SIZES[0], 1)?;
+    let mut baselines = Vec::new();
     for connections in connections {
-        let tally = floors::singles(bench, connections)?;
-        floor.push(Floor { connections, tally });
+        let stats = baselines::measure_single_submits(bench, connections)?;
+        baselines.push(SubmitBaseline { connections, stats });
     }
     for size in sizes {
-        block_on(cluster(bench, size, &floor, sync_us))?;
+        block_on(measure_cluster(bench, size, &baselines, sync_us))?;
     }
     Ok(())
 }
 
-/// Every number of connections against one cluster: a closed loop, then open ones.
-async fn cluster(bench: &mut Bench, size: u16, floor: &[Floor], sync_us: u64) -> Result<()> {
-    let target = bench.target(size, Vec::new()).await?;
-    let app = bench.app(&format!("submit-{size}"));
+/// Measures every connection count on one cluster: a closed loop, then open loops.
+async fn measure_cluster(
+    bench: &mut BenchRun,
+    size: u16,
+    baselines: &[SubmitBaseline],
+    sync_us: u64,
+) -> Result<()> {
+    let target = bench.cluster(size, Vec::new()).await?;
+    let app = bench.unique_app(&format!("submit-{size}"));
     let numbers = Arc::<AtomicU64>::default();
-    let mut books = Books::new(&app);
-    for at in floor {
-        let connections = at.connections;
+    let mut accounting = TaskAccounting::new(&app);
+    for baseline in baselines {
+        let connections = baseline.connections;
         let load = Load {
             numbers: numbers.clone(),
-            ..target.load(&app, NOWHERE)
+            ..target.load(&app, UNREACHABLE_URL)
         };
         let load = bench.timed(connections, load);
-        let name = format!("{}, {connections} connections", target.size());
+        let name = format!("{}, {connections} connections", target.size_label());
 
-        let what = format!("submits, {name}");
-        let (tally, figure) = measure(bench, &target, what, load.clone()).await?;
-        books.enter(&tally);
-        let mut figure = figure.against(format!("H({connections})"), at.tally.rate());
+        let label = format!("submits, {name}");
+        let (stats, figure) = measure(bench, &target, label, load.clone()).await?;
+        accounting.add_load(&stats);
+        let mut figure = figure.against(format!("H({connections})"), baseline.stats.rate());
         if connections == GOAL_CONNECTIONS {
             figure = figure.at_least(if target.voters > 1 { 0.40 } else { 0.75 });
         }
-        bench.report.figure(figure);
+        bench.report.add(figure);
         if connections == 1 && target.voters == 1 {
-            let exchange = at.tally.latency.value_at_quantile(0.5);
-            bench.report.figure(one_client(&tally, sync_us + exchange));
+            let round_trip_us = baseline.stats.latency.value_at_quantile(0.5);
+            bench
+                .report
+                .add(single_client_latency(&stats, sync_us + round_trip_us));
         }
 
-        for rate in bench.rates((tally.rate() * OPEN_PART).max(1.0)) {
-            let what = format!("submits at {rate:.0}/s, {name}");
+        for rate in bench.rates((stats.rate() * OPEN_LOOP_FRACTION).max(1.0)) {
+            let label = format!("submits at {rate:.0}/s, {name}");
             let load = Load {
                 rate: Some(rate),
                 ..load.clone()
             };
-            let (tally, figure) = measure(bench, &target, what, load).await?;
-            books.enter(&tally);
-            bench.report.figure(figure);
+            let (stats, figure) = measure(bench, &target, label, load).await?;
+            accounting.add_load(&stats);
+            bench.report.add(figure);
         }
     }
-    bench.close(&target, books).await?;
+    bench.reconcile(&target, accounting).await?;
     target.stop().await;
     Ok(())
 }
 
 async fn measure(
-    bench: &mut Bench,
-    target: &Target,
-    what: String,
+    bench: &mut BenchRun,
+    target: &BenchCluster,
+    label: String,
     load: Load,
-) -> Result<(Tally, Figure)> {
-    bench.progress.step(&what);
-    let before = target.cpu();
-    let tally = bench.send(&what, load).await?;
-    let cpu = cpu_each(before, target.cpu(), tally.created);
-    let figure = Figure::of("S1", what, &tally).cpu(cpu);
-    Ok((tally, figure.class(target.class())))
+) -> Result<(LoadStats, Measurement)> {
+    bench.progress.step(&label);
+    let before = target.cpu_time_used();
+    let stats = bench.run_load(&label, load).await?;
+    let cpu = cpu_per_task(before, target.cpu_time_used(), stats.created);
+    let figure = Measurement::from_load("S1", label, &stats).cpu(cpu);
+    Ok((stats, figure.durability(target.durability())))
 }
 
-/// The median of one client and one node; its floor is a sync and an exchange with the bare server.
-fn one_client(tally: &Tally, floor_us: u64) -> Figure {
-    let p50 = tally.latency.value_at_quantile(0.5) as f64;
-    let figure = Figure::new("S1", "median of one client, one node")
-        .rate(p50, "µs")
-        .class("D2")
-        .against("f + H(1)", floor_us as f64);
-    let met = p50 <= floor_us as f64 * GOAL_LATENCY;
+/// Returns the median latency of one client on one node. Its baseline is one fsync plus one round
+/// trip to the bare server.
+fn single_client_latency(stats: &LoadStats, baseline_us: u64) -> Measurement {
+    let p50 = stats.latency.value_at_quantile(0.5) as f64;
+    let figure = Measurement::new("S1", "median of one client, one node")
+        .value(p50, "µs")
+        .durability("D2")
+        .against("f + H(1)", baseline_us as f64);
+    let met = p50 <= baseline_us as f64 * GOAL_LATENCY;
     figure.goal(format!("≤ {GOAL_LATENCY}"), met)
 }

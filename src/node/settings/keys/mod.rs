@@ -1,10 +1,11 @@
-//! The keys of the settings: the table behind the file, the environment and the documentation.
+//! Metadata of the setting keys, which drives the parsing of file and environment, and generates
+//! `docs/settings.md`.
 
 mod table;
 
 pub use table::KEYS;
 
-/// How a value is written as text.
+/// The type of a setting, which determines how its text form is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
@@ -22,36 +23,36 @@ pub enum Kind {
     Tables,
 }
 
-/// One setting.
+/// The metadata of one setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// As in the file: `section.name`.
+    /// The dotted path used in the config file: `section.name`.
     pub path: &'static str,
     pub kind: Kind,
-    /// The flag of `serve` that sets it, if there is one.
+    /// The `serve` flag for this setting, or empty if there is none.
     pub flag: &'static str,
     pub about: &'static str,
 }
 
 impl Key {
-    /// The environment variable.
+    /// Returns the name of the setting's environment variable.
     pub fn variable(&self) -> String {
         format!("HOROLOG_{}", self.path.to_uppercase().replace('.', "_"))
     }
 
-    /// Where it stands in the settings as JSON.
+    /// Returns the JSON pointer to this setting in the serialised `Settings`.
     pub(super) fn pointer(&self) -> String {
         format!("/{}", self.path.replace('.', "/"))
     }
 }
 
-/// The key of a path.
+/// Looks up a setting by its dotted path.
 pub fn find(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// Above the table of the page.
-const HEAD: &str = "\
+/// The text of `docs/settings.md` above the table rows.
+const PAGE_HEADER: &str = "\
 # Settings
 
 Settings come from a TOML file (`--config FILE`), from environment variables, which override the
@@ -70,9 +71,9 @@ refuses to start without both.
 |---|---|---|---|---|
 ";
 
-/// The page `docs/settings.md`, with the defaults as `Settings::default` has them.
+/// Renders `docs/settings.md`. `defaults` is the serialised `Settings::default()`.
 pub fn page(defaults: &serde_json::Value) -> String {
-    let mut page = String::from(HEAD);
+    let mut page = String::from(PAGE_HEADER);
     for key in KEYS {
         let default = match defaults.pointer(&key.pointer()) {
             Some(serde_json::Value::String(text)) => format!("`{text}`"),
@@ -101,8 +102,8 @@ mod tests {
 
     fn leaves(prefix: &str, value: &Value, out: &mut Vec<String>) {
         match value {
-            Value::Object(members) if !members.is_empty() => {
-                for (name, value) in members {
+            Value::Object(fields) if !fields.is_empty() => {
+                for (name, value) in fields {
                     let path = if prefix.is_empty() {
                         name.clone()
                     } else {
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_and_the_struct_agree() {
+    fn key_table_matches_settings_struct() {
         let mut struct_keys = Vec::new();
         let defaults = serde_json::to_value(Settings::default()).unwrap();
         leaves("", &defaults, &mut struct_keys);
@@ -130,9 +131,9 @@ mod tests {
         assert_eq!(variables.len(), KEYS.len());
     }
 
-    /// `HOROLOG_WRITE_DOCS=1 cargo test` writes the page anew.
+    /// `HOROLOG_WRITE_DOCS=1 cargo test` regenerates the page.
     #[test]
-    fn the_page_is_up_to_date() {
+    fn settings_page_is_up_to_date() {
         let page = page(&serde_json::to_value(Settings::default()).unwrap());
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/settings.md");
         if std::env::var_os("HOROLOG_WRITE_DOCS").is_some() {

@@ -1,3 +1,5 @@
+//! Tests of loading and merging settings from files, the environment and flags.
+
 use super::*;
 use crate::model::Span;
 use crate::node::settings::{Engine, Timing};
@@ -20,7 +22,7 @@ fn load(
 }
 
 #[test]
-fn flags_beat_the_environment_and_that_the_file() {
+fn flags_override_environment_which_overrides_file() {
     let file = "http = \"127.0.0.1:1\"\n[node]\nid = 1\n[raft]\ntiming = \"fast\"";
     let variable = ("HOROLOG_HTTP", "127.0.0.1:2");
     let flag = ("http", "127.0.0.1:3");
@@ -41,7 +43,7 @@ fn flags_beat_the_environment_and_that_the_file() {
 }
 
 #[test]
-fn a_secret_file_and_a_secret_override_each_other() {
+fn secret_and_secret_file_override_each_other() {
     let file = "[cluster]\nsecret = \"a\"";
     let settings = load(file, &[], &[("cluster.secret_file", "f")]).unwrap();
     assert_eq!(
@@ -57,7 +59,7 @@ fn a_secret_file_and_a_secret_override_each_other() {
 }
 
 #[test]
-fn every_kind_is_read_from_text() {
+fn parses_every_kind_from_text() {
     let settings = load(
         "",
         &[
@@ -137,23 +139,23 @@ fn errors_name_the_key_and_its_source() {
 }
 
 #[test]
-fn a_duration_without_a_unit_is_doubted_or_refused() {
+fn unitless_duration_warns_or_fails() {
     let file = "[retention]\ndone = 604800000\ndead = 0\n[node]\ntimeout = 30";
     let settings = load(file, &[("HOROLOG_API_WAIT_MAX", "90000")], &[]).unwrap();
     assert_eq!(settings.retention.done, Span::days(7));
     assert_eq!(settings.node.timeout, Span::millis(30));
-    let said = settings.doubts.join("\n");
+    let warnings = settings.doubts.join("\n");
     for part in [
         "horolog.toml: retention.done: 604800000 has no unit, and is read as milliseconds; write 7d\n",
         "write 30ms, or 30s for seconds",
         "HOROLOG_API_WAIT_MAX: api.wait_max: 90000 ",
     ] {
         assert!(
-            format!("{said}\n").contains(part),
-            "{part:?} is not in {said}"
+            format!("{warnings}\n").contains(part),
+            "{part:?} is not in {warnings}"
         );
     }
-    assert_eq!(settings.doubts.len(), 3, "{said}");
+    assert_eq!(settings.doubts.len(), 3, "{warnings}");
     for (file, environment) in [
         ("retention.done = 7", &[][..]),
         ("history.retention = \"7\"", &[][..]),
@@ -162,27 +164,27 @@ fn a_duration_without_a_unit_is_doubted_or_refused() {
         let error = load(file, environment, &[]).unwrap_err();
         assert!(error.contains("7 ms; write 7d for days"), "{error}");
     }
-    // What is overridden is not looked at.
-    let mended = load(
+    // An overridden value is not checked.
+    let overridden = load(
         "retention.done = 7",
         &[("HOROLOG_RETENTION_DONE", "7d")],
         &[],
     );
-    assert!(mended.unwrap().doubts.is_empty());
+    assert!(overridden.unwrap().doubts.is_empty());
 }
 
 #[test]
-fn a_proxy_for_others_is_told_of_unless_there_is_one_for_calls() {
+fn warns_about_ignored_proxy_variable() {
     let variable = ("HTTPS_PROXY", "http://u:s3cret@proxy:3128");
-    let doubts = load("", &[variable], &[]).unwrap().doubts.join("");
-    let names = doubts.contains("HTTPS_PROXY") && doubts.contains("callbacks.proxy");
-    assert!(names && !doubts.contains("s3cret"), "{doubts}");
+    let warnings = load("", &[variable], &[]).unwrap().doubts.join("");
+    let names = warnings.contains("HTTPS_PROXY") && warnings.contains("callbacks.proxy");
+    assert!(names && !warnings.contains("s3cret"), "{warnings}");
     let own = ("HOROLOG_CALLBACKS_PROXY", "http://proxy:3128");
     assert!(load("", &[variable, own], &[]).unwrap().doubts.is_empty());
 }
 
 #[test]
-fn a_file_is_read_as_editors_save_it() {
+fn accepts_bom_and_crlf_but_not_utf16() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("horolog.toml");
     std::fs::write(&path, "\u{feff}[log]\r\nengine = \"sled\"\r\n").unwrap();
@@ -197,7 +199,7 @@ fn a_file_is_read_as_editors_save_it() {
 }
 
 #[test]
-fn errors_do_not_show_secrets() {
+fn errors_do_not_reveal_secrets() {
     for (file, part) in [
         (
             "[cluster]\nsecret = s3cret",
@@ -223,7 +225,7 @@ fn errors_do_not_show_secrets() {
 }
 
 #[test]
-fn a_secret_comes_from_a_file() {
+fn reads_secret_from_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("secret");
     std::fs::write(&path, "abc\n").unwrap();

@@ -1,61 +1,66 @@
-//! What a clock ahead of time has planned is taken back.
+//! Rewinds schedules that were planned into the future by a clock that ran ahead.
 
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Planner;
-use super::upcoming::Planned;
+use super::upcoming::PlannedSchedule;
 use crate::calendar::Plan;
 use crate::model::{Ahead, Level, Rewind, Schedule, Span, Time, Version, proof_with};
-use crate::raft::entry::result::ProposalResult;
-use crate::raft::entry::term::Term;
-use crate::raft::entry::waiting::Class;
+use crate::raft::proposal::leader_term::LeaderTerm;
+use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::result::ProposalResult;
 
-/// A schedule is planned this far ahead at most, by clocks that differ a little. Beyond it a clock was
-/// wrong.
-const AHEAD_MAX: Span = Span::seconds(5);
-/// How often it is looked for such schedules, and how many go into one event.
-const LOOK_BACK: Duration = Duration::from_secs(5);
+/// The furthest that a watermark can be ahead of the clock under normal skew. Anything beyond was
+/// planned by a wrong clock.
+const MAX_PLANNED_AHEAD: Span = Span::seconds(5);
+/// How often to check for such schedules.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of schedules per `Rewind` event.
 const REWIND_MAX: usize = 256;
 
 impl Planner {
-    /// Looks now and then for what was planned by a clock ahead of time, and has the log take it back;
-    /// whether there was anything.
-    pub(super) async fn turn_back(&mut self, term: &Term, now: Time) -> bool {
-        if self.looked.is_some_and(|at| at.elapsed() < LOOK_BACK) {
+    /// Periodically proposes a `Rewind` for schedules whose watermark is too far ahead. Returns
+    /// whether one was committed.
+    pub(super) async fn rewind_if_ahead(&mut self, term: &LeaderTerm, now: Time) -> bool {
+        if self
+            .last_rewind_check
+            .is_some_and(|at| at.elapsed() < CHECK_INTERVAL)
+        {
             return false;
         }
-        self.looked = Some(Instant::now());
-        let right = now.plus(AHEAD_MAX);
-        let ahead = self.upcoming.all.iter();
-        let ahead = ahead.filter(|(_, planned)| planned.agenda.watermark > right);
-        let standing = |(id, _): (&Arc<str>, &Planned)| {
+        self.last_rewind_check = Some(Instant::now());
+        let limit = now.plus(MAX_PLANNED_AHEAD);
+        let ahead = self.upcoming.schedules.iter();
+        let ahead = ahead.filter(|(_, planned)| planned.agenda.watermark > limit);
+        let to_rewind = |(id, _): (&Arc<str>, &PlannedSchedule)| {
             let schedule = term.replica.state.read(|state| state.schedule(id))?;
-            standing(&schedule, now)
+            planned_ahead(&schedule, now)
         };
-        let schedules: Vec<Ahead> = ahead.filter_map(standing).take(REWIND_MAX).collect();
-        if schedules.is_empty() || !term.replica.folded.levels.allows(Level::GUARDED) {
+        let schedules: Vec<Ahead> = ahead.filter_map(to_rewind).take(REWIND_MAX).collect();
+        if schedules.is_empty() || !term.replica.apply_ctx.levels.allows(Level::GUARDED) {
             return false;
         }
         tracing::warn!(
             schedules = schedules.len(),
-            "were planned by a clock ahead of time; what has yet to come is planned anew"
+            "schedules were planned by a clock that ran ahead; replanning their future occurrences"
         );
         let event = Rewind { to: now, schedules };
         let events = vec![event.into()];
-        let results = term.proposer.propose(Class::Trigger, events).await;
-        let decided = matches!(results.first(), Some(ProposalResult::Decided { .. }));
-        if decided {
-            // There may be more of them.
-            self.looked = None;
+        let results = term.proposer.propose(ProposalClass::Trigger, events).await;
+        let committed = matches!(results.first(), Some(ProposalResult::Committed { .. }));
+        if committed {
+            // Check again immediately, in case there are more.
+            self.last_rewind_check = None;
         }
-        decided
+        committed
     }
 }
 
-/// How a schedule stands whose watermark lies in the future; `None`: there is nothing to plan anew.
-fn standing(s: &Schedule, now: Time) -> Option<Ahead> {
+/// Counts and hashes, per version, the occurrences planned between `now` and the watermark. Returns
+/// `None` if there is nothing to replan.
+fn planned_ahead(s: &Schedule, now: Time) -> Option<Ahead> {
     s.due_version()?;
     let taken = |version: &Version| {
         let plan = Plan::from_text(&s.id, &version.definition.plan).ok()?;

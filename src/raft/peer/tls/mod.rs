@@ -1,20 +1,20 @@
-//! TLS between nodes: both sides show a certificate of the cluster's own authority, and the
-//! certificate names the node.
+//! Mutual TLS between nodes. Both sides present a certificate from the cluster's CA that names the
+//! node.
 //!
-//! A certificate is node 3's when it carries the DNS name `node-3.horolog`, and no other of that
-//! form. What else it names does not matter here: an address may change, the number does not, and
-//! the handshake inside compares it with the node that is dialled and the one that speaks.
+//! A certificate belongs to node 3 if it has the DNS name `node-3.horolog` and no other name of
+//! that form. Other names are ignored, because addresses change and node ids do not. The peer
+//! handshake compares the id with the dialled node and with the id that the peer claims.
 //!
-//! TLS 1.3 only, because both ends are this program. Sessions are not resumed: connections live
-//! long, and each one is checked in full. New certificates are read on demand ([`Tls::reload`]);
-//! connections that are open stay as they are.
+//! Only TLS 1.3 is supported, because both ends are this program. Session resumption is disabled:
+//! connections are long-lived, and each is verified in full. [`PeerTls::reload`] loads new
+//! certificates without affecting open connections.
 //!
-//! The two mistakes that are easily made, TLS on one side only, are told apart by the first byte
-//! of a connection, so that both sides can say it.
+//! If only one side uses TLS, the first byte of the connection reveals that, so both sides can
+//! report the misconfiguration.
 
-mod alert;
-mod files;
-mod issue;
+mod ca;
+mod errors;
+mod pem_files;
 #[cfg(test)]
 mod tests;
 
@@ -33,109 +33,118 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Connecting, Connection, Network, Taker};
+use super::{Connecting, Network, PeerConnection, TransportAcceptor};
 use crate::model::{NodeId, Span, Time};
-use files::Loaded;
+use pem_files::TlsMaterial;
 
-pub(crate) use alert::explain;
-pub use files::{TlsFiles, add_authorities, certified, ends_at};
-pub use issue::{Authority, Issued};
+pub use ca::{CertificateAuthority, IssuedCertificate};
+pub(crate) use errors::explain_tls_error;
+pub use pem_files::{TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key};
 
-/// From when on a certificate's end is warned of.
-const ENDS_SOON: Span = Span::days(14);
-/// Content type of a TLS record that carries a handshake: the first byte of any TLS connection.
-/// A plain peer begins with the length of its greeting, which is another number.
-pub(super) const TLS_FIRST: u8 = 22;
-/// After a refusal so much is read and dropped, so that the reason arrives before the end does.
+/// Warn when the certificate expires within this time.
+const EXPIRY_WARNING: Span = Span::days(14);
+/// The first byte of every TLS connection: the handshake record type. A plain connection starts
+/// with the length of its `Hello`, which is never this value.
+pub(super) const TLS_HANDSHAKE_RECORD: u8 = 22;
+/// After a rejection, up to this many bytes are read and discarded, so that the reason arrives
+/// before a TCP reset.
 const LINGER_BYTES: u64 = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The peer network over TLS.
-pub struct Tls {
+/// The TLS transport for peer connections.
+pub struct PeerTls {
     files: TlsFiles,
     node: NodeId,
-    pair: RwLock<Arc<Pair>>,
+    endpoints: RwLock<Arc<TlsEndpoints>>,
 }
 
-/// What one reading of the files gives.
-struct Pair {
+/// The client and server configuration built from one load of the files.
+struct TlsEndpoints {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
-    ends_at: Time,
+    expires_at: Time,
 }
 
-impl Tls {
-    /// Reads authority, certificate and key, and checks them against each other, the node and
-    /// the clock.
+impl PeerTls {
+    /// Loads the CA, certificate and key, and validates them against each other, the node id and
+    /// the current time.
     ///
     /// # Errors
-    /// Names the setting, the file, and what is wrong with it.
-    pub fn load(files: TlsFiles, node: NodeId, now: Time) -> Result<Tls, String> {
-        let pair = Pair::load(&files, node, now)?;
-        Ok(Tls {
+    /// The message names the setting, the file and the problem.
+    pub fn load(files: TlsFiles, node: NodeId, now: Time) -> Result<PeerTls, String> {
+        let endpoints = TlsEndpoints::load(&files, node, now)?;
+        Ok(PeerTls {
             files,
             node,
-            pair: RwLock::new(Arc::new(pair)),
+            endpoints: RwLock::new(Arc::new(endpoints)),
         })
     }
 
-    /// Reads the files again; from then on new connections use what they hold.
+    /// Reloads the files for new connections. Returns the new certificate's expiry time.
     ///
     /// # Errors
-    /// As [`Tls::load`]; what was in use stays in use.
+    /// See [`PeerTls::load`]. The previous certificates stay in use.
     pub fn reload(&self, now: Time) -> Result<Time, String> {
-        let pair = Arc::new(Pair::load(&self.files, self.node, now)?);
-        let ends_at = pair.ends_at;
-        *self.pair.write().unwrap_or_else(PoisonError::into_inner) = pair;
-        Ok(ends_at)
+        let endpoints = Arc::new(TlsEndpoints::load(&self.files, self.node, now)?);
+        let expires_at = endpoints.expires_at;
+        *self
+            .endpoints
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = endpoints;
+        Ok(expires_at)
     }
 
-    /// When the certificate in use ends.
-    pub fn ends_at(&self) -> Time {
-        self.pair().ends_at
+    /// Returns the expiry time of the current certificate.
+    pub fn expires_at(&self) -> Time {
+        self.endpoints().expires_at
     }
 
-    fn pair(&self) -> Arc<Pair> {
-        let pair = self.pair.read().unwrap_or_else(PoisonError::into_inner);
-        pair.clone()
+    fn endpoints(&self) -> Arc<TlsEndpoints> {
+        let endpoints = self
+            .endpoints
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        endpoints.clone()
     }
 }
 
-impl Pair {
-    fn load(files: &TlsFiles, node: NodeId, now: Time) -> Result<Pair, String> {
-        let loaded = Loaded::read(files)?;
-        let ends_at = loaded.check(files, node, now)?;
-        if now.plus(ENDS_SOON) >= ends_at {
+impl TlsEndpoints {
+    fn load(files: &TlsFiles, node: NodeId, now: Time) -> Result<TlsEndpoints, String> {
+        let loaded = TlsMaterial::read(files)?;
+        let expires_at = loaded.check(files, node, now)?;
+        if now.plus(EXPIRY_WARNING) >= expires_at {
             tracing::warn!(
-                "{}: ends at {ends_at}; after that no node will talk to this one",
+                "{}: expires at {expires_at}; after that, other nodes will reject this one",
                 files.cert.display()
             );
         }
         let unusable = |e: Error| format!("{}: {}", files.key.display(), unusable(e));
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let (client, server) = loaded.configs(provider).map_err(unusable)?;
-        Ok(Pair {
+        Ok(TlsEndpoints {
             connector: TlsConnector::from(Arc::new(client)),
             acceptor: TlsAcceptor::from(Arc::new(server)),
-            ends_at,
+            expires_at,
         })
     }
 }
 
 fn unusable(e: Error) -> String {
     match e {
-        Error::InconsistentKeys(_) => "is not the key of the certificate in cluster.tls.cert; \
-             the two are made together"
-            .into(),
+        Error::InconsistentKeys(_) => {
+            "is not the key of the certificate in cluster.tls.cert; use the key that was created \
+             with it"
+                .into()
+        }
         e => format!("cannot be used: {e}"),
     }
 }
 
-impl Loaded {
+impl TlsMaterial {
     fn configs(self, provider: Arc<CryptoProvider>) -> Result<(ClientConfig, ServerConfig), Error> {
         let versions = &[&rustls::version::TLS13];
         let roots = Arc::new(self.roots);
-        let verifier = OfOurAuthority {
+        let verifier = ClusterCaVerifier {
             roots: roots.clone(),
             provider: provider.clone(),
         };
@@ -146,12 +155,12 @@ impl Loaded {
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
-        let both = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
+        let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .build()
             .map_err(|e| Error::General(e.to_string()))?;
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)?
-            .with_client_cert_verifier(both)
+            .with_client_cert_verifier(client_verifier)
             .with_single_cert(self.chain, self.key)?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
@@ -159,42 +168,42 @@ impl Loaded {
     }
 }
 
-impl Network for Tls {
+impl Network for PeerTls {
     fn dial(&self, address: String) -> Connecting {
-        let connector = self.pair().connector.clone();
+        let connector = self.endpoints().connector.clone();
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            // Whose certificate it is, is checked by the number in it.
+            // A placeholder: the peer is identified by the node id in its certificate.
             let name = ServerName::try_from("node.horolog").map_err(io::Error::other)?;
             let stream = connector.connect(name, stream).await?;
-            let node = shown(stream.get_ref().1.peer_certificates())?;
-            Ok(Connection {
+            let node = peer_node(stream.get_ref().1.peer_certificates())?;
+            Ok(PeerConnection {
                 stream: Box::new(stream),
-                certified: Some(node),
+                certificate_node: Some(node),
             })
         })
     }
 }
 
-impl Taker for Tls {
-    fn take(&self, stream: TcpStream) -> Connecting {
-        let acceptor = self.pair().acceptor.clone();
+impl TransportAcceptor for PeerTls {
+    fn accept_stream(&self, stream: TcpStream) -> Connecting {
+        let acceptor = self.endpoints().acceptor.clone();
         Box::pin(async move {
             let mut stream = stream;
-            if super::first_byte(&stream).await? != Some(TLS_FIRST) {
-                let why = "this node speaks TLS with its peers (cluster.tls.*), and this peer does \
-                           not: give every node its certificate";
-                super::handshake::refuse(&mut stream, why).await?;
+            if super::first_byte(&stream).await? != Some(TLS_HANDSHAKE_RECORD) {
+                let reason = "this node speaks TLS with its peers (cluster.tls.*), and this peer does \
+                     not: give every node its certificate";
+                super::handshake::reject(&mut stream, reason).await?;
                 linger(stream).await;
-                return Err(super::refusals::denied(why));
+                return Err(super::rejection::denied(reason));
             }
             match acceptor.accept(stream).into_fallible().await {
                 Ok(stream) => {
-                    let node = shown(stream.get_ref().1.peer_certificates())?;
-                    Ok(Connection {
+                    let node = peer_node(stream.get_ref().1.peer_certificates())?;
+                    Ok(PeerConnection {
                         stream: Box::new(stream),
-                        certified: Some(node),
+                        certificate_node: Some(node),
                     })
                 }
                 Err((e, stream)) => {
@@ -206,54 +215,56 @@ impl Taker for Tls {
     }
 }
 
-/// Closes so that what was said is heard: a socket closed with bytes unread may take it back.
+/// Closes the socket gracefully. Closing with unread data would send a reset, which can discard the
+/// rejection.
 pub(super) async fn linger(mut stream: TcpStream) {
-    // Whatever happens here, the connection is over.
+    // Errors are irrelevant, because the connection is closing anyway.
     let _ = stream.shutdown().await;
     let mut rest = stream.take(LINGER_BYTES);
     let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
 }
 
-fn shown(chain: Option<&[CertificateDer<'_>]>) -> io::Result<NodeId> {
-    let none = || super::refusals::denied("the peer showed no certificate");
+fn peer_node(chain: Option<&[CertificateDer<'_>]>) -> io::Result<NodeId> {
+    let none = || super::rejection::denied("the peer showed no certificate");
     let first = chain.and_then(<[_]>::first).ok_or_else(none)?;
-    node_of(first).map_err(|why| super::refusals::denied(format!("the peer's certificate {why}")))
+    node_id_of(first)
+        .map_err(|reason| super::rejection::denied(format!("the peer's certificate {reason}")))
 }
 
-/// The name in a node's certificate.
-pub(super) fn name_of(node: NodeId) -> String {
+/// Returns the DNS name that identifies `node` in its certificate.
+pub(super) fn dns_name(node: NodeId) -> String {
     format!("node-{node}.horolog")
 }
 
-/// Whose certificate it is.
-fn node_of(certificate: &CertificateDer<'_>) -> Result<NodeId, String> {
+/// Returns the node that a certificate names.
+fn node_id_of(certificate: &CertificateDer<'_>) -> Result<NodeId, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate);
     let parsed = parsed.map_err(|e| format!("cannot be read: {e}"))?;
-    let numbered = |name: &str| -> Option<NodeId> {
+    let parse_node_id = |name: &str| -> Option<NodeId> {
         let number = name.strip_prefix("node-")?.strip_suffix(".horolog")?;
         let id = number.parse().ok().filter(|id| *id != 0)?;
-        (name_of(id) == name).then_some(id)
+        (dns_name(id) == name).then_some(id)
     };
-    let mut nodes = parsed.valid_dns_names().filter_map(numbered);
+    let mut nodes = parsed.valid_dns_names().filter_map(parse_node_id);
     match (nodes.next(), nodes.next()) {
         (Some(node), None) => Ok(node),
         (None, _) => Err(
-            "names no node: its subject alternative names need the DNS name \
-                          node-N.horolog, with the node's number"
+            "names no node: its subject alternative names need the DNS name node-N.horolog, with \
+             the node's number"
                 .into(),
         ),
         (Some(a), Some(b)) => Err(format!("names two nodes, {a} and {b}: each has its own")),
     }
 }
 
-/// Accepts any server with a certificate of our authority; the number in it is compared later.
+/// Accepts any server certificate issued by the cluster's CA. The handshake checks the node id.
 #[derive(Debug)]
-struct OfOurAuthority {
+struct ClusterCaVerifier {
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for OfOurAuthority {
+impl ServerCertVerifier for ClusterCaVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

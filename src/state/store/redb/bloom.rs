@@ -1,42 +1,42 @@
-//! Which ids may be in the store: most new ones are told apart without a look at the disk.
+//! A Bloom filter over the store's keys, so that most look-ups of new ids skip the disk.
 //!
-//! A Bloom filter of about ten bits an id answers "surely not" for 99 of 100 ids that are not
-//! there (Bloom, 1970). It grows by being built anew; while that goes on, every id is looked up.
+//! With about ten bits per id, the false-positive rate is about 1% (Bloom, 1970). The filter grows
+//! by being rebuilt; during a rebuild every id is looked up on disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::model::Key;
 
-/// Bits for each id that is expected.
 const BITS_PER_ID: u64 = 10;
-/// Probes for each id: the best number for ten bits is seven; five cost less and miss hardly more.
+/// Bits probed per id. Seven is optimal for ten bits, but five is cheaper and almost as accurate.
 const PROBES: u64 = 5;
-/// Room in the smallest filter: 1.25 MiB. Tests make thousands of stores, and let filters grow.
+/// Minimum capacity, which takes 1.25 MiB. Small in tests, which create thousands of stores and
+/// must exercise growth.
 const IDS_MIN: u64 = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 
-/// The filter. Ids are added while others ask.
-pub(super) struct Bloom {
+/// A Bloom filter that supports concurrent inserts and look-ups.
+pub(super) struct BloomFilter {
     words: Vec<AtomicU64>,
     added: AtomicU64,
-    room: u64,
+    capacity: u64,
 }
 
-impl Bloom {
-    /// A filter with room for half as many ids again as there are: each id is read at most three
-    /// times while they grow.
-    pub(super) fn for_ids(ids: u64) -> Bloom {
-        let room = (ids + ids / 2).max(IDS_MIN);
-        let words = (room * BITS_PER_ID).div_ceil(64);
-        Bloom {
+impl BloomFilter {
+    /// Creates a filter for 1.5 times `ids`, so that rebuilds read each id at most three times on
+    /// average as the store grows.
+    pub(super) fn for_ids(ids: u64) -> BloomFilter {
+        let capacity = (ids + ids / 2).max(IDS_MIN);
+        let words = (capacity * BITS_PER_ID).div_ceil(64);
+        BloomFilter {
             words: (0..words).map(|_| AtomicU64::new(0)).collect(),
             added: AtomicU64::new(0),
-            room,
+            capacity,
         }
     }
 
-    /// It holds more ids than it was made for, and says "surely not" less often.
+    /// Returns whether the filter is over capacity, which raises its false-positive rate.
     pub(super) fn is_full(&self) -> bool {
-        self.added.load(Ordering::Relaxed) > self.room
+        self.added.load(Ordering::Relaxed) > self.capacity
     }
 
     pub(super) fn add(&self, key: &Key) {
@@ -46,13 +46,14 @@ impl Bloom {
         }
     }
 
-    /// `false`: surely not.
-    pub(super) fn may_have(&self, key: &Key) -> bool {
+    /// Returns `false` only if `key` is definitely absent.
+    pub(super) fn may_contain(&self, key: &Key) -> bool {
         self.probes(key)
             .all(|(word, bit)| self.words[word].load(Ordering::Relaxed) & bit != 0)
     }
 
-    /// Double hashing: two halves of one hash make all probes (Kirsch and Mitzenmacher, 2006).
+    /// Derives all probes from the two halves of one hash (double hashing; Kirsch and Mitzenmacher,
+    /// 2006).
     fn probes(&self, key: &Key) -> impl Iterator<Item = (usize, u64)> + use<> {
         let seed = xxhash_rust::xxh3::xxh3_64(key.app.as_bytes());
         let hash = xxhash_rust::xxh3::xxh3_128_with_seed(key.id.as_bytes(), seed);
@@ -70,15 +71,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_what_it_holds_and_mostly_what_it_does_not() {
+    fn no_false_negatives_and_few_false_positives() {
         let key = |n: u32| Key::new("shop", &format!("order-{n}")).unwrap();
-        let bloom = Bloom::for_ids(200_000);
+        let bloom = BloomFilter::for_ids(200_000);
         (0..200_000).for_each(|n| bloom.add(&key(n)));
-        assert!((0..200_000).all(|n| bloom.may_have(&key(n))));
-        let wrong = (200_000..300_000)
-            .filter(|n| bloom.may_have(&key(*n)))
+        assert!((0..200_000).all(|n| bloom.may_contain(&key(n))));
+        let false_positives = (200_000..300_000)
+            .filter(|n| bloom.may_contain(&key(*n)))
             .count();
-        assert!(wrong < 1_000, "{wrong} of 100,000 were taken for known");
+        assert!(
+            false_positives < 1_000,
+            "{false_positives} false positives in 100,000"
+        );
         assert!(!bloom.is_full());
     }
 }

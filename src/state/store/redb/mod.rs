@@ -1,7 +1,7 @@
-//! The store on redb, in a file of its own.
+//! The on-disk store, backed by a redb file.
 //!
-//! A read view is kept open between checkpoints, so that a look-up opens nothing; it is renewed
-//! when a checkpoint was written, because a view that is held keeps old pages in the file.
+//! One read transaction stays open between checkpoints, so look-ups need no setup. It is renewed
+//! after each checkpoint, because an open transaction prevents old pages from being reused.
 
 use redb::{Database, ReadableTable, ReadableTableMetadata, StorageBackend};
 use std::fs;
@@ -11,49 +11,52 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 mod bloom;
+mod bulk_insert;
+mod checkpoint_image;
+mod checkpoint_writer;
 mod codec;
+mod compaction;
 mod file;
-mod findings;
-mod image;
-mod rows;
+mod integrity_checks;
+mod read_view;
 mod scrub;
-mod shrink;
 mod verify;
-mod view;
-mod write;
 
-use self::bloom::Bloom;
+use self::bloom::BloomFilter;
+use self::checkpoint_image::RedbImage;
+use self::checkpoint_writer::RedbWriter;
 use self::codec::*;
-use self::file::{READING, builder, check_pages, create, guarded, make_tables, opened, reading};
-use self::image::RedbImage;
-use self::shrink::{compact, is_hollow};
-use self::view::View;
-use self::write::RedbWriter;
-use super::{Found, Image, Saved, Store, Writer};
-use crate::log::{Blocks, Held};
+use self::compaction::{compact, should_compact};
+use self::file::{
+    READING, builder, catch_corruption, check_pages, create, create_tables, open_database,
+    read_error,
+};
+use self::read_view::ReadView;
+use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult};
+use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::label::Label;
-use crate::state::records::past::{Block, PastSize};
-use crate::state::records::record::Record;
-use crate::state::records::{Class, Mark};
+use crate::state::records::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::records::label_index::LabelHash;
+use crate::state::records::task_record::Record;
+use crate::state::records::{CompletionMark, RetentionClass};
 
-pub use self::findings::Verified;
+pub use self::integrity_checks::VerifyReport;
 pub use self::scrub::StoreScrub;
 pub use self::verify::verify_store;
 
-/// The pages of a smaller file are all checked when it is opened, those of redb's own books too:
-/// a quarter of a second. In a larger one they are checked by `log verify`, while rows are checked
-/// on reading and by the scrub.
-const CHECKED_WHEN_OPENED_BYTES: u64 = 256 << 20;
+/// Files up to this size get a full page check, including redb's own metadata, when they are
+/// opened. That takes a quarter of a second. For larger files only `log verify` checks pages; rows
+/// are still checked on read and by the scrub.
+const CHECK_ON_OPEN_MAX_BYTES: u64 = 256 << 20;
 
-/// See the module.
+/// A store in a redb database, with a Bloom filter over its keys.
 pub struct RedbStore {
-    db: Arc<Held>,
-    /// The file below it; `None` on a simulated disk.
-    blocks: Option<Blocks>,
-    view: View,
-    bloom: Arc<Bloom>,
-    /// The filter knows every id of the file.
+    db: Arc<GuardedDatabase>,
+    /// The underlying file, or `None` on a simulated disk.
+    blocks: Option<BlockChecker>,
+    view: ReadView,
+    bloom: Arc<BloomFilter>,
+    /// Whether the Bloom filter contains every key in the file.
     bloom_ready: Arc<AtomicBool>,
     stop: Arc<AtomicBool>,
 }
@@ -61,75 +64,79 @@ pub struct RedbStore {
 impl Drop for RedbStore {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.wait_no_more();
+        self.stop_waiting_for_space();
     }
 }
 
 impl RedbStore {
-    /// Opens the store at a path, or makes an empty one.
+    /// Opens the store at `path`, creating it if necessary.
     ///
     /// # Errors
-    /// The file cannot be read or written, or is damaged.
-    pub fn open(path: &Path) -> Found<RedbStore> {
+    /// The file cannot be read or written, or is corrupt.
+    pub fn open(path: &Path) -> StoreResult<RedbStore> {
         if !path.exists() {
             create(path)?;
         }
-        let (db, blocks) = opened(path)?;
-        let length = fs::metadata(path).map_err(reading)?.len();
-        RedbStore::over(db, Some(blocks), length)
+        let (db, blocks) = open_database(path)?;
+        let length = fs::metadata(path).map_err(read_error)?.len();
+        RedbStore::from_database(db, Some(blocks), length)
     }
 
-    /// Opens a store on any storage, as a simulation does. A storage without a byte becomes an
+    /// Opens a store on a custom backend, such as a simulated disk. An empty backend becomes an
     /// empty store.
     ///
     /// # Errors
-    /// As of [`RedbStore::open`].
-    pub fn with_backend(backend: impl StorageBackend) -> Found<RedbStore> {
-        let doing = "opening the store";
-        let failed = |e: &dyn std::fmt::Display| fault(doing, e);
+    /// Same as [`RedbStore::open`].
+    pub fn with_backend(backend: impl StorageBackend) -> StoreResult<RedbStore> {
+        let context = "opening the store";
+        let failed = |e: &dyn std::fmt::Display| fault(context, e);
         let new = backend.len().map_err(|e| failed(&e))? == 0;
         let length = backend.len().map_err(|e| failed(&e))?;
-        let db = guarded(doing, || {
+        let db = catch_corruption(context, || {
             let db = builder().create_with_backend(backend);
             let db = db.map_err(|e| failed(&e))?;
             if new {
-                make_tables(&db).map_err(|e| failed(&e))?;
+                create_tables(&db).map_err(|e| failed(&e))?;
             }
             Ok(db)
         })?;
-        RedbStore::over(db, None, length)
+        RedbStore::from_database(db, None, length)
     }
 
-    fn over(db: Database, blocks: Option<Blocks>, length: u64) -> Found<RedbStore> {
-        let mut db = Held::new(db);
-        if length <= CHECKED_WHEN_OPENED_BYTES
+    fn from_database(
+        db: Database,
+        blocks: Option<BlockChecker>,
+        length: u64,
+    ) -> StoreResult<RedbStore> {
+        let mut db = GuardedDatabase::new(db);
+        if length <= CHECK_ON_OPEN_MAX_BYTES
             && let Err(e) = check_pages(&mut db)
         {
-            // Not closed: that would write on a file that is damaged.
-            db.leave();
+            // Do not close the database, because closing would write to the corrupt file.
+            db.leak();
             return Err(e);
         }
         if let Some(blocks) = &blocks
-            && guarded(READING, || is_hollow(&db, blocks)).unwrap_or(false)
+            && catch_corruption(READING, || should_compact(&db, blocks)).unwrap_or(false)
         {
-            guarded("making the store smaller", || compact(&mut db))?;
+            catch_corruption("compacting the store", || compact(&mut db))?;
         }
         let db = Arc::new(db);
-        let view = match guarded(READING, || View::new(&db)) {
+        let view = match catch_corruption(READING, || ReadView::new(&db)) {
             Ok(view) => view,
             Err(e) => {
                 if let Some(db) = Arc::into_inner(db) {
-                    db.leave();
+                    db.leak();
                 }
                 return Err(e);
             }
         };
-        let ids = view.ids.len().map_err(reading)? + view.marks.len().map_err(reading)?;
+        let ids = view.ids.len().map_err(read_error)? + view.marks.len().map_err(read_error)?;
         let store = RedbStore {
             db,
             blocks,
             view,
-            bloom: Arc::new(Bloom::for_ids(ids)),
+            bloom: Arc::new(BloomFilter::for_ids(ids)),
             bloom_ready: Arc::new(AtomicBool::new(ids == 0)),
             stop: Arc::default(),
         };
@@ -139,31 +146,32 @@ impl RedbStore {
         Ok(store)
     }
 
-    /// Fills the filter in the background; until it is full of what there is, ids are looked up.
-    fn fill_bloom(&self) -> Found<()> {
-        let (view, bloom) = (View::new(&self.db)?, self.bloom.clone());
+    /// Fills the Bloom filter in the background. Until that finishes, every look-up goes to the
+    /// table.
+    fn fill_bloom(&self) -> StoreResult<()> {
+        let (view, bloom) = (ReadView::new(&self.db)?, self.bloom.clone());
         let (ready, stop) = (self.bloom_ready.clone(), self.stop.clone());
-        let fill = move || -> Found<()> {
-            for row in view.ids.iter().map_err(reading)? {
+        let fill = move || -> StoreResult<()> {
+            for row in view.ids.iter().map_err(read_error)? {
                 if stop.load(Ordering::Relaxed) {
                     return Ok(());
                 }
-                bloom.add(&read_key(row.map_err(reading)?.0.value())?);
+                bloom.add(&decode_key(row.map_err(read_error)?.0.value())?);
             }
-            for row in view.marks.iter().map_err(reading)? {
-                bloom.add(&read_key(row.map_err(reading)?.0.value())?);
+            for row in view.marks.iter().map_err(read_error)? {
+                bloom.add(&decode_key(row.map_err(read_error)?.0.value())?);
             }
             ready.store(true, Ordering::Release);
             Ok(())
         };
         let fill = move || {
-            if let Err(e) = guarded(READING, fill) {
-                // Ids are looked up instead; reading them there will tell whom it concerns.
-                tracing::warn!("the id filter could not be filled: {e}");
+            if let Err(e) = catch_corruption(READING, fill) {
+                // Look-ups fall back to the table, where the error reaches the caller.
+                tracing::warn!("cannot fill the Bloom filter: {e}");
             }
         };
         if self.blocks.is_none() {
-            // A simulation has one thread, and small stores.
+            // A simulation is single-threaded and its stores are small.
             fill();
             return Ok(());
         }
@@ -174,42 +182,43 @@ impl RedbStore {
             .map_err(|e| fault("starting a thread", e))
     }
 
-    fn surely_not(&self, key: &Key) -> bool {
-        self.bloom_ready.load(Ordering::Acquire) && !self.bloom.may_have(key)
+    fn is_definitely_absent(&self, key: &Key) -> bool {
+        self.bloom_ready.load(Ordering::Acquire) && !self.bloom.may_contain(key)
     }
 }
 
-/// The first bytes that sort after a key: no key has a zero byte behind its id.
+/// Returns the smallest byte string that sorts after `key`. This works because ids contain no zero
+/// byte.
 fn bytes_after(key: Option<&Key>) -> Vec<u8> {
-    key.map_or_else(Vec::new, |key| [&*key_bytes(key), b"\0"].concat())
+    key.map_or_else(Vec::new, |key| [&*encode_key(key), b"\0"].concat())
 }
 
 impl Store for RedbStore {
-    fn record(&self, seq: Seq) -> Found<Option<Record>> {
-        guarded(READING, || self.view.record(seq))
+    fn record(&self, seq: Seq) -> StoreResult<Option<Record>> {
+        catch_corruption(READING, || self.view.record(seq))
     }
 
-    fn rows(&self, seq: Seq) -> Found<Vec<Row>> {
-        guarded(READING, || self.view.rows(seq))
+    fn rows(&self, seq: Seq) -> StoreResult<Vec<Row>> {
+        catch_corruption(READING, || self.view.rows(seq))
     }
 
-    fn seq(&self, key: &Key) -> Found<Option<Seq>> {
-        guarded(READING, || {
-            if self.surely_not(key) {
+    fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
+        catch_corruption(READING, || {
+            if self.is_definitely_absent(key) {
                 return Ok(None);
             }
-            let row = self.view.ids.get(&*key_bytes(key)).map_err(reading)?;
+            let row = self.view.ids.get(&*encode_key(key)).map_err(read_error)?;
             Ok(row.map(|row| Seq(row.value())))
         })
     }
 
-    fn keys_after(&self, after: Option<&Key>, max: usize) -> Found<Vec<(Key, Seq)>> {
-        guarded(READING, || {
+    fn keys_after(&self, after: Option<&Key>, max: usize) -> StoreResult<Vec<(Key, Seq)>> {
+        catch_corruption(READING, || {
             let from = bytes_after(after);
-            let rows = self.view.ids.range(&*from..).map_err(reading)?.take(max);
+            let rows = self.view.ids.range(&*from..).map_err(read_error)?.take(max);
             rows.map(|row| {
-                let (key, seq) = row.map_err(reading)?;
-                Ok((read_key(key.value())?, Seq(seq.value())))
+                let (key, seq) = row.map_err(read_error)?;
+                Ok((decode_key(key.value())?, Seq(seq.value())))
             })
             .collect()
         })
@@ -217,67 +226,82 @@ impl Store for RedbStore {
 
     fn labelled_after(
         &self,
-        label: Label,
+        label: LabelHash,
         after: Option<&Key>,
         max: usize,
-    ) -> Found<Vec<(Key, Seq)>> {
-        guarded(READING, || {
+    ) -> StoreResult<Vec<(Key, Seq)>> {
+        catch_corruption(READING, || {
             let from = bytes_after(after);
             let rows = self.view.labels.range((label.0, &*from)..);
             let mut labelled = Vec::new();
-            for row in rows.map_err(reading)?.take(max) {
-                let (place, seq) = row.map_err(reading)?;
-                let (of, key) = place.value();
+            for row in rows.map_err(read_error)?.take(max) {
+                let (index_key, seq) = row.map_err(read_error)?;
+                let (of, key) = index_key.value();
                 if of != label.0 {
                     break;
                 }
-                labelled.push((read_key(key)?, Seq(seq.value())));
+                labelled.push((decode_key(key)?, Seq(seq.value())));
             }
             Ok(labelled)
         })
     }
 
-    fn far(&self, after: Option<(Time, Seq)>, until: Time, max: usize) -> Found<Vec<(Time, Seq)>> {
-        guarded(READING, || {
+    fn waiting_after(
+        &self,
+        after: Option<(Time, Seq)>,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<(Time, Seq)>> {
+        catch_corruption(READING, || {
             let from = after.map_or(Bound::Unbounded, |(at, seq)| Bound::Excluded((at.0, seq.0)));
             let end = (until, Seq(u64::MAX));
             if after.is_some_and(|after| after >= end) {
                 return Ok(Vec::new());
             }
             let range = (from, Bound::Included((until.0, u64::MAX)));
-            let rows = self.view.far.range(range).map_err(reading)?.take(max);
+            let rows = self
+                .view
+                .waiting
+                .range(range)
+                .map_err(read_error)?
+                .take(max);
             rows.map(|row| {
-                let (at, seq) = row.map_err(reading)?.0.value();
+                let (at, seq) = row.map_err(read_error)?.0.value();
                 Ok((Time(at), Seq(seq)))
             })
             .collect()
         })
     }
 
-    fn open(&self) -> Found<Vec<Seq>> {
-        guarded(READING, || {
-            let rows = self.view.open.iter().map_err(reading)?;
-            rows.map(|row| Ok(Seq(row.map_err(reading)?.0.value())))
+    fn open_tasks(&self) -> StoreResult<Vec<Seq>> {
+        catch_corruption(READING, || {
+            let rows = self.view.open.iter().map_err(read_error)?;
+            rows.map(|row| Ok(Seq(row.map_err(read_error)?.0.value())))
                 .collect()
         })
     }
 
     fn finished(
         &self,
-        class: Class,
+        class: RetentionClass,
         after: Option<(Time, Seq)>,
         until: Time,
         max: usize,
-    ) -> Found<Vec<(Time, Seq)>> {
-        guarded(READING, || {
+    ) -> StoreResult<Vec<(Time, Seq)>> {
+        catch_corruption(READING, || {
             let from = after.map_or((0, 0), |(at, seq)| (at.0, seq.0.saturating_add(1)));
             if from > (until.0, u64::MAX) {
                 return Ok(Vec::new());
             }
             let range = (class as u8, from.0, from.1)..=(class as u8, until.0, u64::MAX);
-            let rows = self.view.finished.range(range).map_err(reading)?.take(max);
+            let rows = self
+                .view
+                .finished
+                .range(range)
+                .map_err(read_error)?
+                .take(max);
             rows.map(|row| {
-                let (_, at, seq) = row.map_err(reading)?.0.value();
+                let (_, at, seq) = row.map_err(read_error)?.0.value();
                 Ok((Time(at), Seq(seq)))
             })
             .collect()
@@ -286,95 +310,96 @@ impl Store for RedbStore {
 
     fn finished_before(
         &self,
-        class: Class,
+        class: RetentionClass,
         before: Option<(Time, Seq)>,
         max: usize,
-    ) -> Found<Vec<(Time, Seq)>> {
-        guarded(READING, || {
+    ) -> StoreResult<Vec<(Time, Seq)>> {
+        catch_corruption(READING, || {
             let class = class as u8;
             let end = before.map_or((class + 1, 0, 0), |(at, seq)| (class, at.0, seq.0));
             let rows = self.view.finished.range((class, 0, 0)..end);
-            let rows = rows.map_err(reading)?.rev().take(max);
+            let rows = rows.map_err(read_error)?.rev().take(max);
             rows.map(|row| {
-                let (_, at, seq) = row.map_err(reading)?.0.value();
+                let (_, at, seq) = row.map_err(read_error)?.0.value();
                 Ok((Time(at), Seq(seq)))
             })
             .collect()
         })
     }
 
-    fn mark(&self, key: &Key) -> Found<Option<Mark>> {
-        guarded(READING, || {
-            if self.surely_not(key) {
+    fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>> {
+        catch_corruption(READING, || {
+            if self.is_definitely_absent(key) {
                 return Ok(None);
             }
-            let row = self.view.marks.get(&*key_bytes(key)).map_err(reading)?;
-            row.map(|row| open("a mark", row.value())).transpose()
+            let row = self.view.marks.get(&*encode_key(key)).map_err(read_error)?;
+            row.map(|row| decode_checked("a mark", row.value()))
+                .transpose()
         })
     }
 
-    fn schedules(&self) -> Found<Vec<Schedule>> {
-        guarded(READING, || self.view.all_schedules())
+    fn schedules(&self) -> StoreResult<Vec<Schedule>> {
+        catch_corruption(READING, || self.view.all_schedules())
     }
 
-    fn marks_until(&self, until: Time, max: usize) -> Found<Vec<(Time, Key)>> {
-        guarded(READING, || {
+    fn marks_until(&self, until: Time, max: usize) -> StoreResult<Vec<(Time, Key)>> {
+        catch_corruption(READING, || {
             let end = until.0.saturating_add(1);
             let rows = self
                 .view
                 .marks_by_time
                 .range(..(end, &b""[..]))
-                .map_err(reading)?
+                .map_err(read_error)?
                 .take(max);
             rows.map(|row| {
-                let row = row.map_err(reading)?.0;
+                let row = row.map_err(read_error)?.0;
                 let (at, key) = row.value();
-                Ok((Time(at), read_key(key)?))
+                Ok((Time(at), decode_key(key)?))
             })
             .collect()
         })
     }
 
-    fn past(&self, key: &Key, floor: Time, max: usize) -> Found<Vec<Block>> {
-        guarded(READING, || {
-            let key = key_bytes(key);
-            let ids = self.view.past_ids.range((&*key, 0)..=(&*key, u64::MAX));
+    fn archived(&self, key: &Key, floor: Time, max: usize) -> StoreResult<Vec<ArchiveEntry>> {
+        catch_corruption(READING, || {
+            let key = encode_key(key);
+            let ids = self.view.archive_ids.range((&*key, 0)..=(&*key, u64::MAX));
             let mut found = Vec::new();
-            for row in ids.map_err(reading)?.rev() {
-                let (place, at) = row.map_err(reading)?;
-                let (at, seq) = (Time(at.value()), Seq(place.value().1));
+            for row in ids.map_err(read_error)?.rev() {
+                let (index_key, at) = row.map_err(read_error)?;
+                let (at, seq) = (Time(at.value()), Seq(index_key.value().1));
                 if at > floor && found.len() < max {
-                    found.push(self.view.block(at, seq)?);
+                    found.push(self.view.archived_task(at, seq)?);
                 }
             }
             Ok(found)
         })
     }
 
-    fn first_past(&self, after: Time) -> Found<Option<Time>> {
-        guarded(READING, || {
-            let mut first = self.view.past_range(Some((after, Seq(u64::MAX))), 1)?;
+    fn first_archived_after(&self, after: Time) -> StoreResult<Option<Time>> {
+        catch_corruption(READING, || {
+            let mut first = self.view.archive_range(Some((after, Seq(u64::MAX))), 1)?;
             Ok(first.next().transpose()?.map(|(at, ..)| at))
         })
     }
 
-    fn past_size(&self) -> Found<PastSize> {
-        Ok(self.view.past_size)
+    fn archive_size(&self) -> StoreResult<ArchiveSize> {
+        Ok(self.view.archive_size)
     }
 
-    fn saved(&self) -> Found<Option<Saved>> {
-        Ok(self.view.saved.get().cloned().flatten())
+    fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>> {
+        Ok(self.view.checkpoint_meta.get().cloned().flatten())
     }
 
-    fn writer(&self) -> Box<dyn Writer> {
+    fn writer(&self) -> Box<dyn CheckpointWriter> {
         Box::new(RedbWriter {
             db: self.db.clone(),
             bloom: self.bloom.clone(),
         })
     }
 
-    fn image(&self) -> Found<Box<dyn Image>> {
-        let view = guarded(READING, || View::new(&self.db))?;
+    fn image(&self) -> StoreResult<Box<dyn StoreImage>> {
+        let view = catch_corruption(READING, || ReadView::new(&self.db))?;
         Ok(Box::new(RedbImage {
             view,
             blocks: self.blocks.clone(),
@@ -382,27 +407,29 @@ impl Store for RedbStore {
         }))
     }
 
-    fn scrub(&self) -> Found<Option<StoreScrub>> {
+    fn scrub(&self) -> StoreResult<Option<StoreScrub>> {
         StoreScrub::new(self.db.clone(), self.blocks.clone()).map(Some)
     }
 
-    fn bytes_taken(&self) -> u64 {
-        self.blocks.as_ref().map_or(0, Blocks::bytes_taken)
+    fn disk_usage(&self) -> u64 {
+        self.blocks
+            .as_ref()
+            .map_or(0, BlockChecker::allocated_bytes)
     }
 
-    fn wait_no_more(&self) {
+    fn stop_waiting_for_space(&self) {
         if let Some(blocks) = &self.blocks {
-            blocks.wait_no_more();
+            blocks.stop_waiting_for_space();
         }
     }
 
-    fn refresh(&mut self) -> Found<()> {
-        guarded(READING, || {
-            self.shrink()?;
-            self.view = View::new(&self.db)?;
+    fn refresh(&mut self) -> StoreResult<()> {
+        catch_corruption(READING, || {
+            self.compact_if_needed()?;
+            self.view = ReadView::new(&self.db)?;
             if self.bloom.is_full() && self.bloom_ready.swap(false, Ordering::AcqRel) {
-                let ids = self.view.ids.len().map_err(reading)?;
-                self.bloom = Arc::new(Bloom::for_ids(ids));
+                let ids = self.view.ids.len().map_err(read_error)?;
+                self.bloom = Arc::new(BloomFilter::for_ids(ids));
                 self.fill_bloom()?;
             }
             Ok(())

@@ -1,207 +1,215 @@
-//! A walk over the whole store as it lies on the disk: every record's checksum and hashes, its history,
-//! its place in every index, and at the end the counts and the state hash; then the file, block
-//! by block. In slices, over a view that no checkpoint changes, and beside the fold.
+//! An incremental integrity check of the whole store, which runs concurrently with the state
+//! machine.
 //!
-//! Memory does not grow with the store: each record is looked up in the indexes, and each table
-//! must have as many rows as there are records for it, so that nothing can be too much either.
-//! Only if something is, the indexes are walked as well, to name it.
+//! The scrub checks each record's checksum, hashes, history and index entries, then the counts and
+//! the state hash, and finally every block of the file. It reads from a view that checkpoints do
+//! not change.
 //!
-//! The view keeps its pages from being given to others, so the file grows by what checkpoints
-//! write while a walk is under way.
+//! Memory use is constant: each record is looked up in the indexes, and comparing table sizes
+//! reveals extra entries. Only then are the indexes scanned, to identify those entries.
+//!
+//! The view prevents page reuse, so the file grows by whatever checkpoints write during a scrub.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::file::{guarded, reading};
-use super::findings::{Findings, Verified};
-use super::view::View;
-use crate::log::{BLOCK_BYTES, Blocks, Held, Slice};
+use super::file::{catch_corruption, read_error};
+use super::integrity_checks::{IntegrityChecker, VerifyReport};
+use super::read_view::ReadView;
+use crate::log::{BLOCK_BYTES, BlockChecker, GuardedDatabase, LogScrubStep};
 use crate::model::Seq;
-use crate::state::store::Found;
+use crate::state::store::StoreResult;
 
-/// What a row in an index costs to look at, about.
-const LOOK_BYTES: usize = 256;
+/// Approximate cost of checking a row's index entries, in bytes read.
+const LOOKUP_BYTES: usize = 256;
 
-/// A walk on its way.
+/// A scrub in progress.
 pub struct StoreScrub {
-    view: View,
-    // Keeps the file open, although a snapshot may replace it meanwhile.
-    _db: Arc<Held>,
-    blocks: Option<Blocks>,
-    found: Findings,
-    phase: Phase,
+    view: ReadView,
+    // Keeps the file open even if an incoming snapshot replaces it.
+    _db: Arc<GuardedDatabase>,
+    blocks: Option<BlockChecker>,
+    checker: IntegrityChecker,
+    phase: StoreScrubPhase,
 }
 
 #[derive(Debug)]
-enum Phase {
-    /// From this number on.
+enum StoreScrubPhase {
+    /// Checking tasks, from this sequence number.
     Tasks(u64),
-    /// Behind this key.
+    /// Checking completion marks, after this key.
     Marks(Vec<u8>),
-    /// Behind this id.
+    /// Checking schedules, after this id.
     Schedules(String),
-    /// Behind this place.
-    Past(Option<(u64, u64)>),
+    /// Checking archived tasks, after this position.
+    Archive(Option<(u64, u64)>),
     Totals,
-    /// The next block.
+    /// Checking file blocks, from this block number.
     Blocks(u64),
     Done,
 }
 
 impl StoreScrub {
-    pub(super) fn new(db: Arc<Held>, blocks: Option<Blocks>) -> Found<StoreScrub> {
-        let view = guarded("reading the store", || View::new(&db))?;
-        let mut found = Findings::default();
-        let saved = view.saved.get().and_then(Option::as_ref);
-        found.verified.index = saved.map(|saved| saved.core.applied);
+    pub(super) fn new(
+        db: Arc<GuardedDatabase>,
+        blocks: Option<BlockChecker>,
+    ) -> StoreResult<StoreScrub> {
+        let view = catch_corruption("reading the store", || ReadView::new(&db))?;
+        let mut checker = IntegrityChecker::default();
+        let meta = view.checkpoint_meta.get().and_then(Option::as_ref);
+        checker.report.index = meta.map(|meta| meta.core.applied);
         Ok(StoreScrub {
             view,
             _db: db,
             blocks,
-            found,
-            phase: Phase::Tasks(0),
+            checker,
+            phase: StoreScrubPhase::Tasks(0),
         })
     }
 
-    /// What was found so far.
-    pub fn verified(&self) -> &Verified {
-        &self.found.verified
+    /// Returns the results so far.
+    pub fn report(&self) -> &VerifyReport {
+        &self.checker.report
     }
 
-    pub(super) fn into_verified(self) -> Verified {
-        self.found.verified
+    pub(super) fn into_report(self) -> VerifyReport {
+        self.checker.report
     }
 
-    pub(super) fn say(&mut self, finding: String) {
-        self.found.say(finding);
+    pub(super) fn add_finding(&mut self, finding: String) {
+        self.checker.add_finding(finding);
     }
 
-    /// Where it is, in words.
-    pub fn place(&self) -> String {
+    /// Describes the scrub's current position for operators.
+    pub fn position(&self) -> String {
         match &self.phase {
-            Phase::Tasks(next) => format!("store, task {next}"),
-            Phase::Marks(_) => "store, marks".to_owned(),
-            Phase::Schedules(_) => "store, schedules".to_owned(),
-            Phase::Past(_) => "store, histories of retired tasks".to_owned(),
-            Phase::Totals => "store, counts and hash".to_owned(),
-            Phase::Blocks(n) => format!("store, byte {} of its file", n * BLOCK_BYTES as u64),
-            Phase::Done => "store, done".to_owned(),
+            StoreScrubPhase::Tasks(next) => format!("store, task {next}"),
+            StoreScrubPhase::Marks(_) => "store, marks".to_owned(),
+            StoreScrubPhase::Schedules(_) => "store, schedules".to_owned(),
+            StoreScrubPhase::Archive(_) => "store, archived history".to_owned(),
+            StoreScrubPhase::Totals => "store, counts and hash".to_owned(),
+            StoreScrubPhase::Blocks(n) => {
+                format!("store, byte {} of its file", n * BLOCK_BYTES as u64)
+            }
+            StoreScrubPhase::Done => "store, done".to_owned(),
         }
     }
 
-    /// Reads and checks the next so many bytes, about. Findings gather in [`Self::verified`].
+    /// Checks about `bytes` more bytes. Problems accumulate in [`Self::report`].
     ///
     /// # Errors
-    /// The rows cannot be read at all, or a block is not what it was: that is a finding too, and
-    /// the walk cannot go on.
-    pub fn step(&mut self, bytes: usize) -> Found<Slice> {
-        guarded("reading the store", || {
+    /// The rows are unreadable, or a block fails its checksum. The store is then corrupt and the
+    /// scrub cannot continue.
+    pub fn step(&mut self, bytes: usize) -> StoreResult<LogScrubStep> {
+        catch_corruption("reading the store", || {
             let read = match &self.phase {
-                Phase::Tasks(next) => self.tasks(*next, bytes)?,
-                Phase::Marks(after) => self.marks(&after.clone(), bytes)?,
-                Phase::Schedules(after) => self.schedules(&after.clone(), bytes)?,
-                Phase::Past(after) => self.past(*after, bytes)?,
-                Phase::Totals => {
-                    self.found.ends(&self.view)?;
+                StoreScrubPhase::Tasks(next) => self.scrub_tasks(*next, bytes)?,
+                StoreScrubPhase::Marks(after) => self.scrub_marks(&after.clone(), bytes)?,
+                StoreScrubPhase::Schedules(after) => self.scrub_schedules(&after.clone(), bytes)?,
+                StoreScrubPhase::Archive(after) => self.scrub_archive(*after, bytes)?,
+                StoreScrubPhase::Totals => {
+                    self.checker.finish(&self.view)?;
                     self.phase = match self.blocks {
-                        Some(_) => Phase::Blocks(0),
-                        None => Phase::Done,
+                        Some(_) => StoreScrubPhase::Blocks(0),
+                        None => StoreScrubPhase::Done,
                     };
                     0
                 }
-                Phase::Blocks(first) => self.blocks(*first, bytes)?,
-                Phase::Done => 0,
+                StoreScrubPhase::Blocks(first) => self.scrub_blocks(*first, bytes)?,
+                StoreScrubPhase::Done => 0,
             };
-            Ok(Slice {
+            Ok(LogScrubStep {
                 bytes: read as u64,
-                done: matches!(self.phase, Phase::Done),
+                done: matches!(self.phase, StoreScrubPhase::Done),
             })
         })
     }
 
-    fn tasks(&mut self, from: u64, bytes: usize) -> Found<usize> {
+    fn scrub_tasks(&mut self, from: u64, bytes: usize) -> StoreResult<usize> {
         let mut read = 0;
-        for row in self.view.tasks.range(from..).map_err(reading)? {
-            let (seq, value) = row.map_err(reading)?;
-            read += value.value().len() + LOOK_BYTES;
+        for row in self.view.tasks.range(from..).map_err(read_error)? {
+            let (seq, value) = row.map_err(read_error)?;
+            read += value.value().len() + LOOKUP_BYTES;
             read += self
-                .found
-                .task(&self.view, Seq(seq.value()), value.value())?;
+                .checker
+                .check_task(&self.view, Seq(seq.value()), value.value())?;
             if read >= bytes {
-                self.phase = Phase::Tasks(seq.value() + 1);
+                self.phase = StoreScrubPhase::Tasks(seq.value() + 1);
                 return Ok(read);
             }
         }
-        self.phase = Phase::Marks(Vec::new());
+        self.phase = StoreScrubPhase::Marks(Vec::new());
         Ok(read)
     }
 
-    fn marks(&mut self, after: &[u8], bytes: usize) -> Found<usize> {
+    fn scrub_marks(&mut self, after: &[u8], bytes: usize) -> StoreResult<usize> {
         let from = match after {
             [] => Bound::Unbounded,
             after => Bound::Excluded(after),
         };
         let mut read = 0;
         let rows = self.view.marks.range::<&[u8]>((from, Bound::Unbounded));
-        for row in rows.map_err(reading)? {
-            let (key, value) = row.map_err(reading)?;
-            read += value.value().len() + LOOK_BYTES;
-            self.found.mark(&self.view, key.value(), value.value())?;
+        for row in rows.map_err(read_error)? {
+            let (key, value) = row.map_err(read_error)?;
+            read += value.value().len() + LOOKUP_BYTES;
+            self.checker
+                .check_mark(&self.view, key.value(), value.value())?;
             if read >= bytes {
-                self.phase = Phase::Marks(key.value().to_vec());
+                self.phase = StoreScrubPhase::Marks(key.value().to_vec());
                 return Ok(read);
             }
         }
-        self.phase = Phase::Schedules(String::new());
+        self.phase = StoreScrubPhase::Schedules(String::new());
         Ok(read)
     }
 
-    fn schedules(&mut self, after: &str, bytes: usize) -> Found<usize> {
+    fn scrub_schedules(&mut self, after: &str, bytes: usize) -> StoreResult<usize> {
         let from = match after {
             "" => Bound::Unbounded,
             after => Bound::Excluded(after),
         };
         let mut read = 0;
         let rows = self.view.schedules.range::<&str>((from, Bound::Unbounded));
-        for row in rows.map_err(reading)? {
-            let (id, value) = row.map_err(reading)?;
-            read += value.value().len() + LOOK_BYTES;
-            self.found.schedule(id.value(), value.value());
+        for row in rows.map_err(read_error)? {
+            let (id, value) = row.map_err(read_error)?;
+            read += value.value().len() + LOOKUP_BYTES;
+            self.checker.check_schedule(id.value(), value.value());
             if read >= bytes {
-                self.phase = Phase::Schedules(id.value().to_owned());
+                self.phase = StoreScrubPhase::Schedules(id.value().to_owned());
                 return Ok(read);
             }
         }
-        self.phase = Phase::Past(None);
+        self.phase = StoreScrubPhase::Archive(None);
         Ok(read)
     }
 
-    fn past(&mut self, after: Option<(u64, u64)>, bytes: usize) -> Found<usize> {
+    fn scrub_archive(&mut self, after: Option<(u64, u64)>, bytes: usize) -> StoreResult<usize> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut read = 0;
-        let rows = self.view.past.range((from, Bound::Unbounded));
-        for row in rows.map_err(reading)? {
-            let (place, value) = row.map_err(reading)?;
-            read += value.value().len() + LOOK_BYTES;
-            self.found.past(&self.view, place.value(), value.value())?;
+        let rows = self.view.archive.range((from, Bound::Unbounded));
+        for row in rows.map_err(read_error)? {
+            let (position, value) = row.map_err(read_error)?;
+            read += value.value().len() + LOOKUP_BYTES;
+            self.checker
+                .check_archived(&self.view, position.value(), value.value())?;
             if read >= bytes {
-                self.phase = Phase::Past(Some(place.value()));
+                self.phase = StoreScrubPhase::Archive(Some(position.value()));
                 return Ok(read);
             }
         }
-        self.phase = Phase::Totals;
+        self.phase = StoreScrubPhase::Totals;
         Ok(read)
     }
 
-    fn blocks(&mut self, first: u64, bytes: usize) -> Found<usize> {
+    fn scrub_blocks(&mut self, first: u64, bytes: usize) -> StoreResult<usize> {
         let count = (bytes / BLOCK_BYTES).max(1);
         let checked = match &self.blocks {
-            Some(blocks) => blocks.check(first, count).map_err(reading)?,
+            Some(blocks) => blocks.check(first, count).map_err(read_error)?,
             None => 0,
         };
         self.phase = match checked < count {
-            true => Phase::Done,
-            false => Phase::Blocks(first + checked as u64),
+            true => StoreScrubPhase::Done,
+            false => StoreScrubPhase::Blocks(first + checked as u64),
         };
         Ok(checked * BLOCK_BYTES)
     }

@@ -1,27 +1,27 @@
-//! A full check of the store's file, offline: every page, and then the walk that a running node
-//! makes too. It says what is wrong and where; it mends nothing.
+//! Offline verification of a store file: checks every page, then runs a full scrub. Reports
+//! problems without repairing them.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::RedbStore;
-use super::file::{check_pages, opened};
-use super::findings::Verified;
+use super::file::{check_pages, open_database};
+use super::integrity_checks::VerifyReport;
 use super::scrub::StoreScrub;
-use crate::log::{Blocks, Held};
-use crate::state::store::Found;
+use crate::log::{BlockChecker, GuardedDatabase};
+use crate::state::store::StoreResult;
 
-/// Read at once.
-const PIECE_BYTES: usize = 8 << 20;
+/// Bytes checked per scrub step.
+const STEP_BYTES: usize = 8 << 20;
 
-/// Checks the store at a path. Opens it as a starting node would, which mends what an unclean
-/// stop left.
+/// Verifies the store at `path`. The file is opened as at node start, which recovers from an
+/// unclean shutdown.
 ///
 /// # Errors
-/// The file cannot be opened at all, or is in use.
-pub fn verify_store(path: &Path) -> Found<Verified> {
-    let (db, blocks) = opened(path)?;
-    let mut db = Held::new(db);
+/// The file cannot be opened or is in use.
+pub fn verify_store(path: &Path) -> StoreResult<VerifyReport> {
+    let (db, blocks) = open_database(path)?;
+    let mut db = GuardedDatabase::new(db);
     let mut findings = Vec::new();
     match check_pages(&mut db) {
         Ok(true) => {}
@@ -29,42 +29,42 @@ pub fn verify_store(path: &Path) -> Found<Verified> {
         Err(e) => findings.push(e.0),
     }
     let db = Arc::new(db);
-    let mut verified = walked(db.clone(), Some(blocks));
-    findings.append(&mut verified.findings);
-    verified.findings = findings;
-    if let (false, Some(db)) = (verified.findings.is_empty(), Arc::into_inner(db)) {
-        db.leave();
+    let mut report = run_scrub(db.clone(), Some(blocks));
+    findings.append(&mut report.findings);
+    report.findings = findings;
+    if let (false, Some(db)) = (report.findings.is_empty(), Arc::into_inner(db)) {
+        db.leak();
     }
-    Ok(verified)
+    Ok(report)
 }
 
-/// Broken pages may make the rows unreadable as well; that is told, not returned.
-fn walked(db: Arc<Held>, blocks: Option<Blocks>) -> Verified {
-    let told = |why: String| Verified {
-        findings: vec![why],
-        ..Verified::default()
+/// Runs a scrub to completion. Read errors become findings, because corrupt pages may make rows
+/// unreadable.
+fn run_scrub(db: Arc<GuardedDatabase>, blocks: Option<BlockChecker>) -> VerifyReport {
+    let failed = |message: String| VerifyReport {
+        findings: vec![message],
+        ..VerifyReport::default()
     };
     let mut scrub = match StoreScrub::new(db, blocks) {
         Ok(scrub) => scrub,
-        Err(e) => return told(e.0),
+        Err(e) => return failed(e.0),
     };
     loop {
-        match scrub.step(PIECE_BYTES) {
-            Ok(slice) if slice.done => return scrub.into_verified(),
+        match scrub.step(STEP_BYTES) {
+            Ok(slice) if slice.done => return scrub.into_report(),
             Ok(_) => {}
             Err(e) => {
-                scrub.say(e.0);
-                return scrub.into_verified();
+                scrub.add_finding(e.0);
+                return scrub.into_report();
             }
         }
     }
 }
 
 impl RedbStore {
-    /// The same for an open store, as its last checkpoint left it; its free pages are not looked
-    /// at.
-    pub fn verify(&self) -> Verified {
-        walked(self.db.clone(), self.blocks.clone())
+    /// Verifies the last checkpoint of an open store. Free pages are not checked.
+    pub fn verify(&self) -> VerifyReport {
+        run_scrub(self.db.clone(), self.blocks.clone())
     }
 }
 
@@ -77,9 +77,9 @@ mod tests {
     use super::*;
     use crate::model::{Batch, By, Key, Retire, Spec, Submit, Time, When};
     use crate::model::{Cancel, Change, Event, Http, Target};
-    use crate::state::{Label, RedbStore, State};
+    use crate::state::{LabelHash, RedbStore, State};
 
-    /// The label of a task of [`submit`].
+    /// Returns the label that [`submit`] gives task `n`.
     fn label(n: u64) -> (String, String) {
         ("order".into(), n.to_string())
     }
@@ -108,7 +108,8 @@ mod tests {
         })
     }
 
-    /// A store with 300 tasks, one of them cancelled, and one that was, number 1; closed.
+    /// Creates a closed store with 300 tasks, one of them cancelled, and one archived task with
+    /// sequence number 1.
     fn store() -> (tempfile::TempDir, std::path::PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.redb");
@@ -147,8 +148,8 @@ mod tests {
         (dir, path)
     }
 
-    /// Changes a store by hand.
-    fn by_hand(path: &Path, change: impl FnOnce(&redb::WriteTransaction)) {
+    /// Modifies a store file directly through redb.
+    fn tamper(path: &Path, change: impl FnOnce(&redb::WriteTransaction)) {
         let db = Database::open(path).unwrap();
         let txn = db.begin_write().unwrap();
         change(&txn);
@@ -160,27 +161,27 @@ mod tests {
     }
 
     #[test]
-    fn an_image_outlives_the_store_that_it_came_from() {
+    fn image_outlives_its_store() {
         let (_dir, path) = store();
         let image = crate::state::Store::image(&RedbStore::open(&path).unwrap()).unwrap();
         assert_eq!(image.records_after(None, 1_000).unwrap().len(), 300);
     }
 
     #[test]
-    fn a_sound_store_has_no_findings() {
+    fn intact_store_has_no_findings() {
         let (_dir, path) = store();
-        let verified = verify_store(&path).unwrap();
-        assert_eq!(verified.findings, [""; 0]);
-        assert_eq!((verified.index, verified.tasks), (Some(4), 300));
-        assert_eq!((verified.history, verified.marks), (301, 0));
-        assert_eq!(verified.past, 1);
+        let report = verify_store(&path).unwrap();
+        assert_eq!(report.findings, [""; 0]);
+        assert_eq!((report.index, report.tasks), (Some(4), 300));
+        assert_eq!((report.history, report.marks), (301, 0));
+        assert_eq!(report.archived, 1);
     }
 
     #[test]
-    fn a_record_dropped_with_all_that_belongs_to_it_is_missed() {
+    fn detects_task_removed_from_all_tables() {
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
-            let key = key_bytes(&Key::new("shop", "order-50").unwrap());
+        tamper(&path, |txn| {
+            let key = encode_key(&Key::new("shop", "order-50").unwrap());
             let mut ids = txn.open_table(IDS).unwrap();
             let seq = ids.remove(&*key).unwrap().unwrap().value();
             let mut tasks = txn.open_table(TASKS).unwrap();
@@ -188,40 +189,43 @@ mod tests {
             let mut history = txn.open_table(HISTORY).unwrap();
             assert!(history.remove((seq, 0)).unwrap().is_some());
             let at = Time(10_000_050);
-            let mut far = txn.open_table(FAR).unwrap();
+            let mut far = txn.open_table(WAITING).unwrap();
             assert!(far.remove((at.0, seq)).unwrap().is_some());
             let (name, value) = label(50);
-            let place = (Label::new(&name, &value).0, &*key);
+            let place = (LabelHash::new(&name, &value).0, &*key);
             let mut labels = txn.open_table(LABELS).unwrap();
             assert!(labels.remove(place).unwrap().is_some());
         });
-        let said = findings(&path);
-        assert!(!said.contains("`labels`"), "{said}");
-        assert!(said.contains("a record was lost or changed"), "{said}");
-        assert!(said.contains("application shop: tasks by stage"), "{said}");
+        let output = findings(&path);
+        assert!(!output.contains("`labels`"), "{output}");
+        assert!(output.contains("a record was lost or changed"), "{output}");
+        assert!(
+            output.contains("application shop: tasks by stage"),
+            "{output}"
+        );
     }
 
     #[test]
-    fn one_untouched_record_dropped_is_named() {
+    fn reports_index_entries_of_missing_task() {
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
+        tamper(&path, |txn| {
             let mut tasks = txn.open_table(TASKS).unwrap();
             assert!(tasks.remove(51).unwrap().is_some());
         });
-        let said = findings(&path);
+        let output = findings(&path);
         for part in [
             "a record was lost or changed",
-            "`ids` leads from shop/order-49 to task 51, which is not there",
-            "`far` has task 51 at 10000049, where it does not wait",
-            "`history` has row 0 of task 51, which is not there",
-            "`labels` leads from shop/order-49 to task 51, which is not there",
+            "`ids` maps shop/order-49 to task 51, which does not exist",
+            "`far` lists task 51 at 10000049, but the task is not waiting for that time",
+            "`history` has row 0 of task 51, which does not exist",
+            "`labels` maps shop/order-49 to task 51, which does not exist",
         ] {
-            assert!(said.contains(part), "{part} is not in {said}");
+            assert!(output.contains(part), "{part} is not in {output}");
         }
     }
 
     #[test]
-    fn slices_see_what_the_whole_sees_and_the_view_does_not_change() {
+    fn incremental_scrub_ignores_concurrent_checkpoint() {
         let (_dir, path) = store();
         let mut state = State::open(Box::new(RedbStore::open(&path).unwrap()))
             .unwrap()
@@ -245,165 +249,181 @@ mod tests {
             if slice.done {
                 break;
             }
-            assert!(slice.bytes < 10_000, "{}: {slice:?}", scrub.place());
+            assert!(slice.bytes < 10_000, "{}: {slice:?}", scrub.position());
         }
-        let verified = scrub.verified();
-        assert_eq!(verified.findings, [""; 0]);
-        assert_eq!((verified.index, verified.tasks), (Some(4), 300));
+        let report = scrub.report();
+        assert_eq!(report.findings, [""; 0]);
+        assert_eq!((report.index, report.tasks), (Some(4), 300));
         let length = std::fs::metadata(&path).unwrap().len();
         assert!(steps > 50 && bytes > length, "{steps} steps, {bytes} bytes");
     }
 
-    /// Every page is in memory; the disk changes one below it.
+    /// The pages are cached in memory, so the check must bypass the cache to see the corruption.
     #[test]
-    fn a_bit_that_turns_under_an_open_store_is_found() {
+    fn detects_bit_flip_below_page_cache() {
         let (_dir, path) = store();
         let open = RedbStore::open(&path).unwrap();
         assert_eq!(open.verify().findings, [""; 0]);
-        let whole = std::fs::read(&path).unwrap();
+        let intact = std::fs::read(&path).unwrap();
         let needle = b"order-123";
-        let at = whole.windows(9).rposition(|w| w == needle).unwrap();
-        let mut bent = whole.clone();
-        bent[at + 8] ^= 1;
-        std::fs::write(&path, &bent).unwrap();
-        let said = open.verify().findings.join("\n");
-        assert!(said.contains("of state.redb are not what was"), "{said}");
-        std::fs::write(&path, &whole).unwrap();
+        let at = intact.windows(9).rposition(|w| w == needle).unwrap();
+        let mut corrupted = intact.clone();
+        corrupted[at + 8] ^= 1;
+        std::fs::write(&path, &corrupted).unwrap();
+        let output = open.verify().findings.join("\n");
+        assert!(
+            output.contains("of state.redb do not match what was"),
+            "{output}"
+        );
+        std::fs::write(&path, &intact).unwrap();
         assert_eq!(open.verify().findings, [""; 0]);
     }
 
     #[test]
-    fn a_past_that_was_bent_is_found_from_every_side() {
+    fn detects_corrupt_archive() {
         let place = (1_000, 1);
-        let key = key_bytes(&Key::new("shop", "order-300").unwrap());
+        let key = encode_key(&Key::new("shop", "order-300").unwrap());
         let id = (&*key, 1);
-        let told = |change: &dyn Fn(&redb::WriteTransaction)| {
+        let findings_after = |change: &dyn Fn(&redb::WriteTransaction)| {
             let (_dir, path) = store();
-            by_hand(&path, change);
+            tamper(&path, change);
             findings(&path)
         };
-        let said = told(&|txn| {
-            let mut past = txn.open_table(PAST).unwrap();
+        let output = findings_after(&|txn| {
+            let mut past = txn.open_table(ARCHIVE).unwrap();
             let block = past.get(place).unwrap().unwrap().value().to_vec();
-            let (task, mut rows): crate::state::records::past::Block = open("", &block).unwrap();
+            let (task, mut rows): crate::state::records::archive::ArchiveEntry =
+                decode_checked("", &block).unwrap();
             rows[0].at = Time(1);
-            past.insert(place, &*seal(&(task, rows))).unwrap();
+            past.insert(place, &*encode_checked(&(task, rows))).unwrap();
         });
-        assert!(said.contains("past task 1 (shop/order-300)"), "{said}");
-        assert!(said.contains("does not match its hash"), "{said}");
-        let said = told(&|txn| {
-            let mut past = txn.open_table(PAST).unwrap();
+        assert!(
+            output.contains("archived task 1 (shop/order-300)"),
+            "{output}"
+        );
+        assert!(output.contains("does not match its hash"), "{output}");
+        let output = findings_after(&|txn| {
+            let mut past = txn.open_table(ARCHIVE).unwrap();
             let mut block = past.get(place).unwrap().unwrap().value().to_vec();
             block[20] ^= 4;
             past.insert(place, &*block).unwrap();
         });
-        assert!(said.contains("past task 1 is damaged on disk"), "{said}");
-        let said = told(&|txn| {
-            let mut ids = txn.open_table(PAST_IDS).unwrap();
+        assert!(
+            output.contains("archived task 1 is corrupt on disk"),
+            "{output}"
+        );
+        let output = findings_after(&|txn| {
+            let mut ids = txn.open_table(ARCHIVE_IDS).unwrap();
             assert!(ids.remove(id).unwrap().is_some());
         });
-        assert!(said.contains("`past-ids` does not lead to it"), "{said}");
-        let said = told(&|txn| {
-            let mut ids = txn.open_table(PAST_IDS).unwrap();
+        assert!(
+            output.contains("missing or wrong entry in `past-ids`"),
+            "{output}"
+        );
+        let output = findings_after(&|txn| {
+            let mut ids = txn.open_table(ARCHIVE_IDS).unwrap();
             ids.insert((&*key, 9), 1_000).unwrap();
         });
-        assert!(said.contains("`past-ids` has 2 rows"), "{said}");
-        // With all that belongs to it.
-        let said = told(&|txn| {
-            let mut past = txn.open_table(PAST).unwrap();
+        assert!(output.contains("`past-ids` has 2 rows"), "{output}");
+        // Remove the entry together with its index entry.
+        let output = findings_after(&|txn| {
+            let mut past = txn.open_table(ARCHIVE).unwrap();
             assert!(past.remove(place).unwrap().is_some());
-            let mut ids = txn.open_table(PAST_IDS).unwrap();
+            let mut ids = txn.open_table(ARCHIVE_IDS).unwrap();
             assert!(ids.remove(id).unwrap().is_some());
         });
-        assert!(said.contains("a past task was lost or changed"), "{said}");
+        assert!(
+            output.contains("an archived task was lost or changed"),
+            "{output}"
+        );
     }
 
     #[test]
-    fn a_bit_flipped_in_a_value_is_found_and_named() {
+    fn reports_task_with_flipped_bit() {
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
+        tamper(&path, |txn| {
             let mut tasks = txn.open_table(TASKS).unwrap();
             let mut bytes = tasks.get(9).unwrap().unwrap().value().to_vec();
             bytes[20] ^= 4;
             tasks.insert(9, &*bytes).unwrap();
         });
-        let said = findings(&path);
-        assert!(said.contains("task 9 is damaged on disk"), "{said}");
+        let output = findings(&path);
+        assert!(output.contains("task 9 is corrupt on disk"), "{output}");
     }
 
     #[test]
-    fn indexes_that_do_not_agree_are_named() {
+    fn reports_inconsistent_indexes() {
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
-            let mut far = txn.open_table(FAR).unwrap();
+        tamper(&path, |txn| {
+            let mut far = txn.open_table(WAITING).unwrap();
             let key = (10_000_003, 5);
             assert!(far.remove(key).unwrap().is_some());
             txn.open_table(OPEN).unwrap().insert(6, ()).unwrap();
         });
-        let said = findings(&path);
-        assert!(said.contains("task 5 (shop/order-3): `far`"), "{said}");
+        let output = findings(&path);
         assert!(
-            said.contains("`open` has 1 rows; the records ask for 0"),
-            "{said}"
+            output.contains("task 5 (shop/order-3): missing or wrong entry in `far`"),
+            "{output}"
         );
+        assert!(output.contains("`open` has 1 rows, expected 0"), "{output}");
     }
 
     #[test]
-    fn an_index_of_labels_that_lacks_one_or_has_one_too_many_is_named() {
-        let key = key_bytes(&Key::new("shop", "order-4").unwrap());
+    fn reports_missing_and_extra_label_entries() {
+        let key = encode_key(&Key::new("shop", "order-4").unwrap());
         let place = |n: u64| {
             let (name, value) = label(n);
-            Label::new(&name, &value).0
+            LabelHash::new(&name, &value).0
         };
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
+        tamper(&path, |txn| {
             let mut labels = txn.open_table(LABELS).unwrap();
             assert!(labels.remove((place(4), &*key)).unwrap().is_some());
         });
-        let said = findings(&path);
-        let lacks = "task 6 (shop/order-4): `labels` does not lead to it";
-        assert!(said.contains(lacks), "{said}");
+        let output = findings(&path);
+        let missing = "task 6 (shop/order-4): missing or wrong entry in `labels`";
+        assert!(output.contains(missing), "{output}");
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
+        tamper(&path, |txn| {
             let mut labels = txn.open_table(LABELS).unwrap();
             assert!(labels.insert((place(7), &*key), 6).unwrap().is_none());
         });
-        let said = findings(&path);
-        let many = "`labels` has 301 rows; the records ask for 300";
-        assert!(said.contains(many), "{said}");
-        let stray = "`labels` leads from shop/order-4 to task 6, which does not have that label";
-        assert!(said.contains(stray), "{said}");
+        let output = findings(&path);
+        let extra = "`labels` has 301 rows, expected 300";
+        assert!(output.contains(extra), "{output}");
+        let orphan = "`labels` maps shop/order-4 to task 6, which does not have that label";
+        assert!(output.contains(orphan), "{output}");
         let (_dir, path) = store();
-        by_hand(&path, |txn| {
+        tamper(&path, |txn| {
             let mut labels = txn.open_table(LABELS).unwrap();
             labels.insert((place(4), &*key), 7).unwrap();
         });
-        let said = findings(&path);
-        assert!(said.contains(lacks), "{said}");
+        let output = findings(&path);
+        assert!(output.contains(missing), "{output}");
     }
 
-    /// Wherever a page that is in use was hit, something is said.
+    /// A flipped bit in any page that is in use must be reported.
     #[test]
-    fn bits_flipped_in_the_file_are_found() {
+    fn detects_bit_flips_in_file() {
         let (_dir, path) = store();
-        let whole = std::fs::read(&path).unwrap();
+        let intact = std::fs::read(&path).unwrap();
         let needle = b"order-123";
-        let places: Vec<usize> = whole
+        let offsets: Vec<usize> = intact
             .windows(needle.len())
             .enumerate()
             .filter(|(_, bytes)| bytes == needle)
             .map(|(at, _)| at)
             .collect();
-        let caught = places.iter().filter(|at| {
-            let mut bytes = whole.clone();
+        let caught = offsets.iter().filter(|at| {
+            let mut bytes = intact.clone();
             bytes[**at + 8] ^= 1;
             std::fs::write(&path, &bytes).unwrap();
             match verify_store(&path) {
-                Ok(verified) => !verified.findings.is_empty(),
+                Ok(report) => !report.findings.is_empty(),
                 Err(_) => true,
             }
         });
-        // Once in the record, once in the index of ids; the rest are pages given up.
-        assert!(caught.count() >= 2, "{places:?}");
+        // One hit is in the record and one in the id index. Any others are in freed pages.
+        assert!(caught.count() >= 2, "{offsets:?}");
     }
 }

@@ -1,96 +1,104 @@
-//! What happens to attempts: they are begun, reported, and end.
+//! Reference model of the attempt life cycle: trigger, start, outcome and retry.
 
 use serde_json::Value;
 
-use super::super::words::{instant, span};
-use super::{Attempt, Ending, Model, Place, first};
+use super::super::json_values::{duration_ms, timestamp_ms};
+use super::{Attempt, AttemptEnding, EntryInfo, Model, earliest};
 
-/// One trigger folds no more.
+/// Maximum number of tasks that one trigger processes.
 const TRIGGER_MAX: u64 = 8_192;
-/// How long after a callback's time-out its outcome is given up.
+/// How long after a delivery's timeout the attempt fails for lack of an outcome.
 pub(super) const OUTCOME_GRACE_MS: u64 = 30_000;
-/// How much further ahead another node's clock is believed.
-const CLOCK_TRUST_MS: u64 = 1_000;
+/// How far ahead of the leader's clock a time reported by another node may be.
+const MAX_CLOCK_LEAD_MS: u64 = 1_000;
 
 impl Model {
-    /// Deadlines that have passed, then what is due, in order of (instant, creation).
-    pub(super) fn trigger(&mut self, at: Place, event: &Value) {
-        let until = instant(&event["until"]).unwrap_or(0);
+    /// Applies a trigger: first expires deadlines, then triggers due tasks in order of time and
+    /// sequence number.
+    pub(super) fn trigger(&mut self, at: EntryInfo, event: &Value) {
+        let until = timestamp_ms(&event["until"]).unwrap_or(0);
         let max = event["max"].as_u64().unwrap_or(0).min(TRIGGER_MAX) as usize;
-        let late = first(&self.deadlines, at.now, max);
-        for (_, seq) in &late {
-            self.retry(at, *seq, at.now, Ending::Deadline);
+        let expired_deadlines = earliest(&self.deadlines, at.now, max);
+        for (_, seq) in &expired_deadlines {
+            self.retry(at, *seq, at.now, AttemptEnding::Deadline);
         }
-        let rest = max - late.len();
-        let due = first(&self.waiting, until, rest);
-        let more = first(&self.waiting, until, rest + 1).len() > due.len();
+        let rest = max - expired_deadlines.len();
+        let due = earliest(&self.waiting, until, rest);
+        let more = earliest(&self.waiting, until, rest + 1).len() > due.len();
         for (instant, seq) in &due {
-            if !self.left_out(at, *seq, *instant) {
-                self.begin(at, *seq, "triggered", *instant);
+            if !self.skip_if_paused(at, *seq, *instant) {
+                self.trigger_attempt(at, *seq, "triggered", *instant);
             }
         }
-        // With more to come, the hand stands just before the last one's instant.
+        // If due tasks remain, the trigger has only reached the millisecond before its last task.
         let reached = match (more, due.last()) {
             (false, _) => until,
             (true, Some((instant, _))) => instant.saturating_sub(1),
-            (true, None) => self.hand,
+            (true, None) => self.triggered_until,
         };
-        self.hand = self.hand.max(reached);
+        self.triggered_until = self.triggered_until.max(reached);
     }
 
-    /// An attempt was begun by its owner; `None` if the log never began it.
-    fn reported(&mut self, at: Place, seq: u64, fence: u64, what: &str) -> Option<&mut Attempt> {
+    /// Returns the attempt that a node reports on. Records a violation if the log never triggered
+    /// it.
+    fn reported_attempt(
+        &mut self,
+        at: EntryInfo,
+        seq: u64,
+        fence: u64,
+        event_kind: &str,
+    ) -> Option<&mut Attempt> {
         let Some(task) = self.tasks.get(&seq) else {
             if seq == 0 || seq > self.next_seq {
                 let text = format!(
-                    "I-4: index {}: {what} of task {seq}, never submitted",
+                    "I-4: index {}: {event_kind} of task {seq}, never submitted",
                     at.index
                 );
-                self.wrong.push(text);
+                self.violations.push(text);
             }
-            return None; // Retired.
+            return None; // The task was purged.
         };
         let key = task.key.clone();
-        let (stage, held) = (task.stage, task.fence);
-        let begun = self
+        let (stage, current_fence) = (task.stage, task.fence);
+        let triggered = self
             .attempts
             .get_mut(&key)
             .and_then(|all| all.get_mut(&fence));
-        if begun.is_none() {
-            let broken = match stage {
+        if triggered.is_none() {
+            let invariant = match stage {
                 "scheduled" => "I-7",
                 "retrying" => "I-19",
                 "cancelled" => "I-18",
                 "dead" | "done" => "I-13, I-19",
                 _ => "I-14, I-15",
             };
-            self.wrong.push(format!(
-                "{broken}: index {}: {what} of attempt {} (fence {fence}) of {}/{}, which the log \
-                 never began: the task is {stage} at fence {held}",
+            self.violations.push(format!(
+                "{invariant}: index {}: {event_kind} of attempt {} (fence {fence}) of {}/{}, \
+                 which the log never triggered: the task is {stage} at fence {current_fence}",
                 at.index,
                 fence & 0xffff_ffff,
                 key.0,
                 key.1
             ));
         }
-        begun
+        triggered
     }
 
-    pub(super) fn holds(&self, seq: u64, fence: u64) -> bool {
+    pub(super) fn is_open_attempt(&self, seq: u64, fence: u64) -> bool {
         let task = self.tasks.get(&seq);
         task.is_some_and(|task| task.fence == fence && task.is_open())
     }
 
-    pub(super) fn started(&mut self, at: Place, event: &Value) {
-        for one in event["attempts"].as_array().into_iter().flatten() {
-            let (seq, fence) = (one[0].as_u64().unwrap_or(0), one[1].as_u64().unwrap_or(0));
-            let began = instant(&one[2]).unwrap_or(0);
-            let known = self.reported(at, seq, fence, "the start").cloned();
+    pub(super) fn started(&mut self, at: EntryInfo, event: &Value) {
+        for item in event["attempts"].as_array().into_iter().flatten() {
+            let (seq, fence) = (item[0].as_u64().unwrap_or(0), item[1].as_u64().unwrap_or(0));
+            let started_at = timestamp_ms(&item[2]).unwrap_or(0);
+            let known = self.reported_attempt(at, seq, fence, "the start").cloned();
             if let Some(known) = known {
-                self.not_early(at, seq, &known, began);
+                self.check_not_early(at, seq, &known, started_at);
             }
-            if self.holds(seq, fence) && self.tasks[&seq].stage == "triggered" {
-                let from = at.now.max(began.min(at.now + CLOCK_TRUST_MS));
+            if self.is_open_attempt(seq, fence) && self.tasks[&seq].stage == "triggered" {
+                let from = at.now.max(started_at.min(at.now + MAX_CLOCK_LEAD_MS));
                 let until = from + self.tasks[&seq].policy.timeout + OUTCOME_GRACE_MS;
                 self.edit(at, seq, |task| {
                     task.stage = "running";
@@ -100,20 +108,20 @@ impl Model {
         }
     }
 
-    fn not_early(&mut self, at: Place, seq: u64, attempt: &Attempt, began: u64) {
-        if began < attempt.at {
+    fn check_not_early(&mut self, at: EntryInfo, seq: u64, attempt: &Attempt, started_at: u64) {
+        if started_at < attempt.at {
             let (app, id) = &self.tasks[&seq].key;
-            self.wrong.push(format!(
-                "I-7: index {}: attempt {} of {app}/{id} was begun at {began}, {} ms early",
+            self.violations.push(format!(
+                "I-7: index {}: attempt {} of {app}/{id} started at {started_at}, {} ms early",
                 at.index,
                 attempt.number,
-                attempt.at - began
+                attempt.at - started_at
             ));
         }
     }
 
-    /// The owner reports how an attempt ended.
-    pub(super) fn ended(&mut self, kind: &str, at: Place, event: &Value) {
+    /// Applies the outcome of an attempt.
+    pub(super) fn apply_outcome(&mut self, kind: &str, at: EntryInfo, event: &Value) {
         let number = |value: &Value| value.as_u64().unwrap_or(0);
         let (seq, fence, end) = (
             number(&event["seq"]),
@@ -124,73 +132,80 @@ impl Model {
         let report = (
             at.index,
             number(&end["status"]),
-            span(&end["queued"]).unwrap_or(0),
+            duration_ms(&end["queued"]).unwrap_or(0),
         );
-        let Some(attempt) = self.reported(at, seq, fence, kind) else {
+        let Some(attempt) = self.reported_attempt(at, seq, fence, kind) else {
             return;
         };
         attempt.reported = Some(report);
         let attempt = attempt.clone();
         // The lease checker decides whether a worker started early.
         if !expired && !attempt.queued {
-            self.not_early(at, seq, &attempt, instant(&end["started"]).unwrap_or(0));
+            self.check_not_early(
+                at,
+                seq,
+                &attempt,
+                timestamp_ms(&end["started"]).unwrap_or(0),
+            );
         }
         // A worker may settle a task that was cancelled while it held the lease.
-        if attempt.ending == Ending::Withdrawn && !attempt.queued {
+        if attempt.ending == AttemptEnding::Withdrawn && !attempt.queued {
             let (app, id) = &self.tasks[&seq].key;
-            self.wrong.push(format!(
-                "I-18: index {}: attempt {} of {app}/{id} was withdrawn, and ends as {kind}",
+            self.violations.push(format!(
+                "I-18: index {}: attempt {} of {app}/{id} was withdrawn, but has the outcome \
+                 {kind}",
                 at.index, attempt.number
             ));
         }
-        if !self.holds(seq, fence) {
-            return; // Too late: refused, and recorded.
+        if !self.is_open_attempt(seq, fence) {
+            return; // A stale outcome is recorded but changes nothing.
         }
         match kind {
             "accepted" => {
-                self.close(seq, Ending::Accepted);
+                self.close(seq, AttemptEnding::Accepted);
                 let until = at.now + self.tasks[&seq].policy.accept_timeout;
                 self.edit(at, seq, |task| {
                     task.stage = "accepted";
                     task.at = until;
                 });
             }
-            "done" => self.finish(at, seq, "done", Ending::Done),
+            "done" => self.finish(at, seq, "done", AttemptEnding::Done),
             _ if expired => {
                 let task = &self.tasks[&seq];
                 if task.stage != "triggered" {
                     return;
                 }
-                let may = task
+                let may_expire = task
                     .policy
                     .expires_at
-                    .is_some_and(|until| at.now + CLOCK_TRUST_MS >= until);
-                if !may {
+                    .is_some_and(|until| at.now + MAX_CLOCK_LEAD_MS >= until);
+                if !may_expire {
                     let text = format!("index {}: {seq} expired before its expires_at", at.index);
-                    self.wrong.push(text);
+                    self.violations.push(text);
                 }
-                self.finish(at, seq, "dead", Ending::Expired);
+                self.finish(at, seq, "dead", AttemptEnding::Expired);
             }
-            _ if event["verdict"] == "final" => self.finish(at, seq, "dead", Ending::Failed),
+            _ if event["verdict"] == "final" => self.finish(at, seq, "dead", AttemptEnding::Failed),
             _ => {
-                let not_before = span(&event["verdict"]["retry"]["not_before"]).unwrap_or(0);
-                let ended = instant(&end["ended"]).unwrap_or(0);
-                let from = at.now.max(ended.min(at.now + CLOCK_TRUST_MS));
+                let not_before = duration_ms(&event["verdict"]["retry"]["not_before"]).unwrap_or(0);
+                let ended = timestamp_ms(&end["ended"]).unwrap_or(0);
+                let from = at.now.max(ended.min(at.now + MAX_CLOCK_LEAD_MS));
                 let task = &self.tasks[&seq];
                 let delay = task.policy.delay(task.tries + 1, seq).max(not_before);
-                self.retry_at(at, seq, from + delay, Ending::Failed);
+                self.retry_at(at, seq, from + delay, AttemptEnding::Failed);
             }
         }
     }
 
-    pub(super) fn retry(&mut self, at: Place, seq: u64, from: u64, ending: Ending) {
+    pub(super) fn retry(&mut self, at: EntryInfo, seq: u64, from: u64, ending: AttemptEnding) {
         let task = &self.tasks[&seq];
         let next = from + task.policy.delay(task.tries + 1, seq);
         self.retry_at(at, seq, next, ending);
     }
 
-    /// Another try while there are some left and the task is not too old; else dead.
-    fn retry_at(&mut self, at: Place, seq: u64, next: u64, ending: Ending) {
+    /// Schedules a retry at `next`, or dead-letters the task if it has no attempts left or would
+    /// exceed `max_age`.
+    fn retry_at(&mut self, at: EntryInfo, seq: u64, next: u64, ending: AttemptEnding) {
         let task = &self.tasks[&seq];
         let tries = task.tries + 1;
         let too_old = task.policy.max_age.is_some_and(|age| next > task.due + age);
@@ -203,10 +218,16 @@ impl Model {
             task.at = next;
             task.tries = tries;
         });
-        self.begin_if_due(at, seq);
+        self.trigger_if_due(at, seq);
     }
 
-    pub(super) fn finish(&mut self, at: Place, seq: u64, stage: &'static str, ending: Ending) {
+    pub(super) fn finish(
+        &mut self,
+        at: EntryInfo,
+        seq: u64,
+        stage: &'static str,
+        ending: AttemptEnding,
+    ) {
         self.close(seq, ending);
         self.edit(at, seq, |task| {
             task.stage = stage;
@@ -215,8 +236,8 @@ impl Model {
         self.run_ended(at, seq, stage);
     }
 
-    /// Notes how the open attempt ended, if one is open.
-    pub(super) fn close(&mut self, seq: u64, ending: Ending) {
+    /// Records how the task's open attempt ended, if it has one.
+    pub(super) fn close(&mut self, seq: u64, ending: AttemptEnding) {
         let task = &self.tasks[&seq];
         let open = matches!(task.stage, "triggered" | "running" | "accepted");
         let all = self.attempts.get_mut(&task.key).filter(|_| open);
@@ -225,8 +246,15 @@ impl Model {
         }
     }
 
-    /// The next attempt, under the next fence: 32 bits of epoch, 32 bits of attempt.
-    pub(super) fn begin(&mut self, at: Place, seq: u64, why: &'static str, instant: u64) {
+    /// Triggers the task's next attempt. Its fencing token is the 32-bit epoch followed by the
+    /// 32-bit attempt number.
+    pub(super) fn trigger_attempt(
+        &mut self,
+        at: EntryInfo,
+        seq: u64,
+        cause: &'static str,
+        instant: u64,
+    ) {
         let task = &self.tasks[&seq];
         let key = task.key.clone();
         let epoch = self.epochs.get(&task.shard()).copied().unwrap_or(0);
@@ -235,7 +263,7 @@ impl Model {
         let fence = (epoch << 32) | attempt;
         self.edit(at, seq, |task| {
             if task.is_final() {
-                task.due = instant; // A series of its own.
+                task.due = instant; // A finished task starts a new series of attempts.
                 task.tries = 0;
             }
             task.stage = "triggered";
@@ -244,33 +272,33 @@ impl Model {
             task.fence = fence;
             task.owner = owner;
         });
-        let begun = Attempt {
+        let triggered = Attempt {
             number: attempt,
             at: instant,
             due: self.tasks[&seq].due,
             index: at.index,
             now: at.now,
-            why,
+            cause,
             queued: self.tasks[&seq].policy.queue.is_some(),
-            ending: Ending::Open,
+            ending: AttemptEnding::Open,
             reported: None,
         };
         let all = self.attempts.entry(key).or_default();
-        // Who comes again after being dropped is another task.
-        let same = !self.retired.contains(&self.tasks[&seq].key);
-        if same && all.last_key_value().is_some_and(|(last, _)| *last >= fence) {
-            self.wrong.push(format!(
-                "I-14: index {}: fence {fence} does not rise",
+        // A task that reuses the id of a purged one starts its fencing tokens afresh.
+        let is_same_task = !self.purged.contains(&self.tasks[&seq].key);
+        if is_same_task && all.last_key_value().is_some_and(|(last, _)| *last >= fence) {
+            self.violations.push(format!(
+                "I-14: index {}: fence {fence} does not increase",
                 at.index
             ));
         }
-        all.insert(fence, begun);
+        all.insert(fence, triggered);
     }
 
-    pub(super) fn begin_if_due(&mut self, at: Place, seq: u64) {
+    pub(super) fn trigger_if_due(&mut self, at: EntryInfo, seq: u64) {
         let task = &self.tasks[&seq];
-        if task.is_waiting() && task.at <= self.hand.max(at.now) {
-            self.begin(at, seq, "triggered", task.at);
+        if task.is_waiting() && task.at <= self.triggered_until.max(at.now) {
+            self.trigger_attempt(at, seq, "triggered", task.at);
         }
     }
 }

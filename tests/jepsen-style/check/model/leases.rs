@@ -1,9 +1,9 @@
-//! Leases of queue tasks, as docs/queues.md describes them.
+//! Reference model of the leases of queue tasks, written from docs/queues.md.
 
 use serde_json::Value;
 
 use super::attempts::OUTCOME_GRACE_MS;
-use super::{Model, Place, attempts_named};
+use super::{EntryInfo, Model, parse_attempt_list};
 
 /// A lease that the log granted.
 #[derive(Clone, Debug)]
@@ -11,21 +11,22 @@ pub struct Lease {
     pub index: u64,
     pub worker: String,
     pub queue: String,
-    /// Running tasks of the queue, and of the task's key, including this one.
+    /// Number of running tasks in the queue, including this one; `in_key` counts those with the
+    /// same key.
     pub in_queue: u64,
     pub in_key: u64,
 }
 
 impl Model {
-    pub(super) fn lease(&mut self, at: Place, event: &Value) {
-        let named = attempts_named(&event["attempts"]);
+    pub(super) fn lease(&mut self, at: EntryInfo, event: &Value) {
+        let listed = parse_attempt_list(&event["attempts"]);
         let is_ready = |(seq, fence): &(u64, u64)| {
             self.tasks.get(seq).is_some_and(|task| {
                 let owner = self.owners.get(&task.shard()).copied();
                 task.fence == *fence && task.stage == "triggered" && owner == event["node"].as_u64()
             })
         };
-        let ready: Vec<_> = named.iter().copied().filter(is_ready).collect();
+        let ready: Vec<_> = listed.iter().copied().filter(is_ready).collect();
         for (seq, fence) in ready {
             self.edit(at, seq, |task| {
                 task.stage = "running";

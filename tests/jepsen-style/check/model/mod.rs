@@ -1,96 +1,100 @@
-//! The fold once more: what a log means, written from docs/api.md and docs/stages.md.
+//! The reference model: an independent implementation of the state machine, written from
+//! docs/api.md and docs/stages.md.
 //!
-//! It is slow, simple, and shares nothing with the product. Where the outer contract leaves
-//! something open that decides what comes next, the rule is a constant or a sentence here: the
-//! number of shards and how keys fall into them, how fences are made, and how far one trigger goes.
+//! The model favours simplicity over speed, and shares no code with the product. It restates the
+//! internal rules that the public documentation leaves open but that affect the result: the number
+//! of shards, the mapping of keys to shards, the format of fencing tokens, and the size limit of a
+//! trigger.
 //!
-//! The log itself can be wrong in a way that no fold can mend: an outcome of an attempt that was
-//! never begun, or of one that was withdrawn. Those are gathered in [`Model::wrong`].
+//! The log itself can be invalid, for example if it has the outcome of an attempt that was never
+//! started or was withdrawn. Such errors are collected in [`Model::violations`].
 
-mod asked;
 mod attempts;
+mod client_events;
 mod leases;
 mod schedules;
-mod sets;
-mod table;
+mod shard_sets;
+mod transition_table;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::policy::Policy;
-use super::run::{Key, Seen};
-use super::words::instant;
-pub use schedules::{Fired, Schedule};
-pub use sets::{Popped, Sets};
-pub use table::{STAGES, table};
+use super::json_values::timestamp_ms;
+use super::recorded_run::{TaskKey, TaskVersion};
+use super::retry_policy::TaskPolicy;
+pub use schedules::{RunHistoryEntry, Schedule};
+pub use shard_sets::{Popped, ShardSets};
+pub use transition_table::{STAGES, transition};
 
-/// Shards of a cluster.
+/// Number of shards in a cluster.
 const SHARDS: u64 = 64;
-/// One retirement drops no more of each kind.
+/// Maximum number of records of each kind that one `Retire` event purges.
 const RETIRE_MAX: u64 = 4_096;
 
-/// What ended an attempt, as the log has it.
+/// How an attempt ended, according to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// It is open.
+pub enum AttemptEnding {
+    /// The attempt has not ended.
     Open,
     Accepted,
     Done,
     Failed,
     Expired,
-    /// Its outcome, or the awaited completion, did not come in time.
+    /// The outcome, or the completion of an accepted attempt, did not arrive in time.
     Deadline,
-    /// Its owner lost the shard.
+    /// The attempt was dispatched again, because its owner lost it or its shard.
     Redispatched,
-    /// Cancelled or changed before it began.
+    /// The task was cancelled or changed before the attempt started.
     Withdrawn,
-    /// A later run of its schedule took its place; who is at it is not interrupted.
+    /// A later run of the schedule replaced it. A delivery in flight is not interrupted.
     Replaced,
-    /// Somebody outside said how the task ended.
+    /// A client reported the task's result through the API.
     Completed,
 }
 
-/// One attempt of a task, from its beginning in the log.
+/// One attempt of a task, from the entry that triggers it.
 #[derive(Clone, Debug)]
 pub struct Attempt {
     pub number: u64,
-    /// Not to be begun before; milliseconds.
+    /// Earliest start time, in milliseconds.
     pub at: u64,
-    /// The task's due instant, which the callback carries.
+    /// The task's due time, which the delivery carries.
     pub due: u64,
-    /// Log index and leader's clock of its beginning.
+    /// Index of the entry that triggered the attempt; `now` is the leader's clock in that entry.
     pub index: u64,
     pub now: u64,
-    /// `triggered`, `run` or `redispatched`.
-    pub why: &'static str,
-    /// It waits in a queue for a worker, instead of being delivered.
+    /// What created the attempt: `triggered`, `run` or `redispatched`.
+    pub cause: &'static str,
+    /// Whether the attempt waits in a queue for a worker instead of being delivered.
     pub queued: bool,
-    pub ending: Ending,
-    /// A report of it, in time or too late: log index, HTTP status, time queued at the target.
+    pub ending: AttemptEnding,
+    /// The reported outcome, even if stale: its log index, HTTP status, and milliseconds queued for
+    /// the target.
     pub reported: Option<(u64, u64, u64)>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Task {
-    pub key: Key,
+pub struct ModelTask {
+    pub key: TaskKey,
     pub stage: &'static str,
     pub due: u64,
-    /// The next attempt, the attempt's own instant, the deadline, or the end.
+    /// Depending on the stage: the time of the next or current attempt, the deadline, or the finish
+    /// time.
     pub at: u64,
     pub attempt: u64,
     pub fence: u64,
-    /// The node that its attempt was handed to.
+    /// The node to which the current attempt was dispatched.
     owner: u64,
     tries: u64,
     version: u64,
     pub index: u64,
-    /// As first sent.
+    /// The `when` and `spec` of the first submit, for comparison with repeated submits.
     content: (Value, Value),
-    policy: Policy,
+    policy: TaskPolicy,
 }
 
-impl Task {
-    /// All tasks of a queue share the shard of its name.
+impl ModelTask {
+    /// Returns the task's shard. All tasks of a queue share the shard of the queue's name.
     fn shard(&self) -> u64 {
         match &self.policy.queue {
             Some(queue) => xxhash_rust::xxh3::xxh3_64(queue.as_bytes()) % SHARDS,
@@ -109,8 +113,8 @@ impl Task {
     fn has_deadline(&self) -> bool {
         matches!(self.stage, "running" | "accepted")
     }
-    pub fn seen(&self) -> Seen {
-        Seen {
+    pub fn to_version(&self) -> TaskVersion {
+        TaskVersion {
             index: self.index,
             stage: self.stage.into(),
             due_ms: Some(self.due),
@@ -119,107 +123,113 @@ impl Task {
     }
 }
 
-/// What a caller's event was answered: the HTTP status, and the task after it.
+/// The model's result for a client's event: the HTTP status and the task's resulting state.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ModelResult {
     pub kind: &'static str,
     pub status: u64,
-    pub task: Option<Seen>,
-    /// It changed the task.
+    pub task: Option<TaskVersion>,
+    /// Whether the event changed the task.
     pub changed: bool,
-    /// The owner is asked to withdraw; callers hear of the second event only.
-    pub asks_owner: bool,
+    /// Whether the owner must first withdraw the attempt. The client then sees only the result of a
+    /// second event.
+    pub needs_withdrawal: bool,
 }
 
-/// Where an event stands in the log.
+/// The index and leader's wall clock of the entry that contains an event.
 #[derive(Clone, Copy)]
-pub struct Place {
+pub struct EntryInfo {
     pub index: u64,
     pub now: u64,
 }
 
 #[derive(Default)]
 pub struct Model {
-    pub tasks: BTreeMap<u64, Task>,
-    pub ids: BTreeMap<Key, u64>,
+    pub tasks: BTreeMap<u64, ModelTask>,
+    pub ids: BTreeMap<TaskKey, u64>,
     next_seq: u64,
-    /// Tasks that were dropped after their retention.
-    pub retired: BTreeSet<Key>,
-    marks: BTreeMap<Key, u64>,
+    /// Tasks that were purged after their retention period.
+    pub purged: BTreeSet<TaskKey>,
+    /// Completions that arrived before their task was submitted, with their times.
+    early_completions: BTreeMap<TaskKey, u64>,
     waiting: BTreeSet<(u64, u64)>,
     deadlines: BTreeSet<(u64, u64)>,
     finished: [BTreeSet<(u64, u64)>; 2],
-    hand: u64,
+    /// The time up to which triggers have processed all due tasks.
+    triggered_until: u64,
     level: u64,
     epoch: u64,
     epochs: BTreeMap<u64, u64>,
-    /// Who owns each shard.
+    /// The owning node of each shard.
     owners: BTreeMap<u64, u64>,
-    /// Every state that a task was in, oldest first.
-    pub versions: BTreeMap<Key, Vec<Seen>>,
-    /// By task and fence.
-    pub attempts: BTreeMap<Key, BTreeMap<u64, Attempt>>,
-    /// By task and fence.
-    pub leases: BTreeMap<(Key, u64), leases::Lease>,
-    /// Answers to callers' events, by log index and task.
-    pub answers: BTreeMap<(u64, Key), Vec<Answer>>,
-    /// Tasks and verbs for which an owner was asked to withdraw an attempt.
-    pub asked_owner: BTreeSet<(Key, &'static str)>,
+    /// Every state that each task has had, oldest first.
+    pub versions: BTreeMap<TaskKey, Vec<TaskVersion>>,
+    /// All attempts, by task and fencing token.
+    pub attempts: BTreeMap<TaskKey, BTreeMap<u64, Attempt>>,
+    /// All granted leases, by task and fencing token.
+    pub leases: BTreeMap<(TaskKey, u64), leases::Lease>,
+    /// Results of client events, by log index and task.
+    pub results: BTreeMap<(u64, TaskKey), Vec<ModelResult>>,
+    /// The tasks and operations for which the owner was asked to withdraw an attempt.
+    pub withdrawal_requests: BTreeSet<(TaskKey, &'static str)>,
     pub schedules: BTreeMap<String, Schedule>,
-    /// The versions of memos, calendars among them.
+    /// The version of each metadata entry, including calendars.
     memos: BTreeMap<String, u64>,
-    /// The schedule of each run that is not over.
+    /// The schedule of each unfinished run, by task sequence number.
     runs: BTreeMap<u64, String>,
-    /// Every task that a schedule made.
-    pub made: BTreeSet<Key>,
-    /// What was decided of schedules: log index, schedule, and the event.
-    pub decided: BTreeSet<(u64, String, String)>,
-    /// When applications were paused (true) and went on, by log index.
+    /// Every task that a schedule created.
+    pub schedule_runs: BTreeSet<TaskKey>,
+    /// The schedule events in the log: index, schedule id and event kind.
+    pub schedule_events: BTreeSet<(u64, String, String)>,
+    /// The pauses (`true`) and resumes (`false`) of each application, by log index.
     pub pauses: BTreeMap<String, BTreeMap<u64, bool>>,
-    pub sets: Sets,
-    pub wrong: Vec<String>,
+    pub sets: ShardSets,
+    pub violations: Vec<String>,
 }
 
 impl Model {
-    /// Folds one exported event.
-    pub fn fold(&mut self, kind: &str, at: Place, event: &Value) {
+    /// Applies one exported event.
+    pub fn apply(&mut self, kind: &str, at: EntryInfo, event: &Value) {
         match kind {
-            "submit" | "cancel" | "change" | "run" | "complete" => self.asked(kind, at, event),
+            "submit" | "cancel" | "change" | "run" | "complete" => {
+                self.apply_client_event(kind, at, event)
+            }
             "trigger" => self.trigger(at, event),
             "started" => self.started(at, event),
-            "accepted" | "done" | "failed" => self.ended(kind, at, event),
+            "accepted" | "done" | "failed" => self.apply_outcome(kind, at, event),
             "lease" => self.lease(at, event),
-            // It adds to the history of a task, and does not change the task.
+            // Progress is added to the task's history and does not change its state.
             "progress" => {}
             "assign" => self.assign(at, event),
-            "again" => self.again(at, event),
+            "again" => self.redispatch_lost(at, event),
             "retire" => self.retire(event),
-            // Views over the same tasks: nothing about a task changes with them.
-            "makeset" | "fillsets" | "popshard" => self.sets.fold(kind, at.index, event),
-            // They hold calls up, and change no task.
+            // Shard sets are views, so these events change no task.
+            "makeset" | "fillsets" | "popshard" => self.sets.apply(kind, at.index, event),
+            // A pause delays deliveries but changes no task.
             "pause" | "resume" => {
                 let app = event["app"].as_str().unwrap_or_default().to_owned();
-                let of_app = self.pauses.entry(app).or_default();
-                of_app.insert(at.index, kind == "pause");
+                let app_pauses = self.pauses.entry(app).or_default();
+                app_pauses.insert(at.index, kind == "pause");
             }
             "putschedule" | "pauseschedule" | "deleteschedule" | "runschedule" | "fire"
             | "fireobserved" => {
-                self.schedule(kind, at, event);
+                self.apply_schedule_event(kind, at, event);
             }
-            "keepmemo" => self.keep(at, event),
-            // Says what later entries may hold, and by which rules they are folded.
+            "keepmemo" => self.write_memo(at, event),
+            // The feature level determines which events and rules apply to later entries.
             "raise" => self.level = self.level.max(event["level"].as_u64().unwrap_or(0)),
-            // Whatever was mended had been wrong.
-            "mend" => self
-                .wrong
-                .push(format!("index {}: mended: {}", at.index, event["repairs"])),
+            // A repair event proves that the state was wrong before.
+            "mend" => self.violations.push(format!(
+                "index {}: the state was repaired: {}",
+                at.index, event["repairs"]
+            )),
             _ => self
-                .wrong
-                .push(format!("index {}: {kind:?} is no event", at.index)),
+                .violations
+                .push(format!("index {}: unknown event {kind:?}", at.index)),
         }
     }
 
-    /// How many tasks are in which stage.
+    /// Counts tasks by stage, optionally for one application.
     pub fn counts(&self, app: Option<&str>) -> BTreeMap<&'static str, u64> {
         let mut counts: BTreeMap<_, _> = STAGES.iter().map(|stage| (*stage, 0)).collect();
         let tasks = self.tasks.values();
@@ -229,33 +239,35 @@ impl Model {
         counts
     }
 
-    /// The attempt of a task under a fence, if the log began one.
-    pub fn attempt(&self, key: &Key, fence: u64) -> Option<&Attempt> {
+    /// Returns the task's attempt with this fencing token, if the log has one.
+    pub fn attempt(&self, key: &TaskKey, fence: u64) -> Option<&Attempt> {
         self.attempts.get(key)?.get(&fence)
     }
 
-    /// The state of a task after a log entry.
-    pub fn version_at(&self, key: &Key, index: u64) -> Option<&Seen> {
+    /// Returns the state of a task after the entry at `index`.
+    pub fn version_at(&self, key: &TaskKey, index: u64) -> Option<&TaskVersion> {
         self.versions
             .get(key)?
             .iter()
             .rfind(|version| version.index <= index)
     }
 
-    // Owners, and the end.
+    // Ownership and retention.
 
-    fn assign(&mut self, at: Place, event: &Value) {
+    fn assign(&mut self, at: EntryInfo, event: &Value) {
         self.epoch += 1;
         let shards = event["shards"].as_array().into_iter().flatten();
         let shards: BTreeSet<u64> = shards.filter_map(Value::as_u64).collect();
-        // What the former owner has not begun, or lost; what a third node kept goes on there.
-        let kept = attempts_named(&event["kept"]);
-        let former = |task: &Task| self.owners.get(&shard(&task.key)).copied().unwrap_or(0);
+        // Redispatch the former owner's open attempts, except those in `kept`. Attempts that a
+        // third node kept earlier continue on that node.
+        let kept = parse_attempt_list(&event["kept"]);
+        let former_owner =
+            |task: &ModelTask| self.owners.get(&shard(&task.key)).copied().unwrap_or(0);
         let open = self.tasks.iter().filter(|(_, task)| task.is_open());
         let open = open.filter(|(seq, task)| {
             shards.contains(&shard(&task.key))
                 && task.policy.queue.is_none()
-                && task.owner == former(task)
+                && task.owner == former_owner(task)
                 && !kept.contains(&(**seq, task.fence))
         });
         let open: Vec<u64> = open.map(|(seq, _)| *seq).collect();
@@ -267,55 +279,56 @@ impl Model {
         self.redispatch(at, open);
     }
 
-    /// What nobody holds any more, as far as it is open still.
-    fn again(&mut self, at: Place, event: &Value) {
-        let named = attempts_named(&event["attempts"]).into_iter();
-        let lost = named.filter(|(seq, fence)| self.holds(*seq, *fence));
+    /// Applies `Again`: redispatches the listed attempts that are still open.
+    fn redispatch_lost(&mut self, at: EntryInfo, event: &Value) {
+        let listed = parse_attempt_list(&event["attempts"]).into_iter();
+        let lost = listed.filter(|(seq, fence)| self.is_open_attempt(*seq, *fence));
         let lost = lost.map(|(seq, _)| seq).collect();
         self.redispatch(at, lost);
     }
 
-    /// One that had not started keeps its instant; a running one starts over at once.
-    fn redispatch(&mut self, at: Place, tasks: Vec<u64>) {
+    /// Replaces the open attempts of `tasks`. One that had not started keeps its time; a running
+    /// one restarts immediately.
+    fn redispatch(&mut self, at: EntryInfo, tasks: Vec<u64>) {
         for seq in tasks {
             let task = &self.tasks[&seq];
-            let instant = match task.stage {
+            let start_at = match task.stage {
                 "triggered" => task.at,
                 _ => at.now,
             };
-            self.close(seq, Ending::Redispatched);
-            self.begin(at, seq, "redispatched", instant);
+            self.close(seq, AttemptEnding::Redispatched);
+            self.trigger_attempt(at, seq, "redispatched", start_at);
         }
     }
 
     fn retire(&mut self, event: &Value) {
         let max = event["max"].as_u64().unwrap_or(0).min(RETIRE_MAX) as usize;
         let until = [&event["finished_up_to"], &event["dead_up_to"]];
-        let until = until.map(|value| instant(value).unwrap_or(0));
+        let until = until.map(|value| timestamp_ms(value).unwrap_or(0));
         for (class, until) in until.iter().enumerate() {
-            for (_, seq) in first(&self.finished[class], *until, max) {
+            for (_, seq) in earliest(&self.finished[class], *until, max) {
                 self.unindex(seq);
                 if let Some(task) = self.tasks.remove(&seq) {
                     self.ids.remove(&task.key);
-                    self.retired.insert(task.key);
+                    self.purged.insert(task.key);
                 }
             }
         }
         let mut old: Vec<_> = self
-            .marks
+            .early_completions
             .iter()
             .map(|(key, at)| (*at, key.clone()))
             .collect();
         old.retain(|(at, _)| *at <= until[0]);
         old.sort_unstable();
         for (_, key) in old.into_iter().take(max) {
-            self.marks.remove(&key);
+            self.early_completions.remove(&key);
         }
     }
 
-    // The one place where a task changes.
+    // All changes to a task go through `edit`, which maintains the indexes and versions.
 
-    fn edit(&mut self, at: Place, seq: u64, change: impl FnOnce(&mut Task)) {
+    fn edit(&mut self, at: EntryInfo, seq: u64, change: impl FnOnce(&mut ModelTask)) {
         self.unindex(seq);
         let Some(task) = self.tasks.get_mut(&seq) else {
             return;
@@ -333,11 +346,11 @@ impl Model {
         if task.is_final() {
             self.finished[usize::from(task.stage == "dead")].insert(entry);
         }
-        let seen = task.seen();
+        let version = task.to_version();
         self.versions
             .entry(task.key.clone())
             .or_default()
-            .push(seen);
+            .push(version);
     }
 
     fn unindex(&mut self, seq: u64) {
@@ -352,25 +365,25 @@ impl Model {
     }
 }
 
-/// The first of a set up to an instant.
-fn first(set: &BTreeSet<(u64, u64)>, until: u64, max: usize) -> Vec<(u64, u64)> {
+/// Returns up to `max` of the earliest `(time, seq)` entries at or before `until`.
+fn earliest(set: &BTreeSet<(u64, u64)>, until: u64, max: usize) -> Vec<(u64, u64)> {
     set.range(..=(until, u64::MAX)).take(max).copied().collect()
 }
 
-/// Which shard a task falls into, of those that place work.
-fn shard(key: &Key) -> u64 {
+/// Returns the task's shard in the default set, which determines its owner.
+fn shard(key: &TaskKey) -> u64 {
     shard_of(key, SHARDS)
 }
 
-/// Which of so many shards a task falls into.
-pub fn shard_of((app, id): &Key, total: u64) -> u64 {
+/// Returns the task's shard in a set of `total` shards.
+pub fn shard_of((app, id): &TaskKey, total: u64) -> u64 {
     let seed = xxhash_rust::xxh3::xxh3_64(app.as_bytes());
     xxhash_rust::xxh3::xxh3_64_with_seed(id.as_bytes(), seed) % total
 }
 
-/// Attempts by task and fence.
-fn attempts_named(list: &Value) -> BTreeSet<(u64, u64)> {
+/// Parses a list of `(task sequence number, fencing token)` pairs.
+fn parse_attempt_list(list: &Value) -> BTreeSet<(u64, u64)> {
     let list = list.as_array().into_iter().flatten();
-    list.filter_map(|one| Some((one[0].as_u64()?, one[1].as_u64()?)))
+    list.filter_map(|pair| Some((pair[0].as_u64()?, pair[1].as_u64()?)))
         .collect()
 }

@@ -1,49 +1,48 @@
-//! Schedules once more, written from docs/schedules.md: their versions, and what becomes of each
-//! occurrence that a planner has worked out. Which instants are right is not asked here, but in
-//! `../occurrences.rs`.
+//! Reference model of schedules, written from docs/schedules.md: their versions, and the outcome of
+//! each occurrence that the planner proposes. `../occurrences.rs` computes which occurrences there
+//! should be.
 
-mod observed;
-mod withdrawn;
+mod calendars;
+mod unstarted_runs;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::policy::Policy;
-use super::super::run::Key;
-use super::super::words::{instant, span};
-use super::{Ending, Model, Place, Task};
+use super::super::json_values::{duration_ms, timestamp_ms};
+use super::super::recorded_run::TaskKey;
+use super::super::retry_policy::TaskPolicy;
+use super::{AttemptEnding, EntryInfo, Model, ModelTask};
 
-/// An occurrence that becomes a task later than this is late.
+/// An occurrence is late if its task is created more than this after its planned time.
 const LATE_MS: u64 = 1_000;
 const MISFIRE_MS: u64 = 60_000;
-/// So many wait in line at most, however many are asked for.
-const WAIT_MAX: usize = 1_000;
-/// So many that wait are begun by one entry.
-const BEGIN_MAX: usize = 64;
+/// Maximum number of queued occurrences per schedule, regardless of its settings.
+const QUEUED_MAX: usize = 1_000;
+/// Maximum number of queued occurrences that one entry starts.
+const START_BATCH_MAX: usize = 64;
 
-/// One outcome, and of what.
+/// A run history entry: an occurrence and its outcome.
 #[derive(Clone, Debug)]
-pub struct Fired {
+pub struct RunHistoryEntry {
     pub planned: u64,
     pub version: u64,
     /// `planned`, `manual` or `backfill`.
     pub cause: &'static str,
-    /// The outcome as the ledger tells it, with its reason: `skipped/overlap`.
-    pub fate: &'static str,
-    /// Where, and when, it was decided.
+    /// The outcome as the run history shows it, including the reason: `skipped/overlap`.
+    pub outcome: &'static str,
+    /// Index of the entry that decided the outcome; `decided` is its time.
     pub index: u64,
     pub decided: u64,
-    /// It has waited for the run before it, or was caught up with.
+    /// Whether the occurrence waited for an earlier run or was part of a catch-up.
     pub waited: bool,
-    pub key: Key,
-    /// When, and how, its task ended first.
+    pub key: TaskKey,
+    /// The time and stage at which the run's task first finished.
     pub ended: Option<(u64, &'static str)>,
 }
 
-/// A definition, and the span whose occurrences are its own: later than the first, and no later than
-/// the second.
+/// One version of a schedule's definition. It owns the occurrences in `(from, until]`.
 #[derive(Clone, Debug)]
-pub struct Version {
+pub struct ScheduleVersion {
     pub number: u64,
     pub from: u64,
     pub until: Option<u64>,
@@ -51,12 +50,12 @@ pub struct Version {
     runs: u64,
 }
 
-/// What may become a run.
+/// An occurrence that may become a run.
 #[derive(Clone, Debug)]
 struct Occurrence {
     version: u64,
     planned: u64,
-    /// When its task is due.
+    /// The due time of the run's task.
     at: u64,
     cause: &'static str,
     tag: Option<String>,
@@ -65,42 +64,42 @@ struct Occurrence {
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
     id: String,
-    born: u64,
-    pub versions: Vec<Version>,
+    created_index: u64,
+    pub versions: Vec<ScheduleVersion>,
     pub watermark: u64,
     paused: Option<u64>,
     pauses: Vec<(u64, u64)>,
     pub deleted: bool,
-    /// Tasks that are not over, and their places among the lines.
+    /// Unfinished runs: the task's sequence number and the index in `history`.
     running: Vec<(u64, usize)>,
     queue: VecDeque<(usize, Occurrence)>,
-    catch_until: u64,
-    held: VecDeque<(u64, u64)>,
-    pub lines: Vec<Fired>,
+    catch_up_until: u64,
+    missed_backlog: VecDeque<(u64, u64)>,
+    pub history: Vec<RunHistoryEntry>,
 }
 
 impl Schedule {
-    fn version(&self, number: u64) -> Option<&Version> {
+    fn version(&self, number: u64) -> Option<&ScheduleVersion> {
         self.versions.iter().find(|v| v.number == number)
     }
 
-    fn version_mut(&mut self, number: u64) -> Option<&mut Version> {
+    fn version_mut(&mut self, number: u64) -> Option<&mut ScheduleVersion> {
         self.versions.iter_mut().find(|v| v.number == number)
     }
 
-    /// The version to be taken up next, and after which instant.
-    fn due(&self) -> Option<(&Version, u64)> {
+    /// Returns the version to plan next, and the time after which planning continues.
+    fn next_version(&self) -> Option<(&ScheduleVersion, u64)> {
         let spans = self.versions.iter();
         let mut spans = spans.map(|v| (v, v.from.max(self.watermark)));
         spans.find(|(v, after)| v.until.is_none_or(|until| until > *after))
     }
 
     fn paused_at(&self, at: u64) -> bool {
-        let over = |(since, until): &(u64, u64)| at > *since && at <= *until;
-        self.paused.is_some_and(|since| at > since) || self.pauses.iter().any(over)
+        let covers = |(since, until): &(u64, u64)| at > *since && at <= *until;
+        self.paused.is_some_and(|since| at > since) || self.pauses.iter().any(covers)
     }
 
-    fn spent(&self, version: u64) -> bool {
+    fn reached_max_runs(&self, version: u64) -> bool {
         let version = self.version(version);
         version.is_some_and(|v| {
             v.definition["max_runs"]
@@ -109,116 +108,125 @@ impl Schedule {
         })
     }
 
-    /// Whether a stretch goes on from where it stands, within its version.
-    fn follows(&self, stretch: &Value, found: &[(u64, u64)]) -> bool {
+    /// Returns whether a planned range starts at the watermark and lies within the current version.
+    fn continues_at_watermark(&self, stretch: &Value, occurrences: &[(u64, u64)]) -> bool {
         let number = |name: &str| stretch[name].as_u64();
-        let (after, until) = (instant(&stretch["after"]), instant(&stretch["until"]));
+        let (after, until) = (
+            timestamp_ms(&stretch["after"]),
+            timestamp_ms(&stretch["until"]),
+        );
         let (Some(after), Some(until)) = (after, until) else {
             return false;
         };
-        if number("born") != Some(self.born) || after != self.watermark || until < after {
+        if number("born") != Some(self.created_index) || after != self.watermark || until < after {
             return false;
         }
-        match self.due() {
-            None => until == after && found.is_empty(),
+        match self.next_version() {
+            None => until == after && occurrences.is_empty(),
             Some((version, from)) => {
                 number("version") == Some(version.number)
                     && version.until.is_none_or(|end| until <= end)
-                    && found.windows(2).all(|two| two[0].0 < two[1].0)
-                    && found.iter().all(|(at, _)| *at > from && *at <= until)
+                    && occurrences.windows(2).all(|pair| pair[0].0 < pair[1].0)
+                    && occurrences.iter().all(|(at, _)| *at > from && *at <= until)
             }
         }
     }
 
-    /// The task that an occurrence becomes.
-    fn key(&self, o: &Occurrence) -> Key {
+    /// Returns the key of the occurrence's task.
+    fn key(&self, occurrence: &Occurrence) -> TaskKey {
         let (group, name) = self.id.split_once('.').unwrap_or(("", &self.id));
-        let id = match (o.cause, &o.tag) {
+        let id = match (occurrence.cause, &occurrence.tag) {
             ("manual", Some(tag)) => format!("{name}:run:{tag}"),
-            ("backfill", Some(tag)) => format!("{name}:{tag}:{}", o.planned),
-            _ => format!("{name}:{}:{}", o.version, o.planned),
+            ("backfill", Some(tag)) => format!("{name}:{tag}:{}", occurrence.planned),
+            _ => format!("{name}:{}:{}", occurrence.version, occurrence.planned),
         };
         (group.to_owned(), id)
     }
 
-    fn write(&mut self, at: Place, o: &Occurrence, fate: &'static str, waited: bool) -> usize {
-        self.lines.push(Fired {
-            planned: o.planned,
-            version: o.version,
-            cause: o.cause,
-            fate,
+    fn record_outcome(
+        &mut self,
+        at: EntryInfo,
+        occurrence: &Occurrence,
+        outcome: &'static str,
+        waited: bool,
+    ) -> usize {
+        self.history.push(RunHistoryEntry {
+            planned: occurrence.planned,
+            version: occurrence.version,
+            cause: occurrence.cause,
+            outcome,
             index: at.index,
             decided: at.now,
             waited,
-            key: self.key(o),
+            key: self.key(occurrence),
             ended: None,
         });
-        self.lines.len() - 1
+        self.history.len() - 1
     }
 }
 
 impl Model {
-    pub(super) fn schedule(&mut self, kind: &str, at: Place, event: &Value) {
+    pub(super) fn apply_schedule_event(&mut self, kind: &str, at: EntryInfo, event: &Value) {
         if kind == "fire" {
-            let now = instant(&event["now"]).unwrap_or(at.now);
+            let now = timestamp_ms(&event["now"]).unwrap_or(at.now);
             for stretch in event["stretches"].as_array().into_iter().flatten() {
-                self.stretch(at, now, stretch, &Value::Null);
+                self.apply_range(at, now, stretch, &Value::Null);
             }
             return;
         }
         if kind == "fireobserved" {
-            return self.observed(at, event);
+            return self.apply_fire_observed(at, event);
         }
         let id = event["id"].as_str().unwrap_or_default();
         let decided = (at.index, id.to_owned(), kind.to_owned());
-        self.decided.insert(decided);
+        self.schedule_events.insert(decided);
         if kind == "putschedule" {
             return self.put(at, id, event);
         }
-        let Some(mut s) = self.schedules.remove(id) else {
+        let Some(mut schedule) = self.schedules.remove(id) else {
             return;
         };
-        if !s.deleted {
+        if !schedule.deleted {
             match kind {
-                "pauseschedule" => pause(at, &mut s, event["paused"] == true),
+                "pauseschedule" => pause(at, &mut schedule, event["paused"] == true),
                 "deleteschedule" => {
-                    delete(at, &mut s, event);
-                    if s.deleted {
-                        self.withdraw_all(at, &mut s);
+                    delete(at, &mut schedule, event);
+                    if schedule.deleted {
+                        self.withdraw_all(at, &mut schedule);
                     }
                 }
-                _ => self.run_now(at, &mut s, event),
+                _ => self.run_now(at, &mut schedule, event),
             }
         }
-        self.schedules.insert(id.to_owned(), s);
+        self.schedules.insert(id.to_owned(), schedule);
     }
 
-    fn put(&mut self, at: Place, id: &str, event: &Value) {
+    fn put(&mut self, at: EntryInfo, id: &str, event: &Value) {
         let (definition, create) = (&event["definition"], event["create"] == true);
         let known = self.schedules.get(id);
-        let last = known.and_then(|s| s.versions.last());
+        let last = known.and_then(|schedule| schedule.versions.last());
         let number = last.map_or(0, |v| v.number);
-        let living = known.is_some_and(|s| !s.deleted);
-        let same = living && last.is_some_and(|v| v.definition == *definition);
+        let is_live = known.is_some_and(|schedule| !schedule.deleted);
+        let same = is_live && last.is_some_and(|v| v.definition == *definition);
         let stale = event["if_version"]
             .as_u64()
             .is_some_and(|seen| seen != number);
-        if same || create == living || !create && stale {
+        if same || create == is_live || !create && stale {
             return;
         }
-        let s = self.schedules.entry(id.to_owned()).or_insert(Schedule {
+        let schedule = self.schedules.entry(id.to_owned()).or_insert(Schedule {
             id: id.to_owned(),
-            born: at.index,
+            created_index: at.index,
             watermark: at.now,
             ..Schedule::default()
         });
-        let from = s.versions.last().map_or(at.now, |v| v.from);
-        let from = from.max(at.now).max(s.watermark);
-        if let Some(last) = s.versions.last_mut() {
+        let from = schedule.versions.last().map_or(at.now, |v| v.from);
+        let from = from.max(at.now).max(schedule.watermark);
+        if let Some(last) = schedule.versions.last_mut() {
             last.until.get_or_insert(from);
         }
-        s.deleted = false;
-        s.versions.push(Version {
+        schedule.deleted = false;
+        schedule.versions.push(ScheduleVersion {
             number: number + 1,
             from,
             until: None,
@@ -227,194 +235,210 @@ impl Model {
         });
     }
 
-    fn stretch(&mut self, at: Place, now: u64, stretch: &Value, excluded: &Value) {
-        let id = stretch["id"].as_str().unwrap_or_default();
-        let Some(mut s) = self.schedules.remove(id) else {
+    fn apply_range(&mut self, at: EntryInfo, now: u64, range: &Value, excluded: &Value) {
+        let id = range["id"].as_str().unwrap_or_default();
+        let Some(mut schedule) = self.schedules.remove(id) else {
             return;
         };
-        let found = stretch["occurrences"].as_array().into_iter().flatten();
-        let found = found.filter_map(|pair| Some((instant(&pair[0])?, instant(&pair[1])?)));
-        let found: Vec<(u64, u64)> = found.collect();
-        if s.follows(stretch, &found) {
+        let occurrences = range["occurrences"].as_array().into_iter().flatten();
+        let occurrences =
+            occurrences.filter_map(|pair| Some((timestamp_ms(&pair[0])?, timestamp_ms(&pair[1])?)));
+        let occurrences: Vec<(u64, u64)> = occurrences.collect();
+        if schedule.continues_at_watermark(range, &occurrences) {
             let excluded = excluded.as_array().into_iter().flatten();
             let excluded =
-                excluded.filter_map(|one| Some((instant(&one["planned"])?, &one["instead"])));
-            self.take_up(at, now, &mut s, stretch, (&found, &excluded.collect()));
+                excluded.filter_map(|one| Some((timestamp_ms(&one["planned"])?, &one["instead"])));
+            self.process_occurrences(
+                at,
+                now,
+                &mut schedule,
+                range,
+                (&occurrences, &excluded.collect()),
+            );
         }
-        self.schedules.insert(id.to_owned(), s);
+        self.schedules.insert(id.to_owned(), schedule);
     }
 
-    fn take_up(
+    fn process_occurrences(
         &mut self,
-        at: Place,
+        at: EntryInfo,
         now: u64,
-        s: &mut Schedule,
+        schedule: &mut Schedule,
         stretch: &Value,
-        (found, excluded): (&[(u64, u64)], &BTreeMap<u64, &Value>),
+        (occurrences, excluded): (&[(u64, u64)], &BTreeMap<u64, &Value>),
     ) {
         let number = stretch["version"].as_u64().unwrap_or(0);
-        let Some(definition) = s.version(number).map(|v| v.definition.clone()) else {
+        let Some(definition) = schedule.version(number).map(|v| v.definition.clone()) else {
             return;
         };
-        let misfire = span(&definition["misfire"]).unwrap_or(MISFIRE_MS);
-        s.watermark = instant(&stretch["until"]).unwrap_or(s.watermark);
-        for (planned, due) in found {
-            let mut o = Occurrence {
+        let misfire = duration_ms(&definition["misfire"]).unwrap_or(MISFIRE_MS);
+        schedule.watermark = timestamp_ms(&stretch["until"]).unwrap_or(schedule.watermark);
+        for (planned, due) in occurrences {
+            let mut occurrence = Occurrence {
                 version: number,
                 planned: *planned,
                 at: *due,
                 cause: "planned",
                 tag: None,
             };
-            if s.paused_at(*planned) || self.would_disturb(s, *due, now) {
-                s.write(at, &o, "skipped/paused", false);
+            if schedule.paused_at(*planned) || self.would_run_during_pause(schedule, *due, now) {
+                schedule.record_outcome(at, &occurrence, "skipped/paused", false);
                 continue;
             }
-            let mut own = *planned;
+            let mut effective = *planned;
             match excluded.get(planned) {
                 Some(instead) if **instead == "Nothing" => {
-                    s.write(at, &o, "skipped/calendar", false);
+                    schedule.record_outcome(at, &occurrence, "skipped/calendar", false);
                     continue;
                 }
                 Some(instead) if **instead == "Another" => {
-                    s.write(at, &o, "coalesced", false);
+                    schedule.record_outcome(at, &occurrence, "coalesced", false);
                     continue;
                 }
                 Some(instead) => {
-                    own = instant(&instead["Later"]).unwrap_or(own);
-                    o.at = own;
+                    effective = timestamp_ms(&instead["Later"]).unwrap_or(effective);
+                    occurrence.at = effective;
                 }
                 None => {}
             }
-            if own > s.catch_until && now.saturating_sub(own) > misfire {
-                s.catch_until = now;
+            if effective > schedule.catch_up_until && now.saturating_sub(effective) > misfire {
+                schedule.catch_up_until = now;
             }
-            match own <= s.catch_until {
-                true => hold(at, s, o, &definition["catch_up"]),
-                false => self.meet(at, s, o, false),
+            match effective <= schedule.catch_up_until {
+                true => apply_catch_up_policy(at, schedule, occurrence, &definition["catch_up"]),
+                false => self.apply_overlap_policy(at, schedule, occurrence, false),
             }
-            if s.spent(number) {
-                s.watermark = *planned;
+            if schedule.reached_max_runs(number) {
+                schedule.watermark = *planned;
                 break;
             }
         }
-        if s.watermark >= s.catch_until || s.due().is_none() {
-            self.release(at, s, &definition["catch_up"]);
+        if schedule.watermark >= schedule.catch_up_until || schedule.next_version().is_none() {
+            self.start_catch_up(at, schedule, &definition["catch_up"]);
         }
-        if s.spent(number) {
-            let watermark = s.watermark;
-            if let Some(version) = s.version_mut(number) {
+        if schedule.reached_max_runs(number) {
+            let watermark = schedule.watermark;
+            if let Some(version) = schedule.version_mut(number) {
                 version.until = Some(version.until.unwrap_or(watermark).min(watermark));
             }
         }
-        self.begin_waiting(at, s);
+        self.start_queued(at, schedule);
     }
 
-    /// What is caught up with, once all of it is known.
-    fn release(&mut self, at: Place, s: &mut Schedule, catch_up: &Value) {
-        let pace = span(&catch_up["all"]["pace"]).unwrap_or(0);
-        for (n, (version, planned)) in (0..).zip(std::mem::take(&mut s.held)) {
-            let mut o = missed(version, planned);
-            if s.spent(version) {
-                s.write(at, &o, "skipped/catch_up", true);
+    /// Starts the missed occurrences that the catch-up policy kept, once all of them are known.
+    fn start_catch_up(&mut self, at: EntryInfo, schedule: &mut Schedule, catch_up: &Value) {
+        let pace = duration_ms(&catch_up["all"]["pace"]).unwrap_or(0);
+        for (n, (version, planned)) in (0..).zip(std::mem::take(&mut schedule.missed_backlog)) {
+            let mut occurrence = missed(version, planned);
+            if schedule.reached_max_runs(version) {
+                schedule.record_outcome(at, &occurrence, "skipped/catch_up", true);
                 continue;
             }
             if n > 0 {
-                o.at = at.now + n * pace;
+                occurrence.at = at.now + n * pace;
             }
-            self.meet(at, s, o, true);
+            self.apply_overlap_policy(at, schedule, occurrence, true);
         }
     }
 
-    /// An occurrence meets the run before it.
-    fn meet(&mut self, at: Place, s: &mut Schedule, o: Occurrence, late: bool) {
-        let Some(version) = s.version(o.version) else {
+    /// Applies the overlap policy: starts, queues, coalesces or skips the occurrence.
+    fn apply_overlap_policy(
+        &mut self,
+        at: EntryInfo,
+        schedule: &mut Schedule,
+        occurrence: Occurrence,
+        late: bool,
+    ) {
+        let Some(version) = schedule.version(occurrence.version) else {
             return;
         };
-        let own = version.definition["overlap"].as_str().unwrap_or("allow");
-        let most = version.definition["queue_max"].as_u64();
-        let most = most.map_or(WAIT_MAX, |most| most as usize);
-        let (overlap, most) = match (o.cause, own) {
-            (_, "allow") => ("allow", most),
-            ("backfill", _) => ("queue_all", WAIT_MAX),
-            (_, own) => (own, most),
+        let policy = version.definition["overlap"].as_str().unwrap_or("allow");
+        let limit = version.definition["queue_max"].as_u64();
+        let limit = limit.map_or(QUEUED_MAX, |limit| limit as usize);
+        let (overlap, limit) = match (occurrence.cause, policy) {
+            (_, "allow") => ("allow", limit),
+            ("backfill", _) => ("queue_all", QUEUED_MAX),
+            (_, policy) => (policy, limit),
         };
-        let busy = !s.running.is_empty() || !s.queue.is_empty();
-        let fate = match overlap {
+        let busy = !schedule.running.is_empty() || !schedule.queue.is_empty();
+        let outcome = match overlap {
             "skip" if busy => "skipped/overlap",
-            "queue_one" if !s.queue.is_empty() => "coalesced",
-            "queue_all" if busy && s.queue.len() >= most => "skipped/overlap",
+            "queue_one" if !schedule.queue.is_empty() => "coalesced",
+            "queue_all" if busy && schedule.queue.len() >= limit => "skipped/overlap",
             "queue_one" | "queue_all" if busy => "queued",
             _ => "",
         };
         let cancels = overlap == "cancel_running";
-        if (fate.is_empty() || fate == "queued") && o.cause == "planned" {
-            s.version_mut(o.version)
+        if (outcome.is_empty() || outcome == "queued") && occurrence.cause == "planned" {
+            schedule
+                .version_mut(occurrence.version)
                 .into_iter()
                 .for_each(|v| v.runs += 1);
         }
-        if fate.is_empty() {
+        if outcome.is_empty() {
             if cancels {
-                self.replace(at, s);
+                self.cancel_running(at, schedule);
             }
-            return self.make(at, s, &o, None, late);
+            return self.create_run(at, schedule, &occurrence, None, late);
         }
-        let line = s.write(at, &o, fate, late);
-        if fate == "queued" {
-            s.queue.push_back((line, o));
+        let line = schedule.record_outcome(at, &occurrence, outcome, late);
+        if outcome == "queued" {
+            schedule.queue.push_back((line, occurrence));
         }
     }
 
-    /// A later run takes the place of these.
-    fn replace(&mut self, at: Place, s: &mut Schedule) {
-        for (seq, line) in std::mem::take(&mut s.running) {
+    /// Cancels the schedule's unfinished runs in favour of a new one.
+    fn cancel_running(&mut self, at: EntryInfo, schedule: &mut Schedule) {
+        for (seq, line) in std::mem::take(&mut schedule.running) {
             self.runs.remove(&seq);
-            self.finish(at, seq, "cancelled", Ending::Replaced);
-            s.lines[line].ended = Some((at.now, "cancelled"));
+            self.finish(at, seq, "cancelled", AttemptEnding::Replaced);
+            schedule.history[line].ended = Some((at.now, "cancelled"));
         }
     }
 
-    /// A task of an occurrence. `line` is where it waited.
-    fn make(
+    /// Creates the task of an occurrence. `line` is its history entry if the occurrence was queued.
+    fn create_run(
         &mut self,
-        at: Place,
-        s: &mut Schedule,
-        o: &Occurrence,
+        at: EntryInfo,
+        schedule: &mut Schedule,
+        occurrence: &Occurrence,
         line: Option<usize>,
         late: bool,
     ) {
-        let is_late = late || at.now.saturating_sub(o.planned) > LATE_MS;
-        let key = s.key(o);
+        let is_late = late || at.now.saturating_sub(occurrence.planned) > LATE_MS;
+        let key = schedule.key(occurrence);
         let exists = self.ids.contains_key(&key);
-        let fate = match (exists, is_late) {
+        let outcome = match (exists, is_late) {
             (true, _) => "missed",
             (false, true) => "late",
             (false, false) => "fired",
         };
         let line = match line {
             Some(line) => {
-                let one = &mut s.lines[line];
-                (one.fate, one.index, one.decided) = (fate, at.index, at.now);
-                one.waited = true;
+                let entry = &mut schedule.history[line];
+                (entry.outcome, entry.index, entry.decided) = (outcome, at.index, at.now);
+                entry.waited = true;
                 line
             }
-            None => s.write(at, o, fate, late),
+            None => schedule.record_outcome(at, occurrence, outcome, late),
         };
         if exists {
             return;
         }
-        let version = s.version(o.version).or(s.versions.last());
+        let version = schedule
+            .version(occurrence.version)
+            .or(schedule.versions.last());
         let spec = version.map_or(Value::Null, |v| v.definition["task"].clone());
-        let seq = self.born(at, key, o.at, &spec);
-        s.running.push((seq, line));
-        self.runs.insert(seq, s.id.clone());
+        let seq = self.insert_task(at, key, occurrence.at, &spec);
+        schedule.running.push((seq, line));
+        self.runs.insert(seq, schedule.id.clone());
     }
 
-    /// A new task, as a submit makes it.
-    fn born(&mut self, at: Place, key: Key, due: u64, spec: &Value) -> u64 {
+    /// Inserts a new task, as a submit would, and returns its sequence number.
+    fn insert_task(&mut self, at: EntryInfo, key: TaskKey, due: u64, spec: &Value) -> u64 {
         self.next_seq += 1;
         let seq = self.next_seq;
-        let task = Task {
+        let task = ModelTask {
             key: key.clone(),
             stage: "scheduled",
             due,
@@ -425,83 +449,93 @@ impl Model {
             tries: 0,
             version: 0,
             index: at.index,
-            policy: Policy::of(spec),
+            policy: TaskPolicy::from_spec(spec),
             content: (Value::Null, Value::Null),
         };
-        self.made.insert(key.clone());
+        self.schedule_runs.insert(key.clone());
         self.ids.insert(key, seq);
         self.tasks.insert(seq, task);
         self.edit(at, seq, |_| {});
-        self.begin_if_due(at, seq);
+        self.trigger_if_due(at, seq);
         seq
     }
 
-    /// What waits begins when nothing runs.
-    fn begin_waiting(&mut self, at: Place, s: &mut Schedule) {
-        for _ in 0..BEGIN_MAX {
-            let last = s.versions.last();
+    /// Starts queued occurrences while no run is active, or while overlap is allowed.
+    fn start_queued(&mut self, at: EntryInfo, schedule: &mut Schedule) {
+        for _ in 0..START_BATCH_MAX {
+            let last = schedule.versions.last();
             let allow = last.is_some_and(|v| v.definition["overlap"] == "allow");
-            if !s.running.is_empty() && !allow {
+            if !schedule.running.is_empty() && !allow {
                 return;
             }
-            let Some((line, o)) = s.queue.pop_front() else {
+            let Some((line, occurrence)) = schedule.queue.pop_front() else {
                 return;
             };
-            let o = Occurrence { at: at.now, ..o };
-            self.make(at, s, &o, Some(line), true);
+            let occurrence = Occurrence {
+                at: at.now,
+                ..occurrence
+            };
+            self.create_run(at, schedule, &occurrence, Some(line), true);
         }
     }
 
-    fn run_now(&mut self, at: Place, s: &mut Schedule, event: &Value) {
+    fn run_now(&mut self, at: EntryInfo, schedule: &mut Schedule, event: &Value) {
         let tag = event["tag"].as_str().unwrap_or_default().to_owned();
         let planned = event["planned"].as_array().into_iter().flatten();
-        let planned: Vec<u64> = planned.filter_map(instant).collect();
-        let Some(last) = s.versions.last() else {
+        let planned: Vec<u64> = planned.filter_map(timestamp_ms).collect();
+        let Some(last) = schedule.versions.last() else {
             return;
         };
         let (version, skips) = (last.number, last.definition["overlap"] == "skip");
-        let busy = !s.running.is_empty() || !s.queue.is_empty();
-        let asked = |planned, at, cause| Occurrence {
+        let busy = !schedule.running.is_empty() || !schedule.queue.is_empty();
+        let requested = |planned, at, cause| Occurrence {
             version,
             planned,
             at,
             cause,
             tag: Some(tag.clone()),
         };
-        let name = s.id.split_once('.').map_or("", |(_, name)| name);
-        let again = |line: &Fired| {
-            let own = [format!("{name}:run:{tag}"), format!("{name}:{tag}:")];
-            line.cause != "planned" && own.iter().any(|own| line.key.1.starts_with(own))
+        let name = schedule.id.split_once('.').map_or("", |(_, name)| name);
+        let is_duplicate = |line: &RunHistoryEntry| {
+            let prefixes = [format!("{name}:run:{tag}"), format!("{name}:{tag}:")];
+            line.cause != "planned" && prefixes.iter().any(|prefix| line.key.1.starts_with(prefix))
         };
-        if s.lines.iter().any(again) || s.queue.len() + planned.len() > WAIT_MAX {
+        if schedule.history.iter().any(is_duplicate)
+            || schedule.queue.len() + planned.len() > QUEUED_MAX
+        {
             return;
         }
         if planned.is_empty() {
             if !(busy && skips) {
-                self.meet(at, s, asked(at.now, at.now, "manual"), false);
+                self.apply_overlap_policy(at, schedule, requested(at.now, at.now, "manual"), false);
             }
             return;
         }
-        let pace = span(&event["pace"]).unwrap_or(0);
+        let pace = duration_ms(&event["pace"]).unwrap_or(0);
         for (n, planned) in (0..).zip(planned) {
-            self.meet(at, s, asked(planned, at.now + n * pace, "backfill"), true);
+            self.apply_overlap_policy(
+                at,
+                schedule,
+                requested(planned, at.now + n * pace, "backfill"),
+                true,
+            );
         }
     }
 
-    /// A task is final: if it was a run, the next one may begin.
-    pub(super) fn run_ended(&mut self, place: Place, seq: u64, stage: &'static str) {
-        let of = self.runs.remove(&seq);
-        let Some(s) = of.and_then(|id| self.schedules.get_mut(&id)) else {
+    /// Records that a task finished. If it was a run, its schedule may start the next one.
+    pub(super) fn run_ended(&mut self, entry_info: EntryInfo, seq: u64, stage: &'static str) {
+        let schedule_id = self.runs.remove(&seq);
+        let Some(schedule) = schedule_id.and_then(|id| self.schedules.get_mut(&id)) else {
             return;
         };
-        if let Some(at) = s.running.iter().position(|(run, _)| *run == seq) {
-            let (_, line) = s.running.remove(at);
-            s.lines[line].ended = Some((place.now, stage));
+        if let Some(at) = schedule.running.iter().position(|(run, _)| *run == seq) {
+            let (_, line) = schedule.running.remove(at);
+            schedule.history[line].ended = Some((entry_info.now, stage));
         }
     }
 }
 
-/// An occurrence of a time in which nobody was there.
+/// Builds a planned occurrence that was missed during an outage.
 fn missed(version: u64, planned: u64) -> Occurrence {
     Occurrence {
         version,
@@ -512,60 +546,68 @@ fn missed(version: u64, planned: u64) -> Occurrence {
     }
 }
 
-fn hold(at: Place, s: &mut Schedule, o: Occurrence, catch_up: &Value) {
+fn apply_catch_up_policy(
+    at: EntryInfo,
+    schedule: &mut Schedule,
+    occurrence: Occurrence,
+    catch_up: &Value,
+) {
     let all = &catch_up["all"];
-    let (kept, fate) = match (catch_up.as_str(), span(&all["window"])) {
+    let (kept, outcome) = match (catch_up.as_str(), duration_ms(&all["window"])) {
         (Some("skip"), _) => (0, "skipped/catch_up"),
         (_, Some(window)) => {
-            let within = s.catch_until.saturating_sub(o.planned) <= window;
-            let most = all["max"].as_u64().unwrap_or(100) as usize;
-            let kept = if within { most.min(WAIT_MAX) } else { 0 };
+            let within = schedule.catch_up_until.saturating_sub(occurrence.planned) <= window;
+            let limit = all["max"].as_u64().unwrap_or(100) as usize;
+            let kept = if within { limit.min(QUEUED_MAX) } else { 0 };
             (kept, "skipped/catch_up")
         }
         _ => (1, "coalesced"),
     };
     if kept == 0 {
-        s.write(at, &o, fate, true);
+        schedule.record_outcome(at, &occurrence, outcome, true);
         return;
     }
-    s.held.push_back((o.version, o.planned));
-    while s.held.len() > kept {
-        if let Some((version, planned)) = s.held.pop_front() {
-            s.write(at, &missed(version, planned), fate, true);
+    schedule
+        .missed_backlog
+        .push_back((occurrence.version, occurrence.planned));
+    while schedule.missed_backlog.len() > kept {
+        if let Some((version, planned)) = schedule.missed_backlog.pop_front() {
+            schedule.record_outcome(at, &missed(version, planned), outcome, true);
         }
     }
 }
 
-fn pause(at: Place, s: &mut Schedule, pauses: bool) {
-    match (pauses, s.paused) {
-        (true, None) => s.paused = Some(at.now),
+fn pause(at: EntryInfo, schedule: &mut Schedule, paused: bool) {
+    match (paused, schedule.paused) {
+        (true, None) => schedule.paused = Some(at.now),
         (false, Some(since)) => {
-            s.paused = None;
-            s.pauses.push((since, at.now));
+            schedule.paused = None;
+            schedule.pauses.push((since, at.now));
         }
         _ => {}
     }
 }
 
-/// What runs goes on; nothing fires any more.
-fn delete(at: Place, s: &mut Schedule, event: &Value) {
-    let number = s.versions.last().map(|v| v.number);
+/// Deletes a schedule. Active runs continue, and there are no further occurrences.
+fn delete(at: EntryInfo, schedule: &mut Schedule, event: &Value) {
+    let number = schedule.versions.last().map(|v| v.number);
     if event["if_version"].is_u64() && event["if_version"].as_u64() != number {
         return;
     }
-    let watermark = s.watermark;
-    s.versions
+    let watermark = schedule.watermark;
+    schedule
+        .versions
         .retain(|v| v.from <= watermark || v.until.is_none());
-    for version in &mut s.versions {
+    for version in &mut schedule.versions {
         let end = watermark.max(version.from);
         version.until = Some(version.until.map_or(end, |until| until.min(end)));
     }
-    for (line, _) in std::mem::take(&mut s.queue) {
-        let one = &mut s.lines[line];
-        (one.fate, one.index, one.decided) = ("cancelled", at.index, at.now);
+    for (line, _) in std::mem::take(&mut schedule.queue) {
+        let entry = &mut schedule.history[line];
+        (entry.outcome, entry.index, entry.decided) = ("cancelled", at.index, at.now);
     }
-    for (version, planned) in std::mem::take(&mut s.held) {
-        s.write(at, &missed(version, planned), "cancelled", true);
+    for (version, planned) in std::mem::take(&mut schedule.missed_backlog) {
+        schedule.record_outcome(at, &missed(version, planned), "cancelled", true);
     }
-    (s.paused, s.pauses, s.deleted) = (None, Vec::new(), true);
+    (schedule.paused, schedule.pauses, schedule.deleted) = (None, Vec::new(), true);
 }

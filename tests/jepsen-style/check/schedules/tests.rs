@@ -1,31 +1,31 @@
 //! Runs that the schedule checker must accept or reject.
 
-use super::super::build::{Build, assign, at, fence, ms, outcome, spec, us};
+use super::super::run_builder::{RunBuilder, assign, at, fence, ms, outcome, spec, us};
 use super::NAME;
 use serde_json::{Value, json};
 
-const PUT: u64 = 26;
+const PUT_INDEX: u64 = 26;
 
-fn put(more: Value) -> Value {
+fn put(overrides: Value) -> Value {
     let mut definition = json!({
         "plan": r#"{"every":"1s","zone":"UTC"}"#, "task": spec(Value::Null), "queue_max": 1_000,
         "overlap": "skip", "catch_up": "once", "misfire": "1m", "max_runs": null,
     });
-    let members = more.as_object().unwrap().clone();
-    definition.as_object_mut().unwrap().extend(members);
+    let fields = overrides.as_object().unwrap().clone();
+    definition.as_object_mut().unwrap().extend(fields);
     json!({ "id": "app.tick", "create": true, "if_version": null, "definition": definition })
 }
 
-/// A planner that goes on at an instant, up to another one.
+/// Builds a `Fire` event that plans the range `(after, until]`.
 fn fire(now: u64, after: u64, until: u64, planned: &[u64]) -> Value {
     let pairs: Vec<Value> = planned.iter().map(|p| json!([at(*p), at(*p)])).collect();
     json!({ "now": at(now), "stretches": [{
-            "id": "app.tick", "born": PUT, "version": 1, "after": at(after), "until": at(until),
+            "id": "app.tick", "born": PUT_INDEX, "version": 1, "after": at(after), "until": at(until),
             "occurrences": pairs, "next": at(until + 1),
         }] })
 }
 
-fn line(planned: u64, index: u64, (outcome, reason): (&str, Value), ran: bool) -> Value {
+fn history_entry(planned: u64, index: u64, (outcome, reason): (&str, Value), ran: bool) -> Value {
     let id = format!("tick:1:{}", ms(planned));
     let task = if ran {
         json!({ "app": "app", "id": id })
@@ -39,16 +39,17 @@ fn line(planned: u64, index: u64, (outcome, reason): (&str, Value), ran: bool) -
     })
 }
 
-fn told(lines: Vec<Value>, watermark: u64) -> Value {
+fn node_report(lines: Vec<Value>, watermark: u64) -> Value {
     json!({ "t": us(watermark + 100), "audit": { "differences": 0 }, "schedules": {
             "app.tick": { "id": "app.tick", "fires": lines, "watermark": at(watermark),
                 "kept_from": at(6_000), "whole": true }
         } })
 }
 
-/// One run, one that is skipped because of it, another run, and one in a pause.
-fn good() -> Build {
-    let mut b = Build::good();
+/// Builds a run with four occurrences: fired, skipped for overlap, fired, and skipped during a
+/// pause.
+fn valid_run() -> RunBuilder {
+    let mut b = RunBuilder::valid();
     b.log("putschedule", 5_000, put(json!({})));
     b.log("fire", 6_000, fire(6_000, 5_000, 6_000, &[6_000]));
     let ids = [6_000, 8_000].map(|planned| format!("tick:1:{}", ms(planned)));
@@ -64,90 +65,98 @@ fn good() -> Build {
     b.log("fire", 9_000, fire(9_000, 8_000, 9_000, &[9_000]));
     let fired = || ("fired", Value::Null);
     let lines = vec![
-        line(9_000, 33, ("skipped", json!("paused")), false),
-        line(8_000, 30, fired(), true),
-        line(7_000, 28, ("skipped", json!("overlap")), false),
-        line(6_000, 27, fired(), true),
+        history_entry(9_000, 33, ("skipped", json!("paused")), false),
+        history_entry(8_000, 30, fired(), true),
+        history_entry(7_000, 28, ("skipped", json!("overlap")), false),
+        history_entry(6_000, 27, fired(), true),
     ];
-    b.told = Some(told(lines, 9_000));
+    b.schedule_report = Some(node_report(lines, 9_000));
     b
 }
 
-fn but(change: impl FnOnce(&mut Build)) -> Build {
-    let mut b = good();
+fn valid_run_with(change: impl FnOnce(&mut RunBuilder)) -> RunBuilder {
+    let mut b = valid_run();
     change(&mut b);
     b
 }
 
-fn lines(b: &mut Build) -> &mut Vec<Value> {
-    let told = &mut b.told.as_mut().unwrap()["schedules"]["app.tick"]["fires"];
-    told.as_array_mut().unwrap()
+fn reported_entries(b: &mut RunBuilder) -> &mut Vec<Value> {
+    let entries = &mut b.schedule_report.as_mut().unwrap()["schedules"]["app.tick"]["fires"];
+    entries.as_array_mut().unwrap()
 }
 
 #[test]
-fn a_good_run_passes() {
-    good().passes(NAME);
-    good().passes("replay");
-    good().passes("total queue");
-    good().passes("sink's ledger");
+fn accepts_valid_run() {
+    valid_run().passes(NAME);
+    valid_run().passes("replay");
+    valid_run().passes("total queue");
+    valid_run().passes("sink's ledger");
 }
 
 #[test]
-fn what_is_missing_double_or_never_planned_is_found() {
-    let missing = but(|b| drop(lines(b).remove(1)));
+fn detects_missing_duplicate_and_unplanned_occurrences() {
+    let missing = valid_run_with(|b| drop(reported_entries(b).remove(1)));
     missing.fails(NAME, "I-25: node 1: app.tick: 1800000008000 (version 1)");
-    let double = but(|b| {
-        let again = lines(b)[1].clone();
-        lines(b).push(again);
+    let double = valid_run_with(|b| {
+        let duplicate = reported_entries(b)[1].clone();
+        reported_entries(b).push(duplicate);
     });
     double.fails(NAME, "I-22: node 1: app.tick: 1800000008000");
-    let odd = but(|b| lines(b).push(line(8_500, 30, ("fired", Value::Null), true)));
-    odd.fails(NAME, "I-21: node 1: app.tick: 1800000008500");
-    // The ledger and the log agree, and both lack one.
-    let lost = but(|b| {
-        lines(b).remove(0);
+    let unplanned = valid_run_with(|b| {
+        reported_entries(b).push(history_entry(8_500, 30, ("fired", Value::Null), true))
+    });
+    unplanned.fails(NAME, "I-21: node 1: app.tick: 1800000008500");
+    // The run history and the log agree, but both lack an occurrence.
+    let lost = valid_run_with(|b| {
+        reported_entries(b).remove(0);
         b.entry(33)["event"] = fire(9_000, 8_000, 9_000, &[]);
     });
     lost.fails(NAME, "I-25: node 1: app.tick: 1800000009000 (version 1)");
-    let untold = but(|b| b.told = None);
-    untold.passes("replay");
-    let audit = but(|b| b.told.as_mut().unwrap()["audit"] = json!({ "differences": 1 }));
+    let unreported = valid_run_with(|b| b.schedule_report = None);
+    unreported.passes("replay");
+    let audit = valid_run_with(|b| {
+        b.schedule_report.as_mut().unwrap()["audit"] = json!({ "differences": 1 })
+    });
     audit.fails(NAME, "I-25: node 1: the audit finds");
-    let late = but(|b| {
+    let late = valid_run_with(|b| {
         b.entry(33)["now"] = at(15_000);
         b.entry(33)["stamp"] = at(15_000);
     });
     late.fails(NAME, "I-8: app.tick");
-    let elsewhere = but(|b| {
-        let asked = json!({ "do": "create", "id": "app.tick" });
-        let got = json!({ "status": 201, "decided": 27 });
-        b.op("schedule", "", asked, 4_995, "ok", got);
+    let elsewhere = valid_run_with(|b| {
+        let request = json!({ "do": "create", "id": "app.tick" });
+        let response = json!({ "status": 201, "decided": 27 });
+        b.op("schedule", "", request, 4_995, "ok", response);
     });
     elsewhere.fails(NAME, "I-1: op 20 schedule of app.tick");
 }
 
 #[test]
-fn policies_that_did_not_hold_are_found() {
-    let beside = but(|b| lines(b)[2] = line(7_000, 28, ("fired", Value::Null), true));
-    beside.fails(NAME, "I-20: node 1: app.tick");
-    let paused = but(|b| lines(b)[0] = line(9_000, 33, ("fired", Value::Null), true));
-    paused.fails(NAME, "I-25: node 1: app.tick: says");
-    let at_once = but(|b| {
+fn detects_policy_violations() {
+    let overlapping = valid_run_with(|b| {
+        reported_entries(b)[2] = history_entry(7_000, 28, ("fired", Value::Null), true)
+    });
+    overlapping.fails(NAME, "I-20: node 1: app.tick");
+    let paused = valid_run_with(|b| {
+        reported_entries(b)[0] = history_entry(9_000, 33, ("fired", Value::Null), true)
+    });
+    paused.fails(NAME, "I-25: node 1: app.tick: reports");
+    let concurrent = valid_run_with(|b| {
         let id = format!("tick:1:{}", ms(6_000));
         b.delivery(&id, 1)["end"] = json!(us(8_400));
     });
-    at_once.fails(NAME, "I-20: app.tick: tick:1:1800000008000 came at");
-    let early = but(|b| {
+    concurrent.fails(NAME, "I-20: app.tick: tick:1:1800000008000 arrived at");
+    let early = valid_run_with(|b| {
         let pair = &mut b.entry(30)["event"]["stretches"][0]["occurrences"][0];
         pair[1] = at(7_900);
     });
     early.fails(NAME, "I-24: app.tick");
 }
 
-/// Its node slept, and tells the end of an attempt that was handed out again long before.
+/// A paused node reports the outcome of an attempt long after it was redispatched.
 #[test]
-fn an_attempt_that_lost_its_owner_is_in_nobodys_way() {
-    let mut b = Build::good();
+fn redispatched_attempt_does_not_count_as_overlap() {
+    let mut b = RunBuilder::valid();
     b.log("putschedule", 5_000, put(json!({})));
     b.log("fire", 6_000, fire(6_000, 5_000, 6_000, &[6_000]));
     let ids = [6_000, 7_000].map(|planned| format!("tick:1:{}", ms(planned)));
@@ -162,41 +171,41 @@ fn an_attempt_that_lost_its_owner_is_in_nobodys_way() {
     b.log("done", 7_600, outcome(6, fence(2, 1), 6_010, 200));
     let fired = || ("fired", Value::Null);
     let lines = vec![
-        line(7_000, 30, fired(), true),
-        line(6_000, 27, fired(), true),
+        history_entry(7_000, 30, fired(), true),
+        history_entry(6_000, 27, fired(), true),
     ];
-    b.told = Some(told(lines, 7_000));
+    b.schedule_report = Some(node_report(lines, 7_000));
     b.passes(NAME);
 }
 
 fn outcome_of(node: u64, seq: u64, fence: u64, started: u64) -> Value {
-    let mut told = outcome(seq, fence, started, 200);
-    told["node"] = json!(node);
-    told
+    let mut event = outcome(seq, fence, started, 200);
+    event["node"] = json!(node);
+    event
 }
 
-/// Nobody was there from 6 to 9 s: one run stands for all.
+/// The cluster is down from 6 s to 9 s, so the missed occurrences must coalesce into one run.
 #[test]
-fn what_is_caught_up_with_in_another_way_is_found() {
-    let run = |fates: [(&str, bool); 4]| {
-        let mut b = Build::good();
+fn detects_wrong_catch_up_outcomes() {
+    let run = |outcomes: [(&str, bool); 4]| {
+        let mut b = RunBuilder::valid();
         b.log("putschedule", 5_000, put(json!({ "misfire": "1s" })));
         let planned = [6_000, 7_000, 8_000, 9_000];
         b.log("fire", 9_500, fire(9_500, 5_000, 9_500, &planned));
         let id = format!("tick:1:{}", ms(9_000));
         b.deliver(&id, 1, fence(2, 1), 9_000, 9_510, 200);
         b.log("done", 9_600, outcome(6, fence(2, 1), 9_510, 200));
-        let lines = planned.into_iter().zip(fates);
-        let lines = lines.map(|(at, (fate, ran))| line(at, 27, (fate, Value::Null), ran));
-        b.told = Some(told(lines.collect(), 9_500));
-        // The faults that kept everybody away.
+        let lines = planned.into_iter().zip(outcomes);
+        let lines = lines.map(|(at, (kind, ran))| history_entry(at, 27, (kind, Value::Null), ran));
+        b.schedule_report = Some(node_report(lines.collect(), 9_500));
+        // The fault that caused the outage.
         b.fault("kill", 5_500, 9_400);
         b
     };
-    let gone = ("coalesced", false);
-    run([gone, gone, gone, ("late", true)]).passes(NAME);
+    let coalesced = ("coalesced", false);
+    run([coalesced, coalesced, coalesced, ("late", true)]).passes(NAME);
     let all = [("late", true); 4];
     run(all).fails(NAME, "I-20: node 1: app.tick");
-    let none = [("skipped", false), gone, gone, gone];
-    run(none).fails(NAME, "app.tick: says");
+    let none = [("skipped", false), coalesced, coalesced, coalesced];
+    run(none).fails(NAME, "app.tick: reports");
 }

@@ -1,0 +1,171 @@
+//! Generates submits over many connections: in a closed loop, at a fixed rate, or as a fixed number
+//! of tasks.
+
+use anyhow::{Result, ensure};
+use rustix::time::{ClockId, clock_gettime};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::latency::{LatencyHistogram, Quantiles, new_histogram, record_duration};
+use crate::product::{Client, Product, TaskBatch};
+use crate::report::{Benchmark, Measurement};
+use crate::support::now_ms;
+
+/// Number of tasks per batch.
+pub const BATCH: usize = 500;
+const BATCH_CONNECTIONS: usize = 4;
+const PACED_CONNECTIONS: usize = 16;
+/// Delay of tasks that must not fall due during the benchmark, in milliseconds.
+const FAR_MS: u64 = 3_600_000;
+/// The warm-up lasts the measurement's duration divided by this.
+const WARM_UP_DIVISOR: u32 = 5;
+
+async fn connect(product: &dyn Product, connections: usize) -> Result<Vec<Box<dyn Client>>> {
+    let mut clients = Vec::new();
+    for number in 0..connections {
+        clients.push(product.connect(number).await?);
+    }
+    Ok(clients)
+}
+
+/// The results of one connection.
+struct ConnectionStats {
+    tasks: u64,
+    latency: LatencyHistogram,
+}
+
+/// Measures closed-loop throughput: each connection submits again as soon as it gets a response.
+pub async fn closed_loop(
+    product: &dyn Product,
+    work: Benchmark,
+    duration: Duration,
+    next_task: &mut u64,
+) -> Result<Measurement> {
+    let (connections, count) = match work {
+        Benchmark::Singles(connections) => (connections, 1),
+        _ => (BATCH_CONNECTIONS, BATCH),
+    };
+    let clients = connect(product, connections).await?;
+    let next = Arc::new(AtomicU64::new(*next_task));
+    let (begin, cpu_before) = (Instant::now(), cpu_time());
+    let from = begin + duration / WARM_UP_DIVISOR;
+    let to = from + duration;
+    let mut loops = JoinSet::new();
+    for mut client in clients {
+        let next = next.clone();
+        loops.spawn(async move {
+            let mut stats = ConnectionStats {
+                tasks: 0,
+                latency: new_histogram(),
+            };
+            loop {
+                let sent = Instant::now();
+                if sent >= to {
+                    return anyhow::Ok(stats);
+                }
+                let first = next.fetch_add(count as u64, Ordering::Relaxed);
+                let due_ms = now_ms() + FAR_MS;
+                let tasks = TaskBatch {
+                    first,
+                    count,
+                    due_ms,
+                };
+                client.submit(tasks).await?;
+                let completed = Instant::now();
+                if (from..to).contains(&completed) {
+                    stats.tasks += count as u64;
+                    record_duration(&mut stats.latency, completed - sent);
+                }
+            }
+        });
+    }
+    let mut all = new_histogram();
+    let mut tasks = 0;
+    while let Some(joined) = loops.join_next().await {
+        let stats = joined??;
+        tasks += stats.tasks;
+        all.add(&stats.latency)?;
+    }
+    *next_task = next.load(Ordering::Relaxed);
+    ensure!(tasks > 0, "no submit completed in {duration:?}");
+    Ok(Measurement {
+        tasks,
+        per_second: tasks as f64 / duration.as_secs_f64(),
+        latency: Quantiles::of(&all),
+        client: average_cores(cpu_before, begin),
+    })
+}
+
+/// Submits single tasks at a fixed rate, each due after `delay`. Fails if the server cannot keep
+/// up, because lateness is meaningless for tasks that were submitted late.
+pub async fn paced(
+    product: &dyn Product,
+    rate: u64,
+    tasks: u64,
+    delay: Duration,
+    first: u64,
+) -> Result<()> {
+    let clients = connect(product, PACED_CONNECTIONS).await?;
+    let begin = Instant::now();
+    let mut loops = JoinSet::new();
+    for (k, mut client) in clients.into_iter().enumerate() {
+        loops.spawn(async move {
+            for number in (k as u64..tasks).step_by(PACED_CONNECTIONS) {
+                let planned = begin + Duration::from_micros(number * 1_000_000 / rate);
+                tokio::time::sleep_until(planned).await;
+                let tasks = TaskBatch {
+                    first: first + number,
+                    count: 1,
+                    due_ms: now_ms() + delay.as_millis() as u64,
+                };
+                client.submit(tasks).await?;
+                let late = planned.elapsed();
+                ensure!(late < delay, "submits lag by {late:?} at {rate}/s");
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(joined) = loops.join_next().await {
+        joined??;
+    }
+    Ok(())
+}
+
+/// Submits `tasks` tasks in batches, all due at `due_ms`.
+pub async fn fill(product: &dyn Product, tasks: u64, due_ms: u64, first: u64) -> Result<()> {
+    let clients = connect(product, BATCH_CONNECTIONS).await?;
+    let mut loops = JoinSet::new();
+    for (k, mut client) in clients.into_iter().enumerate() {
+        loops.spawn(async move {
+            let batches = (0..tasks).step_by(BATCH);
+            for from in batches.skip(k).step_by(BATCH_CONNECTIONS) {
+                let tasks = TaskBatch {
+                    first: first + from,
+                    count: BATCH.min((tasks - from) as usize),
+                    due_ms,
+                };
+                client.submit(tasks).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(joined) = loops.join_next().await {
+        joined??;
+    }
+    Ok(())
+}
+
+/// Returns the CPU time that this process has used.
+pub fn cpu_time() -> Duration {
+    let used = clock_gettime(ClockId::ProcessCPUTime);
+    Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
+}
+
+/// Returns the average number of cores that this process has used since `begin`, when its CPU time
+/// was `cpu_before`.
+pub fn average_cores(cpu_before: Duration, begin: Instant) -> f64 {
+    (cpu_time() - cpu_before).as_secs_f64() / begin.elapsed().as_secs_f64()
+}

@@ -1,0 +1,71 @@
+//! `GET /v1/backup`: streams an online backup.
+
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::http::header;
+use axum::response::Response;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::request::Api;
+use crate::api::request::propose::unexpected_outcome;
+use crate::api::request::read_state::stalled;
+use crate::model::Clock;
+use crate::state::BackupEncoder;
+
+/// Time limit for downloading a backup. While a backup is being read, the store must retain every
+/// page that it would otherwise overwrite.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Downloads a backup of all acknowledged writes, for use with `horolog backup restore`.
+///
+/// The file ends with a trailer that marks it as complete. A truncated file cannot be restored.
+#[utoipa::path(get, path = "/v1/backup", tag = "cluster", responses(
+    (status = 200, description = "The backup", content_type = "application/octet-stream"),
+    (status = 503, description = "No leader available"),
+))]
+pub async fn backup(State(api): State<Arc<Api>>) -> ApiResult {
+    let cluster = api.cluster().map_err(suggest_offline)?;
+    let backup = cluster.backup(env!("BUILD_VERSION")).await;
+    let backup = backup.map_err(|busy| match cluster.is_blocked() {
+        true => stalled(cluster),
+        false => suggest_offline(busy.into()),
+    })?;
+    let deadline = api.clock.steady() + DOWNLOAD_TIMEOUT;
+    let next = move |backup: BackupEncoder| next_chunk(backup, api.clock.clone(), deadline);
+    let body = Body::from_stream(futures::stream::try_unfold(backup, next));
+    let response = Response::builder().header(header::CONTENT_TYPE, "application/octet-stream");
+    response.body(body).map_err(|_| unexpected_outcome())
+}
+
+/// Adds the alternative to errors that a cluster without a majority returns.
+fn suggest_offline(mut problem: Problem) -> Problem {
+    if matches!(
+        problem.kind,
+        Kind::NoLeader | Kind::Starting | Kind::NotReady | Kind::Outcome
+    ) {
+        problem.detail.push_str(
+            "; if the cluster has no majority, stop a node and run \
+             `horolog backup save --dir DIR FILE` on its data directory",
+        );
+    }
+    problem
+}
+
+/// Reads the next chunk. An error aborts the connection, leaving the file without its trailer.
+async fn next_chunk(
+    mut backup: BackupEncoder,
+    clock: Arc<dyn Clock>,
+    deadline: Duration,
+) -> Result<Option<(Bytes, BackupEncoder)>, String> {
+    if clock.steady() > deadline {
+        return Err("the backup download timed out".into());
+    }
+    let chunk = move || {
+        let chunk = backup.next_chunk().map_err(|e| e.to_string())?;
+        Ok(chunk.map(|bytes| (bytes.into(), backup)))
+    };
+    let chunk = tokio::task::spawn_blocking(chunk).await;
+    chunk.map_err(|e| e.to_string())?
+}

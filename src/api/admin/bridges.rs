@@ -1,0 +1,263 @@
+//! Routes for bridges (connectors to other systems): status, pause, resume, seek and delete.
+//!
+//! Each bridge's status is a JSON metadata entry in the cluster state, written by the node that
+//! runs the bridge.
+
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::{Json, JsonOrDefault};
+use crate::api::base::task_request::PauseRequest;
+use crate::api::base::url_params::{Params, Path};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::propose::{json, write_memo};
+use crate::feed::FeedPosition;
+use crate::model::{Boot, NodeId, Time};
+use crate::raft::Cluster;
+use crate::state::Memo;
+
+/// Name prefix of the metadata entries that hold bridge statuses.
+const MEMO_PREFIX: &str = "bridge.";
+/// Maximum compare-and-swap attempts for a status update. After that, the caller has to retry.
+const MAX_CAS_ATTEMPTS: usize = 5;
+
+/// The status of a bridge (a connector to another system).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[schema(as = Bridge)]
+pub struct BridgeStatus {
+    /// `source` or `sink`.
+    pub kind: String,
+    /// The connector type, such as `kafka` or `redis-list`.
+    pub r#type: String,
+    /// The node that runs the bridge.
+    pub node: NodeId,
+    #[schema(ignore)]
+    pub boot: Boot,
+    /// The bridge's offsets: one per partition for a source, or the change feed position for a
+    /// sink.
+    pub places: BTreeMap<String, String>,
+    /// A requested seek position that the bridge has not applied yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused: Option<BridgePause>,
+    /// The number of records processed: submitted as tasks by a source, or sent by a sink.
+    pub passed: u64,
+    /// The number of records that were dead-lettered, each with a reason.
+    pub rejected: u64,
+    /// The number of records waiting, as of `at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<u64>,
+    /// The error that currently blocks the bridge. The bridge keeps retrying.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// When this status was written.
+    #[schema(value_type = Option<String>)]
+    pub at: Option<Time>,
+}
+
+/// When, by whom and why a bridge was paused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BridgePause {
+    #[schema(value_type = String)]
+    pub since: Time,
+    pub by: String,
+    pub reason: Option<String>,
+}
+
+/// A bridge's name and status.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Named)]
+struct NamedBridge {
+    name: String,
+    #[serde(flatten)]
+    standing: BridgeStatus,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Bridges {
+    bridges: Vec<NamedBridge>,
+}
+
+/// A seek request: the position from which a bridge should continue.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = GoOn)]
+pub struct SeekRequest {
+    /// `newest`, `oldest`, a timestamp for a source, or a change feed position for a sink.
+    from: String,
+}
+
+/// Lists every bridge that has ever run.
+#[utoipa::path(get, path = "/v1/bridges", operation_id = "list_bridges", tag = "bridges",
+    params(("read" = Option<String>, Query)),
+    responses((status = 200, description = "The bridges, sorted by name", body = Bridges)))]
+pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let bridges = all_statuses(cluster).into_iter();
+    let named = bridges.map(|(name, status)| NamedBridge {
+        name,
+        standing: status,
+    });
+    Ok(json(&Bridges {
+        bridges: named.collect(),
+    }))
+}
+
+/// Pauses a bridge. Its offsets are kept.
+#[utoipa::path(post, path = "/v1/bridges/{name}/pause", operation_id = "pause_bridge", tag = "bridges",
+    request_body = Option<PauseRequest>,
+    responses((status = 200, description = "The bridge", body = BridgeStatus)))]
+pub async fn pause(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(name): Path<String>,
+    JsonOrDefault(request): JsonOrDefault<PauseRequest>,
+) -> ApiResult {
+    let pause = BridgePause {
+        since: api.clock.wall(),
+        by: by.to_string(),
+        reason: request.into_reason()?.map(|reason| reason.to_string()),
+    };
+    let change = |status: &mut BridgeStatus| {
+        status.paused.get_or_insert(pause.clone());
+    };
+    api.update_bridge(&name, change).await
+}
+
+/// Resumes a paused bridge.
+#[utoipa::path(post, path = "/v1/bridges/{name}/resume", operation_id = "resume_bridge", tag = "bridges",
+    responses((status = 200, description = "The bridge", body = BridgeStatus)))]
+pub async fn resume(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
+    api.update_bridge(&name, |status| status.paused = None)
+        .await
+}
+
+/// Seeks a bridge to another position.
+#[utoipa::path(post, path = "/v1/bridges/{name}/from", operation_id = "move_bridge", tag = "bridges",
+    responses((status = 200, description = "The bridge", body = BridgeStatus)))]
+pub async fn seek(
+    State(api): State<Arc<Api>>,
+    Path(name): Path<String>,
+    Json(request): Json<SeekRequest>,
+) -> ApiResult {
+    let cluster = api.read_barrier(false).await?;
+    let (_, status) = read_status(cluster, &name).ok_or_else(|| bridge_not_found(&name))?;
+    status.check_seek(&request.from).map_err(Problem::invalid)?;
+    let change = |status: &mut BridgeStatus| status.from = Some(request.from.clone());
+    api.update_bridge(&name, change).await
+}
+
+impl BridgeStatus {
+    /// Checks that the bridge can seek to `from`. The error lists the accepted values.
+    fn check_seek(&self, from: &str) -> Result<(), String> {
+        if self.kind == "source" && !["kafka", "redis-stream"].contains(&self.r#type.as_str()) {
+            let reason =
+                "consumed records are removed, and all remaining records are consumed anyway";
+            return Err(format!(
+                "`from`: {} does not support seeking: {reason}",
+                self.r#type
+            ));
+        }
+        let (parsed, expected) = match self.kind.as_str() {
+            "sink" => (
+                from.parse::<FeedPosition>().map(drop),
+                "a change feed position",
+            ),
+            _ => (Time::parse(from).map(drop), "a timestamp"),
+        };
+        match (from, parsed) {
+            ("oldest" | "newest", _) | (_, Ok(())) => Ok(()),
+            (_, Err(error)) => {
+                let expected = format!("`oldest`, `newest` or {expected}");
+                Err(format!(
+                    "`from`: expected {expected}; got {from:?}: {error}"
+                ))
+            }
+        }
+    }
+}
+
+/// Deletes the status and offsets of a bridge that has been removed from the settings.
+#[utoipa::path(delete, path = "/v1/bridges/{name}", operation_id = "forget_bridge", tag = "bridges",
+    responses((status = 200, description = "The bridge before deletion", body = BridgeStatus)))]
+pub async fn delete(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
+    let cluster = api.read_barrier(false).await?;
+    let (version, status) = read_status(cluster, &name).ok_or_else(|| bridge_not_found(&name))?;
+    write_status(cluster, &name, version, None).await?;
+    Ok(json(&NamedBridge {
+        name,
+        standing: status,
+    }))
+}
+
+fn bridge_not_found(name: &str) -> Problem {
+    let detail =
+        format!("no bridge named {name:?} has ever run; list bridges with GET /v1/bridges");
+    Problem::new(Kind::NoBridge, detail)
+}
+
+/// Returns the name and status of every bridge, from this node's local state.
+pub fn all_statuses(cluster: &Cluster) -> Vec<(String, BridgeStatus)> {
+    let status = |(name, memo): (&Arc<str>, &Memo)| {
+        let name = name.strip_prefix(MEMO_PREFIX)?;
+        Some((name.to_owned(), serde_json::from_str(&memo.text).ok()?))
+    };
+    cluster
+        .state()
+        .read(|state| state.memos().filter_map(status).collect())
+}
+
+/// Returns a bridge's status version and status from this node's local state, or `None` if it never
+/// ran.
+pub fn read_status(cluster: &Cluster, name: &str) -> Option<(u64, BridgeStatus)> {
+    let memo = cluster
+        .state()
+        .read(|state| state.memo(&format!("{MEMO_PREFIX}{name}")).cloned())?;
+    Some((memo.version, serde_json::from_str(&memo.text).ok()?))
+}
+
+/// Writes a bridge's status by compare-and-swap, or deletes it if `status` is `None`. `version` is
+/// the version that was read, or 0 if there was none. Returns the new version.
+///
+/// # Errors
+/// [`Kind::Contended`] if the status has been written since it was read.
+pub async fn write_status(
+    cluster: &Cluster,
+    name: &str,
+    version: u64,
+    status: Option<&BridgeStatus>,
+) -> Result<u64, Problem> {
+    let text = status.map(|status| serde_json::to_string(status).unwrap_or_default());
+    write_memo(cluster, format!("{MEMO_PREFIX}{name}"), version, text).await
+}
+
+impl Api {
+    async fn update_bridge(&self, name: &str, change: impl Fn(&mut BridgeStatus)) -> ApiResult {
+        let mut attempts = 0;
+        loop {
+            let cluster = self.read_barrier(false).await?;
+            let (version, mut status) =
+                read_status(cluster, name).ok_or_else(|| bridge_not_found(name))?;
+            change(&mut status);
+            attempts += 1;
+            match write_status(cluster, name, version, Some(&status)).await {
+                Err(problem) if problem.kind == Kind::Contended && attempts < MAX_CAS_ATTEMPTS => {}
+                result => {
+                    result?;
+                    let name = name.to_owned();
+                    return Ok(json(&NamedBridge {
+                        name,
+                        standing: status,
+                    }));
+                }
+            }
+        }
+    }
+}

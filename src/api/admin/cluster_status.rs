@@ -1,0 +1,190 @@
+//! `GET /v1/cluster`: this node's view of the cluster.
+
+use axum::extract::State;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::ApiResult;
+use crate::api::request::Api;
+use crate::api::request::propose::json;
+use crate::model::{NodeId, Time};
+use crate::raft::{Cluster, NodeView, ShardView};
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Cluster)]
+pub struct ClusterDto {
+    /// The feature level that all nodes support, which determines the available features. Level 1
+    /// has tasks; level 2 adds schedules, shard sets and paused applications. It rises
+    /// automatically once every member supports a higher level.
+    feature_level: u16,
+    leader: Option<NodeId>,
+    term: u64,
+    nodes: Vec<NodeDto>,
+    shards: ShardsDto,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Node)]
+struct NodeDto {
+    id: NodeId,
+    http: String,
+    peer: String,
+    /// `leader`, `follower` or `learner`.
+    role: &'static str,
+    alive: bool,
+    /// The node's load, from 0 to 1.
+    load: f64,
+    /// How long the oldest attempt waiting for a target has been due, in milliseconds.
+    queue_age_ms: u64,
+    /// Whether the node is draining, so that it should own no shards: it was drained, is shutting
+    /// down, is or recently was stalled, or has clock skew.
+    resigns: bool,
+    /// Why the node cannot append or apply the log; null if it can.
+    stalled: Option<String>,
+    /// The node's `raft.timing`; null if it has not reported it.
+    timing: Option<&'static str>,
+    last_applied: u64,
+    checkpoint: u64,
+    clock_skew_ms: i64,
+    version: String,
+    /// The highest feature level that the node supports, capped by its `cluster.feature_level`.
+    feature_level: u16,
+    /// The node's configured labels, matched by label `placement`.
+    labels: BTreeMap<String, String>,
+    /// The handlers registered by the program that embeds this node, available to `invoke` targets.
+    handlers: BTreeSet<String>,
+    state_hashes: Vec<StateHash>,
+    scrub: ScrubDto,
+}
+
+/// Progress of the background scan for corruption in a node's log and store, since the node
+/// started.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Scrub)]
+struct ScrubDto {
+    /// The number of complete passes that found no corruption.
+    passes: u64,
+    /// When the last pass finished.
+    #[schema(value_type = Option<String>)]
+    finished_at: Option<Time>,
+    findings: u64,
+    /// Bytes read in the current pass, or in the last one.
+    bytes: u64,
+    /// The current scan position. Only reported for the responding node, and only during a pass.
+    place: Option<String>,
+}
+
+/// A hash of the replicated state. All nodes must have the same hash at the same index.
+#[derive(Debug, Serialize, ToSchema)]
+struct StateHash {
+    index: u64,
+    hash: String,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Shards)]
+struct ShardsDto {
+    total: u16,
+    /// The number of shards that each node owns, by node ID.
+    owned: BTreeMap<String, u64>,
+    /// The progress of each shard, ordered by shard number.
+    progress: Vec<ShardProgressDto>,
+}
+
+/// The unfinished tasks of one shard. `committed` is a lower bound: it may lag by a few
+/// neighbouring log positions, but is never ahead.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ShardProgress)]
+struct ShardProgressDto {
+    shard: u16,
+    owner: Option<NodeId>,
+    epoch: u64,
+    /// The number of tasks that are not done, dead or cancelled.
+    open: u64,
+    /// Every task of this shard submitted at or below this log index has finished.
+    committed: u64,
+}
+
+/// Returns the nodes, the leader and the shards, as seen by the responding node.
+#[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
+    responses((status = 200, description = "The cluster", body = ClusterDto)))]
+pub async fn status(State(api): State<Arc<Api>>) -> ApiResult {
+    Ok(json(&ClusterDto::from_cluster(api.cluster()?).await))
+}
+
+impl ClusterDto {
+    pub(super) async fn from_cluster(cluster: &Cluster) -> ClusterDto {
+        let view = cluster.view().await;
+        let owned = view.shards_owned.into_iter();
+        ClusterDto {
+            feature_level: view.level.0,
+            leader: view.leader,
+            term: view.term,
+            nodes: view
+                .nodes
+                .into_iter()
+                .map(|node| NodeDto::new(node, cluster))
+                .collect(),
+            shards: ShardsDto {
+                total: view.shards_total,
+                owned: owned
+                    .map(|(node, shards)| (node.to_string(), shards))
+                    .collect(),
+                progress: view
+                    .shards
+                    .into_iter()
+                    .map(ShardProgressDto::from)
+                    .collect(),
+            },
+        }
+    }
+}
+
+impl From<ShardView> for ShardProgressDto {
+    fn from(shard: ShardView) -> ShardProgressDto {
+        ShardProgressDto {
+            shard: shard.shard,
+            owner: shard.owner,
+            epoch: shard.epoch,
+            open: shard.open,
+            committed: shard.committed,
+        }
+    }
+}
+
+impl NodeDto {
+    fn new(node: NodeView, cluster: &Cluster) -> NodeDto {
+        let hashes = node.state_hashes.into_iter();
+        NodeDto {
+            id: node.id,
+            http: node.http,
+            peer: node.peer,
+            role: node.role,
+            alive: node.alive,
+            load: node.load.clamp(0.0, 1.0),
+            queue_age_ms: node.queue_age_ms,
+            resigns: node.draining,
+            stalled: cluster.stall_of(node.id),
+            timing: cluster.timing_of(node.id),
+            last_applied: node.last_applied,
+            checkpoint: node.checkpoint,
+            clock_skew_ms: node.clock_skew_ms,
+            version: node.version,
+            feature_level: node.level.0,
+            labels: node.labels,
+            handlers: Arc::unwrap_or_clone(node.handlers),
+            scrub: ScrubDto {
+                passes: node.scrub.passes,
+                finished_at: Some(node.scrub.finished).filter(|at| *at > Time(0)),
+                findings: node.scrub.findings,
+                bytes: node.scrub.bytes,
+                place: Some(node.scrub_position).filter(|place| !place.is_empty()),
+            },
+            state_hashes: hashes
+                .map(|(index, hash)| StateHash { index, hash })
+                .collect(),
+        }
+    }
+}

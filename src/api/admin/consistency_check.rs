@@ -1,0 +1,71 @@
+//! `POST /v1/cluster/check`: runs the consistency check on demand.
+
+use axum::extract::State;
+use serde::Serialize;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::ApiResult;
+use crate::api::request::Api;
+use crate::api::request::propose::json;
+use crate::model::NodeId;
+use crate::raft::{CheckFinding, CheckReport};
+
+/// The result of a consistency check.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ConsistencyCheck)]
+pub struct CheckView {
+    /// The node whose state was checked.
+    node: NodeId,
+    /// The last log index that the node had applied.
+    index: u64,
+    /// The number of schedules checked.
+    schedules: u64,
+    /// The number of tasks checked: all tasks in memory, and overdue tasks on disk.
+    tasks: u64,
+    findings: Vec<FindingView>,
+    /// The check stopped early because there were too many findings; run it again.
+    more: bool,
+    /// The duration of the check in milliseconds.
+    took_ms: f64,
+}
+
+/// An inconsistency found by the check.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ConsistencyFinding)]
+struct FindingView {
+    what: String,
+    /// Whether the inconsistency was repaired. If not, an operator must investigate.
+    mended: bool,
+}
+
+impl From<CheckReport> for CheckView {
+    fn from(report: CheckReport) -> CheckView {
+        let view = |CheckFinding {
+                        description: what,
+                        repaired: mended,
+                    }| FindingView { what, mended };
+        CheckView {
+            node: report.node,
+            index: report.index,
+            schedules: report.schedules,
+            tasks: report.tasks,
+            findings: report.findings.into_iter().map(view).collect(),
+            more: report.more,
+            took_ms: report.took.as_micros() as f64 / 1_000.0,
+        }
+    }
+}
+
+/// Checks that schedules, their run histories, their runs and waiting tasks are consistent.
+///
+/// Inconsistencies are repaired through log events where possible.
+#[utoipa::path(post, path = "/v1/cluster/check", tag = "cluster",
+    responses(
+        (status = 200, description = "The inconsistencies found and whether they were repaired", body = CheckView),
+        (status = 504, description = "A repair has not finished yet"),
+    ))]
+pub async fn check(State(api): State<Arc<Api>>) -> ApiResult {
+    let report = api.cluster()?.check().await?;
+    Ok(json(&CheckView::from(report)))
+}

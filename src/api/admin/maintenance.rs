@@ -1,0 +1,70 @@
+//! `POST /v1/lifecycle/{duty}`: runs a periodic maintenance job on demand.
+
+use axum::extract::State;
+use serde::Serialize;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::url_params::Path;
+use crate::api::request::Api;
+use crate::api::request::propose::{json, with_index_header};
+use crate::model::NodeId;
+use crate::raft::{JobResult, MaintenanceJob};
+
+/// The result of one run of a maintenance job.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = LifecycleRun)]
+pub struct MaintenanceRunView {
+    /// The maintenance job: `load`, `watchdog`, `retire` or `checkpoint`.
+    duty: &'static str,
+    /// The node that ran the job.
+    node: NodeId,
+    /// The last log index that the node had applied. For a checkpoint, the index up to which its
+    /// store is complete.
+    index: u64,
+    /// The number of tasks examined.
+    examined: u64,
+    /// The number of tasks loaded, redispatched, purged or written to the store.
+    handled: u64,
+    /// The duration of the job in milliseconds.
+    took_ms: f64,
+}
+
+impl MaintenanceRunView {
+    fn new(duty: MaintenanceJob, report: JobResult) -> MaintenanceRunView {
+        MaintenanceRunView {
+            duty: duty.name(),
+            node: report.node,
+            index: report.index,
+            examined: report.examined,
+            handled: report.processed,
+            took_ms: report.took_us as f64 / 1_000.0,
+        }
+    }
+}
+
+/// Runs a periodic maintenance job now.
+///
+/// `load` and `checkpoint` run on the responding node; `watchdog` and `retire` run on the leader.
+#[utoipa::path(post, path = "/v1/lifecycle/{duty}", operation_id = "run_duty", tag = "cluster",
+    params(("duty" = String, Path, description = "The maintenance job. `load`: load tasks that are due soon into memory. `watchdog`: \
+         redispatch due attempts that no node holds. `retire`: purge finished tasks that are \
+         past their retention. `checkpoint`: write the state to the store")),
+    responses(
+        (status = 200, description = "The job finished", body = MaintenanceRunView),
+        (status = 404, description = "Unknown maintenance job"),
+        (status = 504, description = "The job timed out and may still be running"),
+    ))]
+pub async fn run(State(api): State<Arc<Api>>, Path(duty): Path<String>) -> ApiResult {
+    let duty = MaintenanceJob::from_name(&duty).ok_or_else(|| {
+        let names = MaintenanceJob::ALL.map(MaintenanceJob::name).join(", ");
+        let detail = format!("unknown maintenance job {duty:?}; expected one of {names}");
+        Problem::new(Kind::NoRoute, detail)
+    })?;
+    let report = api.cluster()?.run_duty(duty).await?;
+    Ok(with_index_header(
+        report.index,
+        json(&MaintenanceRunView::new(duty, report)),
+    ))
+}

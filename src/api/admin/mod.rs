@@ -1,0 +1,17 @@
+//! Administrative routes: membership, shards, targets, applications, credentials, maintenance jobs,
+//! health and metrics.
+
+pub(crate) mod app_pause;
+pub(crate) mod backup;
+pub mod bridges;
+pub(crate) mod cluster_status;
+pub(crate) mod consistency_check;
+pub(crate) mod health;
+pub(crate) mod maintenance;
+pub(crate) mod membership;
+pub mod metrics;
+pub(crate) mod sessions;
+pub(crate) mod shard_sets;
+pub(crate) mod signing_keys;
+pub(crate) mod target_status;
+pub(crate) mod tokens;

@@ -1,0 +1,249 @@
+//! Routes to create, import, list and revoke the keys that sign an application's deliveries.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::JsonOrDefault;
+use crate::api::base::url_params::{Params, Path};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::propose::{json, write_memo};
+use crate::executor::signing::{KEYS_MAX, Key, Secret, memo_of, parse_keys, serialize_keys};
+use crate::model::{self, Span, Time};
+
+/// Maximum grace period during which a replaced key keeps signing alongside its successor.
+const MAX_GRACE_PERIOD: Span = Span::days(366);
+
+/// A request to create or import a signing key.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct NewKey {
+    /// An existing secret to import: `whsec_` followed by 24 to 64 bytes in base64. If omitted, a
+    /// new secret is generated.
+    secret: Option<String>,
+    /// Expire the application's existing keys after this duration, at most one year. If omitted,
+    /// they stay active.
+    retire: Option<Span>,
+}
+
+/// A signing key, without its secret.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SigningKey)]
+struct KeyView {
+    /// The key ID, derived from the secret.
+    id: String,
+    state: KeyState,
+    /// When the key expires and stops signing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    ends: Option<Time>,
+    /// When the key was created.
+    #[schema(value_type = String)]
+    made: Time,
+    /// The principal that created the key.
+    by: String,
+    /// Whether the key is stored encrypted with this node's first `callbacks.master_key`.
+    encrypted: bool,
+}
+
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum KeyState {
+    /// The key signs deliveries and has no expiry.
+    Active,
+    /// The key signs deliveries until it expires.
+    Retiring,
+}
+
+/// A new signing key, including its secret.
+#[derive(Serialize, ToSchema)]
+#[schema(as = MadeKey)]
+pub struct CreatedKey {
+    #[serde(flatten)]
+    key: KeyView,
+    /// The secret that receivers use to verify signatures. It is only returned in this response.
+    secret: String,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Keys {
+    keys: Vec<KeyView>,
+}
+
+/// Lists the signing keys of an application.
+#[utoipa::path(get, path = "/v1/apps/{app}/keys", operation_id = "list_keys", tag = "apps",
+    responses((status = 200, description = "The unexpired keys, oldest first", body = Keys)))]
+pub async fn list(State(api): State<Arc<Api>>, Path(app): Path<String>) -> ApiResult {
+    api.read_barrier(false).await?;
+    let stored = api.load_keys(&app)?;
+    let keys = stored.keys.iter().map(|key| api.key_view(&stored.app, key));
+    Ok(json(&Keys {
+        keys: keys.collect(),
+    }))
+}
+
+/// Creates or imports a signing key. The application's deliveries are signed with it from now on.
+#[utoipa::path(post, path = "/v1/apps/{app}/keys", operation_id = "make_key", tag = "apps",
+    request_body = Option<NewKey>, responses(
+    (status = 201, description = "The key; its secret is only returned in this response", body = CreatedKey),
+    (status = 200, description = "A key with this secret already exists and stays active", body = CreatedKey),
+    (status = 409, description = "The application has reached its key limit"),
+))]
+pub async fn create(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(app): Path<String>,
+    JsonOrDefault(request): JsonOrDefault<NewKey>,
+) -> ApiResult {
+    let retire = request.retire.unwrap_or_default();
+    if retire > MAX_GRACE_PERIOD {
+        let detail = format!("`retire`: {retire} is longer than {MAX_GRACE_PERIOD}");
+        return Err(Problem::invalid(detail));
+    }
+    let secret = match &request.secret {
+        Some(text) => Secret::parse(text).map_err(|reason| {
+            let detail = format!("`secret`: {reason}");
+            Problem::invalid(detail)
+        })?,
+        None => Secret::new().map_err(rng_error)?,
+    };
+    api.read_barrier(false).await?;
+    let mut stored = api.load_keys(&app)?;
+    api.authorize_app(&by, &stored.app)?;
+    let now = api.clock.wall();
+    let (id, expiry) = (
+        secret.fingerprint(),
+        request.retire.map(|span| now.plus(span)),
+    );
+    for key in &mut stored.keys {
+        match key.id == id {
+            true => key.ends = None,
+            // Keep an existing expiry if it is earlier.
+            false => key.ends = key.ends.into_iter().chain(expiry).min(),
+        }
+    }
+    stored.keys.retain(|key| key.is_active(now));
+    let existing = stored.keys.iter().position(|key| key.id == id);
+    let status = existing.map_or(StatusCode::CREATED, |_| StatusCode::OK);
+    let position = match existing {
+        Some(position) => position,
+        None if stored.keys.len() == KEYS_MAX => {
+            let detail =
+                format!("{app} has reached the limit of {KEYS_MAX} keys; revoke one first");
+            return Err(Problem::new(Kind::KeysFull, detail));
+        }
+        None => {
+            let seal = api.keyring.seal();
+            let key = Key::new(&secret, (&stored.app, &seal), (now, by.to_string()));
+            stored.keys.push(key.map_err(rng_error)?);
+            stored.keys.len() - 1
+        }
+    };
+    let keys = api.store_keys(stored).await?;
+    let created = CreatedKey {
+        key: api.key_view(&app, &keys[position]),
+        secret: secret.text().to_owned(),
+    };
+    Ok((status, json(&created)).into_response())
+}
+
+/// Revokes a signing key, so that deliveries are no longer signed with it.
+#[utoipa::path(delete, path = "/v1/apps/{app}/keys/{key}", operation_id = "end_key", tag = "apps",
+    params(("after" = Option<String>, Query, description = "A grace period during which the key keeps signing")),
+    responses((status = 200, description = "The revoked key, or the key with its new expiry", body = KeyView)))]
+pub async fn revoke(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path((app, id)): Path<(String, String)>,
+    params: Params,
+) -> ApiResult {
+    let after = params.span("after", MAX_GRACE_PERIOD)?.unwrap_or_default();
+    api.read_barrier(false).await?;
+    let mut stored = api.load_keys(&app)?;
+    api.authorize_app(&by, &stored.app)?;
+    let position = stored.keys.iter().position(|key| key.id == id);
+    let position = position.ok_or_else(|| {
+        let detail = format!("{app} has no key {id:?}; list its keys with GET /v1/apps/{app}/keys");
+        Problem::new(Kind::NoKey, detail)
+    })?;
+    if after == Span::ZERO {
+        let revoked = api.key_view(&app, &stored.keys.remove(position));
+        api.store_keys(stored).await?;
+        return Ok(json(&revoked));
+    }
+    stored.keys[position].ends = Some(api.clock.wall().plus(after));
+    let keys = api.store_keys(stored).await?;
+    Ok(json(&api.key_view(&app, &keys[position])))
+}
+
+fn rng_error(error: getrandom::Error) -> Problem {
+    Problem::new(
+        Kind::Fault,
+        format!("cannot generate random numbers: {error}"),
+    )
+}
+
+/// An application's unexpired keys, and the version of the metadata entry that holds them.
+struct StoredKeys {
+    app: Arc<str>,
+    version: u64,
+    keys: Vec<Key>,
+}
+
+impl Api {
+    fn load_keys(&self, app: &str) -> Result<StoredKeys, Problem> {
+        let app = model::Key::new(app, "any")?.app;
+        let state = self.cluster()?.state();
+        let memo = state.read(|state| state.memo(&memo_of(&app)).cloned());
+        let Some(memo) = memo else {
+            let (version, keys) = (0, Vec::new());
+            return Ok(StoredKeys { app, version, keys });
+        };
+        let mut keys = parse_keys(&memo.text).map_err(|error| {
+            let detail = format!("cannot decode the keys of {app}: {error}");
+            Problem::new(Kind::Fault, detail)
+        })?;
+        let now = self.clock.wall();
+        keys.retain(|key| key.is_active(now));
+        let version = memo.version;
+        Ok(StoredKeys { app, version, keys })
+    }
+
+    /// Writes the keys by compare-and-swap. All are re-encrypted with the current master key, so
+    /// that an old master key can be removed.
+    async fn store_keys(
+        &self,
+        StoredKeys { app, version, keys }: StoredKeys,
+    ) -> Result<Vec<Key>, Problem> {
+        let seal = self.keyring.seal();
+        let keys = keys.into_iter().map(|key| key.reencrypt(&app, &seal));
+        let keys: Vec<Key> = keys.collect::<Result<_, _>>().map_err(rng_error)?;
+        write_memo(
+            self.cluster()?,
+            memo_of(&app),
+            version,
+            serialize_keys(&keys),
+        )
+        .await?;
+        Ok(keys)
+    }
+
+    fn key_view(&self, app: &str, key: &Key) -> KeyView {
+        KeyView {
+            id: key.id.clone(),
+            state: match key.ends {
+                None => KeyState::Active,
+                Some(_) => KeyState::Retiring,
+            },
+            ends: key.ends,
+            made: key.made,
+            by: key.by.clone(),
+            encrypted: key.is_encrypted(app, &self.keyring.seal()),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Routes to create, list and revoke API tokens, which are stored in the replicated state.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::Json;
+use crate::api::base::url_params::{Params, Path};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::permissions::{Role, Token, token_memo_name};
+use crate::api::request::propose::{json, write_memo};
+use crate::model::Key;
+use crate::raft::Busy;
+
+/// Prefix of every token, so that secret scanners can detect a leaked one.
+const TOKEN_PREFIX: &str = "horolog_";
+/// Number of random bytes in a token.
+const SECRET_BYTES: usize = 24;
+
+/// A request to create a token.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    /// The token's name. Its requests are attributed to the principal `token:NAME`.
+    name: String,
+    role: Role,
+    /// Restricts writes to these applications. Empty means all applications.
+    #[serde(default)]
+    apps: Vec<String>,
+}
+
+/// A new token, including its secret.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = MadeToken)]
+pub struct CreatedToken {
+    #[serde(flatten)]
+    about: Token,
+    /// The secret to send in `Authorization: Bearer`. It is only returned in this response.
+    token: String,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Tokens {
+    tokens: Vec<Token>,
+}
+
+/// The authenticated caller.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Me)]
+pub struct CallerView {
+    /// The name that the caller's requests are attributed to.
+    principal: String,
+    role: Role,
+    /// The applications that the caller may write to. Empty means all applications.
+    apps: Vec<String>,
+}
+
+/// Returns the caller's identity and permissions.
+#[utoipa::path(get, path = "/v1/me", operation_id = "who_am_i", tag = "tokens", params(("read" = Option<String>, Query)),
+    responses((status = 200, description = "The authenticated caller", body = CallerView)))]
+pub async fn me(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    params: Params,
+) -> ApiResult {
+    api.read_barrier(params.local_read()?).await?;
+    let (role, apps) = match api.token_of(&by)? {
+        Some(token) => (token.role, token.apps),
+        None => (Role::Operate, Vec::new()),
+    };
+    let principal = by.to_string();
+    Ok(json(&CallerView {
+        principal,
+        role,
+        apps,
+    }))
+}
+
+/// Lists the tokens of the cluster.
+#[utoipa::path(get, path = "/v1/tokens", operation_id = "list_tokens", tag = "tokens",
+    responses((status = 200, description = "The tokens, sorted by name", body = Tokens)))]
+pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
+    api.read_barrier(false).await?;
+    let tokens = api.tokens()?.into_iter().map(|(.., token)| token);
+    let mut tokens: Vec<Token> = tokens.collect();
+    tokens.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(json(&Tokens { tokens }))
+}
+
+/// Creates a token.
+#[utoipa::path(post, path = "/v1/tokens", operation_id = "make_token", tag = "tokens", responses(
+    (status = 201, description = "The token; its secret is only returned in this response", body = CreatedToken),
+    (status = 409, description = "A token with this name already exists"),
+))]
+pub async fn create(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Json(request): Json<NewToken>,
+) -> ApiResult {
+    // Token names follow the same rules as task IDs.
+    Key::new("any", &request.name)?;
+    for app in &request.apps {
+        Key::new(app, "any")?;
+    }
+    if !request.apps.is_empty() && request.role != Role::Manage {
+        let detail = "`apps` requires the role manage; the other roles apply to the whole cluster";
+        return Err(Problem::invalid(detail));
+    }
+    let cluster = api.read_barrier(false).await?;
+    if !api.tokens_named(&request.name)?.is_empty() {
+        return Err(name_taken(&request.name));
+    }
+    let mut secret = [0; SECRET_BYTES];
+    getrandom::fill(&mut secret).map_err(|error| Problem::new(Kind::Fault, error.to_string()))?;
+    let token = format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(secret));
+    let about = Token {
+        name: request.name,
+        role: request.role,
+        apps: request.apps,
+        made: api.clock.wall(),
+        by: by.to_string(),
+    };
+    let text = serde_json::to_string(&about).unwrap_or_default();
+    let memo = token_memo_name(&token);
+    let version = write_memo(cluster, memo.clone(), 0, Some(text)).await?;
+    // Scopes are looked up by name, so only one of several concurrent requests may hand out its secret.
+    cluster.barrier().await.map_err(|_| Busy::Unknown)?;
+    let named = api.tokens_named(&about.name)?;
+    if named.first().is_some_and(|(oldest, ..)| *oldest != memo) {
+        write_memo(cluster, memo, version, None).await?;
+        return Err(name_taken(&about.name));
+    }
+    Ok((StatusCode::CREATED, json(&CreatedToken { about, token })).into_response())
+}
+
+fn name_taken(name: &str) -> Problem {
+    let detail = format!("a token named {name:?} already exists; remove it or choose another name");
+    Problem::new(Kind::TokenExists, detail)
+}
+
+/// Revokes a token, ending its sessions, running requests and open streams.
+#[utoipa::path(delete, path = "/v1/tokens/{name}", operation_id = "remove_token", tag = "tokens",
+    responses((status = 200, description = "The revoked token", body = Token)))]
+pub async fn revoke(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
+    let cluster = api.read_barrier(false).await?;
+    let named = api.tokens_named(&name)?;
+    let (.., token) = named.first().ok_or_else(|| {
+        let detail = format!("no token named {name:?}; list tokens with GET /v1/tokens");
+        Problem::new(Kind::NoToken, detail)
+    })?;
+    for (memo, version, _) in named.iter().rev() {
+        write_memo(cluster, memo.clone(), *version, None).await?;
+    }
+    Ok(json(token))
+}

@@ -1,0 +1,189 @@
+//! The JSON form of a change feed event: a CloudEvent (version 1.0.2).
+
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::task_response::TaskView;
+use crate::api::tasks::history::{EventView, event_view};
+use crate::feed::FeedPosition;
+use crate::model::{News, Spec, Task, Time};
+use crate::raft::Cluster;
+
+/// Returns the cluster ID in hex. A cluster restored from a backup has a new ID.
+pub fn cluster_id(cluster: &Cluster) -> String {
+    format!("{:032x}", cluster.id())
+}
+
+/// A change feed event or a bookmark, as a CloudEvent.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct FeedEvent {
+    #[schema(example = "1.0")]
+    specversion: &'static str,
+    /// The cluster ID and feed position, separated by `/`.
+    id: String,
+    source: String,
+    /// The event type, such as `horolog.task.done.v1`, where `done` is the event kind.
+    #[schema(example = "horolog.task.done.v1")]
+    r#type: String,
+    /// The task's `app/id`, or the schedule's ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
+    #[schema(value_type = String)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<Time>,
+    /// The feed position. It is the same on every node and sorts lexicographically.
+    sequence: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<FeedData>,
+}
+
+/// The task history event, and the state of the task after it.
+#[derive(Debug, Default, Serialize, ToSchema)]
+struct FeedData {
+    #[serde(flatten)]
+    event: Option<EventView>,
+    #[serde(flatten)]
+    state: Option<TaskState>,
+    #[serde(flatten)]
+    notice: Option<NoticeData>,
+    /// The full task, if requested with `payload=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<TaskView>,
+    /// In a reset event, the oldest position that can still be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest: Option<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct TaskState {
+    #[schema(value_type = String)]
+    app: Arc<str>,
+    #[schema(value_type = String)]
+    id: Arc<str>,
+    stage: &'static str,
+    due_at: Time,
+    created_at: Time,
+    finished_at: Option<Time>,
+    #[schema(value_type = Option<String>)]
+    outcome: Option<Arc<str>>,
+    labels: BTreeMap<String, String>,
+}
+
+/// A change to a schedule or an application.
+#[derive(Debug, Serialize, ToSchema)]
+struct NoticeData {
+    /// The schedule's version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
+    #[schema(value_type = Option<String>)]
+    reason: Option<Arc<str>>,
+    #[schema(value_type = String)]
+    by: Arc<str>,
+}
+
+impl FeedEvent {
+    fn without_data(cluster: &str, position: FeedPosition, kind: &str) -> FeedEvent {
+        FeedEvent {
+            specversion: "1.0",
+            id: format!("{cluster}/{position}"),
+            source: format!("/horolog/{cluster}"),
+            r#type: format!("horolog.{kind}.v1"),
+            subject: None,
+            time: None,
+            sequence: position.to_string(),
+            data: None,
+        }
+    }
+
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Creates a bookmark, which reports that no further events match up to `position`.
+    pub fn bookmark(cluster: &str, position: FeedPosition) -> FeedEvent {
+        FeedEvent::without_data(cluster, position, "feed.bookmark")
+    }
+
+    /// Creates a reset event, which reports that the requested position was deleted and that the
+    /// stream continues from `now`.
+    pub fn reset(cluster: &str, now: FeedPosition, oldest: FeedPosition) -> FeedEvent {
+        let data = FeedData {
+            oldest: Some(oldest.to_string()),
+            ..FeedData::default()
+        };
+        FeedEvent {
+            data: Some(data),
+            ..FeedEvent::without_data(cluster, now, "feed.reset")
+        }
+    }
+
+    /// Converts a change feed event. Pass the cluster's shard count as `shards` to include the full
+    /// task.
+    pub fn new(
+        cluster: &str,
+        position: FeedPosition,
+        news: &News,
+        shards: Option<u16>,
+    ) -> FeedEvent {
+        let (kind, subject, data) = match news {
+            News::Task(change) => {
+                let (task, row) = &**change;
+                let data = FeedData {
+                    event: Some(event_view(row)),
+                    ..task_data(task, shards)
+                };
+                (format!("task.{}", news.kind()), task.key.to_string(), data)
+            }
+            News::Retired(change) => {
+                let data = task_data(&change.0, shards);
+                (
+                    format!("task.{}", news.kind()),
+                    change.0.key.to_string(),
+                    data,
+                )
+            }
+            News::Notice(notice) => {
+                let data = NoticeData {
+                    version: notice.version,
+                    reason: notice.reason.clone(),
+                    by: notice.by.clone(),
+                };
+                let data = FeedData {
+                    notice: Some(data),
+                    ..FeedData::default()
+                };
+                (news.kind().to_owned(), notice.name.to_string(), data)
+            }
+        };
+        FeedEvent {
+            subject: Some(subject),
+            time: Some(news.at()),
+            data: Some(data),
+            ..FeedEvent::without_data(cluster, position, &kind)
+        }
+    }
+}
+
+fn task_data(task: &Task, shards: Option<u16>) -> FeedData {
+    let labels = Spec::labels_of(&task.spec).into_iter();
+    let state = TaskState {
+        app: task.key.app.clone(),
+        id: task.key.id.clone(),
+        stage: task.stage.name(),
+        due_at: task.due,
+        created_at: task.created,
+        finished_at: task.finished,
+        outcome: task.outcome.clone(),
+        labels: labels
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
+    };
+    FeedData {
+        state: Some(state),
+        // A spec that cannot be decoded is omitted; `TaskView::new` logs the error.
+        task: shards.and_then(|shards| TaskView::new(task, shards).ok()),
+        ..FeedData::default()
+    }
+}

@@ -1,0 +1,304 @@
+//! The legacy task format, and conversions between it and the current model.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+use crate::api::base::openapi_schemas::AnyJson;
+use crate::api::base::problem::Problem;
+use crate::api::base::task_request::parse_due_time;
+use crate::api::base::task_target::parse_body;
+use crate::api::request::legacy_settings::Compat;
+use crate::model::{Backoff, Body, Handled, Http, Key, Retry, Span, Spec, Target, Time, When};
+
+/// The method name of a bridge target's handler, which is invoked as `<target>.send`.
+pub const SEND_METHOD: &str = "send";
+
+/// A task in the legacy format. `url` may be omitted when referring to an existing task.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+#[schema(as = OldTask)]
+pub struct LegacyTask {
+    #[schema(example = "shop")]
+    pub app_id: String,
+    pub uuid: Option<String>,
+    pub expire_time: Option<Time>,
+    pub delay: Option<Span>,
+    #[schema(example = "http://127.0.0.1:9000/hook")]
+    pub url: Option<String>,
+    pub method: Option<String>,
+    pub headers: Option<BTreeMap<String, String>>,
+    #[schema(value_type = Option<AnyJson>)]
+    pub body: Option<Box<RawValue>>,
+    /// The request timeout in milliseconds.
+    pub timeout: Option<Span>,
+    /// The number of retries; n retries means n + 1 attempts.
+    pub retry_count: Option<u32>,
+    /// The delay between attempts in milliseconds.
+    pub retry_interval: Option<Span>,
+    /// Wait for the outcome (`/execute` only).
+    pub sync: Option<bool>,
+}
+
+/// Identifies a task.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+#[schema(as = OldName)]
+pub struct LegacyTaskKey {
+    #[schema(example = "shop")]
+    pub app_id: String,
+    pub uuid: String,
+}
+
+/// Converts the body of a legacy `POST /submit` into the body of `POST /v1/tasks`.
+///
+/// # Errors
+/// Returns a message that names the invalid field.
+pub fn to_v1_submission(compat: &Compat, legacy: &Value) -> Result<Value, String> {
+    let bytes = legacy.to_string().into_bytes();
+    let legacy_task: LegacyTask = compat.parse(&bytes).map_err(|problem| problem.detail)?;
+    if let Some(target) = compat.calls.get(&legacy_task.app_id) {
+        let mut new = json!({
+            "app": legacy_task.app_id,
+            "target": { "invoke": format!("{target}.{SEND_METHOD}"), "params": legacy },
+        });
+        for (name, value) in [
+            ("id", json!(legacy_task.uuid)),
+            ("due_at", json!(legacy_task.expire_time)),
+            ("delay", json!(legacy_task.delay)),
+        ] {
+            if !value.is_null() {
+                new[name] = value;
+            }
+        }
+        return Ok(new);
+    }
+    let legacy = legacy_task;
+    let http = json!({
+        "method": legacy.method, "url": legacy.url, "headers": legacy.headers.unwrap_or_default(),
+        "body": legacy.body, "timeout": legacy.timeout,
+    });
+    let backoff = legacy.retry_interval.map(|span| json!({ "fixed": span }));
+    let attempts = legacy.retry_count.map(|count| count.saturating_add(1));
+    let mut new = json!({ "app": legacy.app_id, "target": { "http": without_null(http) } });
+    for (name, value) in [
+        ("id", json!(legacy.uuid)),
+        ("due_at", json!(legacy.expire_time)),
+        ("delay", json!(legacy.delay)),
+        (
+            "retry",
+            without_null(json!({ "attempts": attempts, "backoff": backoff })),
+        ),
+    ] {
+        if !value.is_null() && value != json!({}) {
+            new[name] = value;
+        }
+    }
+    Ok(new)
+}
+
+/// Converts a task into a legacy record, if the legacy services could execute it: either it has an
+/// HTTP target, or it was created from such a record.
+pub fn to_legacy_record(
+    compat: &Compat,
+    key: &Key,
+    due: Option<Time>,
+    spec: &Spec,
+) -> Option<Value> {
+    let http = match &spec.target {
+        Target::Http(http) => http,
+        Target::Handler(handled) => return serde_json::from_str(handled.params.as_ref()?).ok(),
+        Target::Queue(_) => return None,
+    };
+    let body = match &http.body {
+        Body::Json(text) => serde_json::from_str::<Value>(text).ok(),
+        Body::Text(text) => Some(text.clone().into()),
+        Body::Empty | Body::Bytes(_) => None,
+    };
+    let retry = spec.retry.as_ref();
+    let interval = match retry.and_then(|retry| retry.backoff.as_ref()) {
+        Some(Backoff::Fixed(span)) => Some(span.0),
+        _ => None,
+    };
+    let fields = [
+        ("appId", json!(key.app)),
+        ("uuid", json!(key.id)),
+        ("expireTime", json!(due.map(|due| due.0))),
+        ("url", json!(http.called_url())),
+        ("method", json!(http.method)),
+        ("headers", json!(http.headers)),
+        ("body", json!(body)),
+        ("timeout", json!(http.timeout.map(|timeout| timeout.0))),
+        ("retryCount", json!(retry.map(|retry| retry.attempts() - 1))),
+        ("retryInterval", json!(interval)),
+    ];
+    let present = fields.into_iter().filter(|(_, value)| !value.is_null());
+    let named = present.map(|(name, value)| (compat.name(name).to_owned(), value));
+    Some(Value::Object(named.collect()))
+}
+
+/// If the legacy services deliver this application's tasks, replaces the target with the handler
+/// that forwards the task to them when it is due.
+pub fn delegate_to_legacy_service(compat: &Compat, key: &Key, when: When, spec: &mut Spec) {
+    let Some(target) = compat.calls.get(&*key.app) else {
+        return;
+    };
+    let due = match when {
+        When::At(due) => Some(due),
+        _ => None,
+    };
+    let handled = to_legacy_record(compat, key, due, spec).map(|record| Handled {
+        invoke: format!("{target}.{SEND_METHOD}"),
+        params: Some(record.to_string()),
+        ..Handled::default()
+    });
+    spec.target = handled.map_or_else(|| spec.target.clone(), Target::Handler);
+}
+
+/// Removes the null fields of an object.
+fn without_null(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let present = fields.into_iter().filter(|(_, value)| !value.is_null());
+            Value::Object(present.collect())
+        }
+        value => value,
+    }
+}
+
+impl LegacyTask {
+    /// Converts the legacy task into a due time and a spec.
+    pub fn split(self) -> Result<(When, Spec), Problem> {
+        let attempts = match self.retry_count {
+            Some(count) => Some(
+                count
+                    .checked_add(1)
+                    .ok_or_else(|| Problem::invalid("`retryCount`: is too large"))?,
+            ),
+            None => None,
+        };
+        let backoff = self.retry_interval.map(Backoff::Fixed);
+        let retry = (attempts.is_some() || backoff.is_some()).then_some(Retry {
+            attempts,
+            backoff,
+            ..Retry::default()
+        });
+        let when = parse_due_time(self.expire_time, self.delay)
+            .map_err(|_| Problem::invalid("give `expireTime` or `delay`, not both"))?;
+        let http = Http {
+            method: self.method,
+            url: self
+                .url
+                .ok_or_else(|| Problem::invalid("missing field `url`"))?,
+            headers: self.headers.unwrap_or_default(),
+            body: parse_body(self.body.as_deref(), None)?,
+            timeout: self.timeout,
+        };
+        let spec = Spec {
+            target: Target::Http(http),
+            retry,
+            accept_timeout: None,
+            expires_at: None,
+            labels: BTreeMap::new(),
+            placement: None,
+            next: Default::default(),
+        };
+        Ok((when.unwrap_or(When::Now), spec))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn converts_legacy_task_to_spec() {
+        let text = br#"{"appId":"shop","uuid":"u","expireTime":1893456000000,"url":"http://a","method":"PUT",
+            "headers":{"x":"y"},"body":{"n": 1},"timeout":2000,"retryCount":4,"retryInterval":500}"#;
+        let task: LegacyTask = Compat::default().parse(text).unwrap();
+        let (when, spec) = task.split().unwrap();
+        assert_eq!(when, When::At(Time(1_893_456_000_000)));
+        assert_eq!(spec.timeout(), Span(2_000));
+        let retry = spec.retry();
+        assert_eq!(
+            (retry.attempts(), retry.backoff),
+            (5, Some(Backoff::Fixed(Span(500))))
+        );
+        let http = spec.target.http().unwrap();
+        assert_eq!(http.body, crate::model::Body::Json(r#"{"n": 1}"#.into()));
+    }
+
+    #[test]
+    fn legacy_and_v1_submissions_are_equivalent() {
+        let legacy = json!({
+            "appId": "shop", "uuid": "u", "expireTime": 1893456000000u64, "url": "http://a",
+            "headers": { "x": "y" }, "body": { "n": 1 }, "retryCount": 4, "retryInterval": 500,
+        });
+        let task: LegacyTask = Compat::default()
+            .parse(legacy.to_string().as_bytes())
+            .unwrap();
+        let new = to_v1_submission(&Compat::default(), &legacy).unwrap();
+        let new: crate::api::base::task_request::Submission = serde_json::from_value(new).unwrap();
+        assert_eq!(new.split().unwrap(), task.split().unwrap());
+        let minimal = json!({ "appId": "shop", "url": "http://a" });
+        let new = to_v1_submission(&Compat::default(), &minimal).unwrap();
+        assert_eq!(
+            new,
+            json!({ "app": "shop", "target": { "http": { "url": "http://a", "headers": {} } } })
+        );
+        assert!(to_v1_submission(&Compat::default(), &json!({ "url": 7 })).is_err());
+    }
+
+    #[test]
+    fn legacy_record_round_trips() {
+        let legacy = json!({
+            "appId": "shop", "uuid": "u", "expireTime": 1893456000000u64, "url": "http://a",
+            "method": "PUT", "headers": { "x": "y" }, "body": { "n": 1 }, "timeout": 2000,
+            "retryCount": 4, "retryInterval": 500,
+        });
+        let mut compat = Compat::default();
+        let task: LegacyTask = compat.parse(legacy.to_string().as_bytes()).unwrap();
+        let key = Key::new("shop", "u").unwrap();
+        let (when, mut spec) = task.split().unwrap();
+        let When::At(due) = when else {
+            panic!("{when:?}")
+        };
+        assert_eq!(
+            to_legacy_record(&compat, &key, Some(due), &spec),
+            Some(legacy.clone())
+        );
+        compat.calls = [("shop".to_owned(), "executor".to_owned())].into();
+        delegate_to_legacy_service(&compat, &key, when, &mut spec);
+        assert_eq!(spec.target.handler(), Some("executor.send"));
+        assert_eq!(
+            to_legacy_record(&compat, &key, None, &spec),
+            Some(legacy.clone())
+        );
+        let new = to_v1_submission(&compat, &legacy).unwrap();
+        assert_eq!(
+            new["target"],
+            json!({ "invoke": "executor.send", "params": legacy })
+        );
+    }
+
+    #[test]
+    fn rejects_conflicting_or_invalid_fields() {
+        let split = |text: &str| {
+            Compat::default()
+                .parse::<LegacyTask>(text.as_bytes())?
+                .split()
+        };
+        for bad in [
+            r#"{"appId":"a","url":"http://a","delay":1,"expireTime":0}"#,
+            r#"{"appId":"a","url":"http://a","expireTime":1893456000}"#,
+            r#"{"appId":"a"}"#,
+            r#"{"appId":"a","url":"http://a","retryCount":4294967295}"#,
+            r#"{"appId":"a","url":"http://a","retries":1}"#,
+            r#"{"appId":7,"url":"http://a"}"#,
+        ] {
+            assert_eq!(split(bad).unwrap_err().status().as_u16(), 422, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Routes to inspect, configure, pause and resume queues.
+
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::{Json, JsonOrDefault};
+use crate::api::base::url_params::Path;
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::propose::{json, write_memo};
+use crate::model::limits::REASON_BYTES_MAX;
+use crate::model::{Key, Level, Target, Time, check_queue};
+use crate::queue::{OwnedQueueStatus, QueuePause, QueueSettings, memo_of, settings_of};
+use crate::raft::Busy;
+use crate::state::{QueueIndex, State as StateMachine};
+
+/// Maximum compare-and-swap attempts for a settings update. After that, the caller has to retry.
+const MAX_CAS_ATTEMPTS: usize = 5;
+
+/// What blocks ready tasks from being leased.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = HeldBy)]
+pub enum BlockedBy {
+    Pause,
+    Concurrency,
+    Rate,
+    /// Every key with ready tasks is paused or at its limit.
+    Keys,
+    /// No worker is polling the queue.
+    Worker,
+}
+
+/// The current state of a queue.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Queue)]
+pub struct QueueView {
+    queue: String,
+    /// The number of tasks that are ready to be leased; `leased` counts those that workers hold.
+    ready: usize,
+    leased: usize,
+    /// When the oldest ready task became ready.
+    oldest_at: Option<Time>,
+    /// The number of keys with ready or leased tasks.
+    keys: usize,
+    /// The number of workers waiting in a long poll.
+    waiting_workers: u32,
+    held_by: Option<BlockedBy>,
+    settings: QueueSettings,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Queues {
+    queues: Vec<QueueView>,
+}
+
+/// A request to pause or resume a queue, or one of its keys.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(as = HoldRequest)]
+pub struct QueuePauseRequest {
+    /// Apply to this key only.
+    key: Option<String>,
+    /// Resume automatically at this time.
+    until: Option<Time>,
+    /// A human-readable reason, up to 512 bytes.
+    reason: Option<String>,
+}
+
+/// Lists the queues that have ready or leased tasks, settings, or polling workers.
+#[utoipa::path(get, path = "/v1/queues", operation_id = "list_queues", tag = "queues",
+    responses((status = 200, description = "The queues, sorted by name", body = Queues)))]
+pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
+    api.read_barrier(false).await?;
+    Ok(json(&Queues {
+        queues: api.queue_views(None).await?,
+    }))
+}
+
+/// Returns a queue. A queue that has never been used is reported as empty.
+#[utoipa::path(get, path = "/v1/queues/{queue}", operation_id = "read_queue", tag = "queues",
+    responses((status = 200, description = "The queue; the ETag is the version of its settings", body = QueueView)))]
+pub async fn read(State(api): State<Arc<Api>>, Path(queue): Path<String>) -> ApiResult {
+    validate_queue_name(&queue)?;
+    api.read_barrier(false).await?;
+    api.queue_response(&queue).await
+}
+
+/// Replaces the settings of a queue. Omitted fields revert to their defaults.
+#[utoipa::path(put, path = "/v1/queues/{queue}", operation_id = "put_queue", tag = "queues",
+    params(("if-match" = Option<String>, Header)), responses(
+    (status = 200, description = "The queue", body = QueueView),
+    (status = 412, description = "The settings have changed since the given version"),
+))]
+pub async fn put(
+    State(api): State<Arc<Api>>,
+    Path(queue): Path<String>,
+    headers: HeaderMap,
+    Json(request): Json<QueueSettings>,
+) -> ApiResult {
+    if request.paused.is_some() || !request.paused_keys.is_empty() {
+        let detail = "pauses cannot be set here; use POST /v1/queues/{queue}/pause";
+        return Err(Problem::invalid(detail));
+    }
+    let if_match = headers
+        .get(header::IF_MATCH)
+        .map(|tag| tag.to_str().unwrap_or_default());
+    let if_match = if_match.filter(|tag| *tag != "*").map(str::to_owned);
+    let change = |settings: &mut QueueSettings| {
+        let (paused, paused_keys) = (settings.paused.take(), settings.paused_keys.clone());
+        *settings = QueueSettings {
+            paused,
+            paused_keys,
+            ..request.clone()
+        };
+        Ok(())
+    };
+    api.update_queue(&queue, if_match, change).await
+}
+
+/// Pauses a queue, or one of its keys. Ready tasks keep their order, and leased tasks continue.
+#[utoipa::path(post, path = "/v1/queues/{queue}/pause", operation_id = "pause_queue", tag = "queues",
+    request_body = Option<QueuePauseRequest>,
+    responses((status = 200, description = "The queue", body = QueueView)))]
+pub async fn pause(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(queue): Path<String>,
+    JsonOrDefault(request): JsonOrDefault<QueuePauseRequest>,
+) -> ApiResult {
+    if request
+        .reason
+        .as_ref()
+        .is_some_and(|reason| reason.len() > REASON_BYTES_MAX)
+    {
+        let detail = format!("`reason` is longer than {REASON_BYTES_MAX} bytes");
+        return Err(Problem::invalid(detail));
+    }
+    let hold = QueuePause {
+        since: api.clock.wall(),
+        until: request.until,
+        reason: request.reason,
+        by: by.to_string(),
+    };
+    let change = |settings: &mut QueueSettings| {
+        match &request.key {
+            Some(key) => drop(settings.paused_keys.insert(key.clone(), hold.clone())),
+            None => settings.paused = Some(hold.clone()),
+        }
+        Ok(())
+    };
+    api.update_queue(&queue, None, change).await
+}
+
+/// Resumes a queue, or one of its keys.
+#[utoipa::path(post, path = "/v1/queues/{queue}/resume", operation_id = "resume_queue", tag = "queues",
+    request_body = Option<QueuePauseRequest>,
+    responses((status = 200, description = "The queue", body = QueueView)))]
+pub async fn resume(
+    State(api): State<Arc<Api>>,
+    Path(queue): Path<String>,
+    JsonOrDefault(request): JsonOrDefault<QueuePauseRequest>,
+) -> ApiResult {
+    let change = |settings: &mut QueueSettings| {
+        match &request.key {
+            Some(key) => drop(settings.paused_keys.remove(key)),
+            None => settings.paused = None,
+        }
+        Ok(())
+    };
+    api.update_queue(&queue, None, change).await
+}
+
+fn validate_queue_name(queue: &str) -> Result<(), Problem> {
+    check_queue(queue).map_err(|reason| Problem::invalid(format!("`queue`: {reason}")))
+}
+
+fn etag(version: u64) -> String {
+    format!("\"{version}\"")
+}
+
+impl Api {
+    /// Updates a queue's settings by compare-and-swap, retrying on conflict. If `if_match` is set,
+    /// it must equal the current ETag.
+    async fn update_queue(
+        &self,
+        queue: &str,
+        if_match: Option<String>,
+        change: impl Fn(&mut QueueSettings) -> Result<(), Problem>,
+    ) -> ApiResult {
+        validate_queue_name(queue)?;
+        self.require_queue_support()?;
+        for _ in 0..MAX_CAS_ATTEMPTS {
+            let cluster = self.read_barrier(false).await?;
+            let (mut settings, version) = cluster.state().read(|state| settings_of(state, queue));
+            if if_match
+                .as_ref()
+                .is_some_and(|if_match| *if_match != etag(version))
+            {
+                let detail = format!("the settings of {queue} have changed; read them again");
+                return Err(Problem::new(Kind::Changed, detail));
+            }
+            change(&mut settings)?;
+            settings.check().map_err(Problem::invalid)?;
+            let text = (settings != QueueSettings::default())
+                .then(|| serde_json::to_string(&settings).unwrap_or_default());
+            if text.is_some() || version > 0 {
+                match write_memo(cluster, memo_of(queue), version, text).await {
+                    Err(problem) if problem.kind == Kind::Contended => continue,
+                    result => drop(result?),
+                }
+            }
+            self.read_barrier(false).await?;
+            return self.queue_response(queue).await;
+        }
+        let detail = "too many concurrent updates to this queue; try again later";
+        Err(Problem::new(Kind::Contended, detail))
+    }
+
+    /// Builds the response for one queue, with the ETag of its settings.
+    async fn queue_response(&self, queue: &str) -> ApiResult {
+        let version = self
+            .cluster()?
+            .state()
+            .read(|state| settings_of(state, queue).1);
+        let view = self.queue_views(Some(queue)).await?.pop();
+        Ok(([(header::ETAG, etag(version))], json(&view)).into_response())
+    }
+
+    /// Returns all known queues, or just the queue `only`.
+    async fn queue_views(&self, only: Option<&str>) -> Result<Vec<QueueView>, Problem> {
+        let (_, stats) = self.query_queue_owners().await?;
+        let stats: BTreeMap<Arc<str>, OwnedQueueStatus> = stats
+            .into_iter()
+            .map(|stats| (stats.queue.clone(), stats))
+            .collect();
+        let now = self.clock.wall();
+        Ok(self.cluster()?.state().read(|state| {
+            let mut names: BTreeSet<Arc<str>> = stats.keys().cloned().collect();
+            names.extend(state.queues().map(|(name, _)| name.clone()));
+            let memos = state
+                .memos()
+                .filter_map(|(name, _)| name.strip_prefix("queue."));
+            names.extend(memos.map(Arc::from));
+            if let Some(only) = only {
+                names = [only.into()].into();
+            }
+            let view = |queue: Arc<str>| queue_view(state, &queue, stats.get(&queue), now);
+            names.into_iter().map(view).collect()
+        }))
+    }
+
+    /// Fails unless the cluster's feature level supports queues.
+    pub(crate) fn require_queue_support(&self) -> Result<(), Problem> {
+        let needs = Level::QUEUES;
+        if self.is_at(needs) {
+            return Ok(());
+        }
+        let reached = self.cluster()?.state().read(StateMachine::level);
+        Err(Busy::Level { needs, reached }.into())
+    }
+
+    /// Applies backpressure: rejects a task if its queue, or its key within the queue, has reached
+    /// the limit on waiting tasks.
+    pub(crate) fn check_queue_capacity(&self, key: &Key, target: &Target) -> Result<(), Problem> {
+        let Some(work) = target.work() else {
+            return Ok(());
+        };
+        let full = self.cluster()?.state().read(|state| {
+            let contents = state.queue(&work.queue)?;
+            let (settings, _) = settings_of(state, &work.queue);
+            let lane = (key.app.clone(), work.key.as_deref().map(Arc::from));
+            let (ready, _) = contents.lane_counts(&lane);
+            let key_limit = settings.key_limits(work.key.as_deref()).waiting;
+            let is_full =
+                |limit: Option<u64>, ready: usize| limit.is_some_and(|n| ready as u64 >= n);
+            match (
+                is_full(settings.waiting, contents.ready()),
+                is_full(key_limit, ready),
+            ) {
+                (true, _) => Some(format!("queue {}", work.queue)),
+                (_, true) => Some(format!("key {:?} of queue {}", lane.1, work.queue)),
+                _ => None,
+            }
+        });
+        full.map_or(Ok(()), |subject| {
+            let detail = format!("{subject} has reached its limit of waiting tasks");
+            Err(Problem {
+                retry_after: Some(1),
+                ..Problem::new(Kind::Overloaded, detail)
+            })
+        })
+    }
+}
+
+fn queue_view(
+    state: &StateMachine,
+    queue: &Arc<str>,
+    stats: Option<&OwnedQueueStatus>,
+    now: Time,
+) -> QueueView {
+    let (settings, _) = settings_of(state, queue);
+    let contents = state.queue(queue);
+    let ready = contents.map_or(0, QueueIndex::ready);
+    let held_by = contents.filter(|_| ready > 0);
+    QueueView {
+        queue: queue.to_string(),
+        ready,
+        leased: contents.map_or(0, QueueIndex::slots_used),
+        oldest_at: contents.and_then(|contents| contents.next_due(None)),
+        keys: contents.map_or(0, |contents| contents.lanes().count()),
+        waiting_workers: stats.map_or(0, |stats| stats.waiting),
+        held_by: held_by.and_then(|contents| blocked_by(state, contents, (&settings, stats), now)),
+        settings: settings.with_defaults(),
+    }
+}
+
+fn blocked_by(
+    state: &StateMachine,
+    contents: &QueueIndex,
+    (settings, stats): (&QueueSettings, Option<&OwnedQueueStatus>),
+    now: Time,
+) -> Option<BlockedBy> {
+    let full = |limit: Option<u32>, leased: usize| limit.is_some_and(|n| leased >= n as usize);
+    if settings.active_pause(None, now).is_some() {
+        return Some(BlockedBy::Pause);
+    }
+    if full(settings.concurrency, contents.slots_used()) {
+        return Some(BlockedBy::Concurrency);
+    }
+    if stats.is_some_and(|stats| stats.rate_limited) {
+        return Some(BlockedBy::Rate);
+    }
+    let mut lanes = contents.lanes().filter(|(_, ready, _)| *ready > 0);
+    let all_blocked = lanes.all(|((app, key), _, leased)| {
+        let key = key.as_deref();
+        state.paused(app).is_some()
+            || settings.active_pause(key, now).is_some()
+            || full(settings.key_limits(key).concurrency, leased)
+    });
+    if all_blocked {
+        return Some(BlockedBy::Keys);
+    }
+    stats
+        .is_none_or(|stats| stats.waiting == 0)
+        .then_some(BlockedBy::Worker)
+}

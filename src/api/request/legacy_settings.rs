@@ -1,0 +1,212 @@
+//! The `compat.*` settings: field names, stage numbers and error statuses of the legacy routes.
+//!
+//! The legacy platform's documentation gives no field names, so the defaults are assumptions and
+//! each can be overridden.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::base::problem::Problem;
+use crate::api::base::request_body::parse;
+use crate::model::Stage;
+
+/// The fields of the legacy routes that can be renamed.
+pub const FIELDS: [&str; 25] = [
+    "appId",
+    "uuid",
+    "expireTime",
+    "delay",
+    "url",
+    "method",
+    "headers",
+    "body",
+    "timeout",
+    "retryCount",
+    "retryInterval",
+    "sync",
+    "code",
+    "success",
+    "message",
+    "data",
+    "stage",
+    "stageName",
+    "k",
+    "total",
+    "id",
+    "shard",
+    "current",
+    "tasks",
+    "next",
+];
+
+/// Overrides for the wire format of the legacy routes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Compat {
+    /// Which HTTP status errors use.
+    pub status: CompatStatus,
+    /// Field name overrides, such as `appId = "app_id"`.
+    pub fields: BTreeMap<String, String>,
+    /// The numbers of the three legacy stages.
+    pub stages: LegacyStages,
+    /// Applications whose legacy tasks are delivered by another system, each mapped to the target
+    /// that receives its tasks when they are due.
+    pub calls: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CompatStatus {
+    /// The status that `/v1` would return.
+    #[default]
+    Http,
+    /// Always 200; errors are only reported in `code`.
+    #[serde(rename = "always_200")]
+    Always200,
+}
+
+/// The numbers of the legacy stages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LegacyStages {
+    pub init: i64,
+    pub todo: i64,
+    pub done: i64,
+}
+
+impl Default for LegacyStages {
+    fn default() -> LegacyStages {
+        LegacyStages {
+            init: 0,
+            todo: 1,
+            done: 2,
+        }
+    }
+}
+
+impl Compat {
+    /// Parses a body that uses the configured field names.
+    pub fn parse<T: serde::de::DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, Problem> {
+        if self.fields.is_empty() {
+            return parse(bytes);
+        }
+        let fields: BTreeMap<String, Box<RawValue>> = parse(bytes)?;
+        let mut renamed = BTreeMap::new();
+        for (name, value) in fields {
+            let canonical = self
+                .fields
+                .iter()
+                .find(|(_, configured)| **configured == name);
+            let canonical = match canonical {
+                Some((canonical, _)) => canonical,
+                // This field was renamed. Accepting both names could silently drop one of the
+                // values.
+                None if self.fields.contains_key(&name) => {
+                    return Err(Problem::invalid(format!("unknown field `{name}`")));
+                }
+                None => &name,
+            };
+            renamed.insert(canonical.to_owned(), value);
+        }
+        let text = serde_json::to_vec(&renamed).unwrap_or_default();
+        parse(&text)
+    }
+
+    /// Returns the configured name of a field.
+    pub fn name<'a>(&'a self, canonical: &'a str) -> &'a str {
+        self.fields.get(canonical).map_or(canonical, String::as_str)
+    }
+
+    /// Validates the field name overrides.
+    pub fn check(&self) -> Result<(), String> {
+        for (canonical, name) in &self.fields {
+            if !FIELDS.contains(&canonical.as_str()) {
+                return Err(format!(
+                    "compat.fields.{canonical}: unknown field; expected one of {}",
+                    FIELDS.join(", ")
+                ));
+            }
+            if name.is_empty() {
+                return Err(format!("compat.fields.{canonical}: must not be empty"));
+            }
+        }
+        let mut names = BTreeSet::new();
+        match FIELDS.iter().find(|field| !names.insert(self.name(field))) {
+            Some(field) => Err(format!(
+                "compat.fields: `{}` is used for two fields",
+                self.name(field)
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Maps a stage to its legacy number and name.
+    pub fn stage(&self, stage: Stage) -> (i64, &'static str) {
+        match stage {
+            Stage::Scheduled => (self.stages.init, "INIT"),
+            Stage::Triggered | Stage::Running | Stage::Accepted | Stage::Retrying => {
+                (self.stages.todo, "TODO")
+            }
+            Stage::Done | Stage::Dead | Stage::Cancelled => (self.stages.done, "DONE"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::legacy::task_format::LegacyTaskKey;
+
+    #[test]
+    fn fields_are_renamed() {
+        let compat = Compat {
+            fields: [("appId".to_owned(), "app_id".to_owned())].into(),
+            ..Compat::default()
+        };
+        let name: LegacyTaskKey = compat.parse(br#"{"app_id":"shop","uuid":"u"}"#).unwrap();
+        assert_eq!(name.app_id, "shop");
+        assert!(compat.check().is_ok());
+        let unknown_field = Compat {
+            fields: [("app".to_owned(), "x".to_owned())].into(),
+            ..Compat::default()
+        };
+        assert!(
+            unknown_field
+                .check()
+                .unwrap_err()
+                .contains("compat.fields.app")
+        );
+        assert!(
+            compat
+                .parse::<LegacyTaskKey>(br#"{"appId":"a","uuid":"u"}"#)
+                .is_err(),
+            "the default name must be rejected after renaming"
+        );
+        let duplicate = Compat {
+            fields: [("appId".to_owned(), "uuid".to_owned())].into(),
+            ..Compat::default()
+        };
+        assert!(duplicate.check().unwrap_err().contains("`uuid`"));
+    }
+
+    #[test]
+    fn field_names_can_be_swapped() {
+        let swap = |a: &str, b: &str| (a.to_owned(), b.to_owned());
+        let compat = Compat {
+            fields: [swap("appId", "uuid"), swap("uuid", "appId")].into(),
+            ..Compat::default()
+        };
+        assert!(compat.check().is_ok());
+        let name: LegacyTaskKey = compat.parse(br#"{"uuid":"shop","appId":"u"}"#).unwrap();
+        assert_eq!((name.app_id.as_str(), name.uuid.as_str()), ("shop", "u"));
+    }
+
+    #[test]
+    fn maps_stages_to_legacy_names() {
+        let compat = Compat::default();
+        assert_eq!(compat.stage(Stage::Scheduled), (0, "INIT"));
+        assert_eq!(compat.stage(Stage::Retrying), (1, "TODO"));
+        assert_eq!(compat.stage(Stage::Dead), (2, "DONE"));
+    }
+}

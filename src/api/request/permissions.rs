@@ -1,0 +1,321 @@
+//! Authorisation of cluster tokens, by role and optionally by application.
+//!
+//! Each token is a metadata entry named after the hash of its secret. Every event from a request
+//! carries its principal, so permissions are checked centrally when the event is proposed, and no
+//! handler can forget the check.
+
+use axum::http::Method;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use super::Api;
+use crate::api::base::problem::{Kind, Problem};
+use crate::model::{By, Event, Replace, Spec, Time, split_schedule_id};
+use crate::state::Memo;
+
+/// Name prefix of the metadata entries that hold tokens.
+pub const MEMOS: &str = "token.";
+/// Prefix of the principal of a request authenticated with a cluster token.
+const PRINCIPAL_PREFIX: &str = "token:";
+/// Route prefixes that the `manage` role may write to. All other writes require `operate`.
+const MANAGE_ROUTES: [&str; 9] = [
+    "/v1/tasks",
+    "/v1/schedules",
+    "/v1/calendars",
+    "/v1/apps/",
+    "/v1/leases",
+    "/v1/workers/",
+    "/v1/shards/",
+    "/submit",
+    "/api/task/done",
+];
+
+/// A token's role. Each role includes the permissions of the previous ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Viewer: read-only access.
+    Read,
+    /// Editor: can also submit and change tasks, schedules and calendars, and pause applications.
+    Manage,
+    /// Admin: full access, including token management.
+    Operate,
+}
+
+/// A token's metadata, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Token {
+    pub name: String,
+    pub role: Role,
+    /// Restricts writes to these applications. Empty means all applications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apps: Vec<String>,
+    /// When the token was created.
+    #[schema(value_type = String)]
+    pub made: Time,
+    /// The principal that created the token.
+    pub by: String,
+}
+
+impl Token {
+    /// Returns the principal that this token's requests are attributed to.
+    pub fn principal(&self) -> By {
+        format!("{PRINCIPAL_PREFIX}{}", self.name).into()
+    }
+
+    /// Checks that the token's role permits this method and route.
+    pub fn check_role(&self, method: &Method, path: &str) -> Result<(), Problem> {
+        let needed = match *method {
+            // A backup contains the credentials stored in tasks.
+            _ if path.starts_with("/v1/tokens") || path == "/v1/backup" => Role::Operate,
+            _ if path == "/v1/sessions" => Role::Read,
+            Method::GET | Method::HEAD => Role::Read,
+            _ if MANAGE_ROUTES
+                .iter()
+                .any(|managed| path.starts_with(managed)) =>
+            {
+                Role::Manage
+            }
+            _ => Role::Operate,
+        };
+        if self.role >= needed {
+            return Ok(());
+        }
+        let role = |role: Role| format!("{role:?}").to_lowercase();
+        let (name, has, needs) = (&self.name, role(self.role), role(needed));
+        let detail =
+            format!("the token {name:?} has the role {has}; this request requires {needs}");
+        Err(Problem::new(Kind::Forbidden, detail))
+    }
+
+    fn check_apps(&self, apps: &[Arc<str>]) -> Result<(), Problem> {
+        if self.apps.is_empty() {
+            return Ok(());
+        }
+        let scope = format!(
+            "the token {:?} is for {} only",
+            self.name,
+            self.apps.join(", ")
+        );
+        let is_outside_scope =
+            |app: &&Arc<str>| !self.apps.iter().any(|is_token| **is_token == ***app);
+        let detail = match (apps, apps.iter().find(is_outside_scope)) {
+            ([], _) => format!("{scope}, but this request affects the whole cluster"),
+            (_, Some(app)) => format!("{scope}, but this request affects {app}"),
+            (_, None) => return Ok(()),
+        };
+        Err(Problem::new(Kind::Forbidden, detail))
+    }
+}
+
+/// Returns the name of the metadata entry for the token with this secret.
+pub fn token_memo_name(secret: &str) -> String {
+    format!("{MEMOS}{}", blake3::hash(secret.as_bytes()).to_hex())
+}
+
+impl Api {
+    /// Looks up a cluster token by its secret.
+    pub(crate) fn token(&self, secret: &str) -> Option<Token> {
+        let state = self.cluster.get()?.state();
+        let memo = state.read(|state| state.memo(&token_memo_name(secret)).cloned())?;
+        serde_json::from_str(&memo.text).ok()
+    }
+
+    /// Returns every token with the name and version of its metadata entry.
+    pub(crate) fn tokens(&self) -> Result<Vec<(String, u64, Token)>, Problem> {
+        let read = |(name, memo): (&Arc<str>, &Memo)| {
+            let is_token = name.starts_with(MEMOS);
+            let token = is_token.then(|| serde_json::from_str(&memo.text).ok())??;
+            Some((name.to_string(), memo.version, token))
+        };
+        let state = self.cluster()?.state();
+        Ok(state.read(|state| state.memos().filter_map(read).collect()))
+    }
+
+    /// The tokens with a name, oldest first. Concurrent creations can briefly leave several; the oldest wins.
+    pub(crate) fn tokens_named(&self, name: &str) -> Result<Vec<(String, u64, Token)>, Problem> {
+        let mut tokens = self.tokens()?;
+        tokens.retain(|(.., token)| token.name == name);
+        tokens.sort_by_key(|(_, version, _)| *version);
+        Ok(tokens)
+    }
+
+    /// Returns the cluster token of a principal, or `None` if the principal is not a cluster token.
+    ///
+    /// # Errors
+    /// 401 if the token has been revoked.
+    pub(crate) fn token_of(&self, by: &By) -> Result<Option<Token>, Problem> {
+        let Some(name) = by.strip_prefix(PRINCIPAL_PREFIX) else {
+            return Ok(None);
+        };
+        let token = self
+            .tokens_named(name)?
+            .into_iter()
+            .next()
+            .map(|(.., token)| token);
+        let revoked = || Problem::new(Kind::Unauthorized, "this token has been removed");
+        token.ok_or_else(revoked).map(Some)
+    }
+
+    /// Checks that the event's principal may write to every application that the event affects.
+    ///
+    /// # Errors
+    /// 403 if it may not; 401 if the token has been revoked.
+    pub(crate) fn authorize(&self, event: &Event) -> Result<(), Problem> {
+        match event_principal(event) {
+            Some(by) => self.authorize_apps(by, || affected_apps(event)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the principal may write to `app`, for changes whose event does not name the
+    /// application.
+    pub(crate) fn authorize_app(&self, by: &By, app: &Arc<str>) -> Result<(), Problem> {
+        self.authorize_apps(by, || vec![app.clone()])
+    }
+
+    fn authorize_apps(&self, by: &By, apps: impl Fn() -> Vec<Arc<str>>) -> Result<(), Problem> {
+        self.token_of(by)?
+            .map_or(Ok(()), |token| token.check_apps(&apps()))
+    }
+
+    /// Checks that the principal is not restricted to particular applications.
+    pub(crate) fn authorize_cluster_wide(&self, by: &By) -> Result<(), Problem> {
+        self.token_of(by)?
+            .map_or(Ok(()), |token| token.check_apps(&[]))
+    }
+
+    /// Returns the applications that the principal is restricted to. Empty means all.
+    pub(crate) fn allowed_apps(&self, by: &By) -> Result<Vec<Arc<str>>, Problem> {
+        let apps = self.token_of(by)?.map(|token| token.apps);
+        let apps = apps.unwrap_or_default().into_iter();
+        Ok(apps.map(Into::into).collect())
+    }
+}
+
+/// Returns the principal of an event that originates from a request.
+fn event_principal(event: &Event) -> Option<&By> {
+    Some(match event {
+        Event::Submit(e) | Event::Replace(Replace { submit: e }) => &e.by,
+        Event::Change(e) => &e.by,
+        Event::Cancel(e) => &e.by,
+        Event::Run(e) => &e.by,
+        Event::Complete(e) => &e.by,
+        Event::Pause(e) => &e.by,
+        Event::Resume(e) => &e.by,
+        Event::PutSchedule(e) => &e.by,
+        Event::PauseSchedule(e) => &e.by,
+        Event::DeleteSchedule(e) => &e.by,
+        Event::RunSchedule(e) => &e.by,
+        Event::MakeSet(e) => &e.by,
+        Event::FillSets(e) => &e.by,
+        Event::PopShard(e) => &e.by,
+        _ => return None,
+    })
+}
+
+/// Returns the applications that an event affects; empty for a cluster-wide event.
+fn affected_apps(event: &Event) -> Vec<Arc<str>> {
+    let group = |id: &str| -> Arc<str> { split_schedule_id(id).0.into() };
+    let (app, spec): (Arc<str>, &[u8]) = match event {
+        Event::Submit(e) | Event::Replace(Replace { submit: e }) => (e.key.app.clone(), &e.spec),
+        Event::Change(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),
+        Event::Cancel(e) => (e.key.app.clone(), &[]),
+        Event::Run(e) => (e.key.app.clone(), &[]),
+        Event::Complete(e) => (e.key.app.clone(), &[]),
+        Event::Pause(e) => (e.app.clone(), &[]),
+        Event::Resume(e) => (e.app.clone(), &[]),
+        Event::PutSchedule(e) => (group(&e.id), &e.definition.task),
+        Event::PauseSchedule(e) => (group(&e.id), &[]),
+        Event::DeleteSchedule(e) => (group(&e.id), &[]),
+        Event::RunSchedule(e) => (group(&e.id), &[]),
+        _ => return Vec::new(),
+    };
+    let mut apps = vec![app];
+    collect_follow_up_apps(spec, &mut apps);
+    apps
+}
+
+/// Recursively adds the applications of the spec's follow-up tasks to `apps`.
+fn collect_follow_up_apps(spec: &[u8], apps: &mut Vec<Arc<str>>) {
+    let Ok(spec) = Spec::decode(spec) else {
+        return;
+    };
+    let next = [&spec.next.on_success, &spec.next.on_failure];
+    for template in next.into_iter().flatten() {
+        apps.extend(template.app.as_deref().map(Into::into));
+        collect_follow_up_apps(&template.spec, apps);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Cancel, Key, MakeSet};
+
+    fn token(role: Role, apps: &[&str]) -> Token {
+        Token {
+            name: "ci".into(),
+            role,
+            apps: apps.iter().map(|app| (*app).to_owned()).collect(),
+            made: Time(0),
+            by: "token".into(),
+        }
+    }
+
+    #[test]
+    fn roles_are_hierarchical() {
+        use Role::{Manage, Operate, Read};
+        for (method, path, needed) in [
+            ("GET", "/v1/tasks", Read),
+            ("GET", "/v1/cluster", Read),
+            ("GET", "/metrics", Read),
+            ("POST", "/v1/sessions", Read),
+            ("POST", "/v1/tasks", Manage),
+            ("DELETE", "/v1/tasks/shop/1", Manage),
+            ("PATCH", "/v1/schedules/shop.nightly", Manage),
+            ("POST", "/v1/apps/shop/pause", Manage),
+            ("POST", "/submit", Manage),
+            ("POST", "/v1/cluster/nodes", Operate),
+            ("POST", "/v1/bridges/orders/pause", Operate),
+            ("POST", "/v1/lifecycle/retire", Operate),
+            ("GET", "/v1/tokens", Operate),
+            ("POST", "/what-comes-later", Operate),
+        ] {
+            for role in [Read, Manage, Operate] {
+                let allowed = token(role, &[]).check_role(&method.parse().unwrap(), path);
+                assert_eq!(allowed.is_ok(), role >= needed, "{role:?} {method} {path}");
+            }
+        }
+    }
+
+    #[test]
+    fn app_scoped_token_cannot_write_elsewhere() {
+        let (any, shop) = (token(Role::Manage, &[]), token(Role::Manage, &["shop"]));
+        let by = shop.principal();
+        let cancel = |app: &str| -> Event {
+            let key = Key::new(app, "1").unwrap();
+            let (if_match, withdrawn, by) = (None, None, by.clone());
+            Cancel {
+                key,
+                if_match,
+                withdrawn,
+                by,
+            }
+            .into()
+        };
+        let (name, total, by) = ("s".into(), Some(2), by.clone());
+        let set = MakeSet { name, total, by }.into();
+        for (event, covered) in [
+            (cancel("shop"), true),
+            (cancel("bank"), false),
+            (set, false),
+        ] {
+            let apps = affected_apps(&event);
+            assert_eq!(event_principal(&event), Some(&shop.principal()));
+            assert_eq!(shop.check_apps(&apps).is_ok(), covered, "{event:?}");
+            assert!(any.check_apps(&apps).is_ok());
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Resolves the calendars that a schedule refers to and applies them to its plan.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::stored_plan::parse_plan;
+use crate::api::base::problem::Problem;
+use crate::api::request::Api;
+use crate::calendar::{Calendar, Plan, Then, calendar_of, current};
+use crate::model::limits::NEXT_DAY_RUNS_MAX;
+use crate::model::{Definition, Schedule, Span, Time};
+use crate::state::{SharedState, State};
+
+/// A snapshot of the cluster's calendars, each parsed on first use.
+#[derive(Default)]
+pub struct CalendarSet {
+    texts: BTreeMap<String, Arc<str>>,
+    parsed: Mutex<BTreeMap<String, Option<Arc<Calendar>>>>,
+}
+
+impl CalendarSet {
+    pub fn snapshot(state: &SharedState) -> CalendarSet {
+        let texts = |state: &State| {
+            let memos = state.memos();
+            let calendars = memos.filter_map(|(name, memo)| Some((calendar_of(name)?, &memo.text)));
+            calendars
+                .map(|(name, text)| (name.to_owned(), text.clone()))
+                .collect()
+        };
+        CalendarSet {
+            texts: state.read(texts),
+            parsed: Mutex::default(),
+        }
+    }
+
+    fn find(&self, name: &str) -> Option<Arc<Calendar>> {
+        let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(cached) = parsed.get(name) {
+            return cached.clone();
+        }
+        let found = self.texts.get(name).and_then(|text| current(text).ok());
+        let found = found.map(Arc::new);
+        parsed.insert(name.to_owned(), found.clone());
+        found
+    }
+
+    /// Applies a plan's calendars to it.
+    pub fn apply(&self, plan: Plan) -> Plan {
+        plan.observing(|name| self.find(name))
+    }
+
+    /// Returns the first calendar that the plan refers to but that does not exist.
+    pub fn first_missing<'a>(&self, plan: &'a Plan) -> Option<&'a str> {
+        let mut names = plan.calendars().into_iter().flat_map(|spec| &spec.except);
+        names
+            .find(|name| self.find(name).is_none())
+            .map(String::as_str)
+    }
+}
+
+/// Returns whether the schedule uses the named calendar.
+pub fn uses_calendar(schedule: &Schedule, name: &str) -> bool {
+    let version = schedule.version().filter(|_| schedule.deleted.is_none());
+    // Parsing a plan is slow and most use no calendar, so check the raw text first.
+    let version = version.filter(|version| version.definition.plan.contains(name));
+    let plan = version.and_then(|version| parse_plan(&schedule.id, &version.definition).ok());
+    let refers_to_name = |plan: &Plan| {
+        let spec = plan.calendars();
+        spec.is_some_and(|spec| spec.except.iter().any(|other| other == name))
+    };
+    plan.as_ref().is_some_and(refers_to_name)
+}
+
+impl Api {
+    /// Returns a definition's plan with its calendars applied.
+    pub(super) fn plan_with_calendars(
+        &self,
+        id: &str,
+        definition: &Definition,
+    ) -> Result<Plan, Problem> {
+        let calendars = CalendarSet::snapshot(self.cluster()?.state());
+        Ok(calendars.apply(parse_plan(id, definition)?))
+    }
+
+    /// Validates a new plan's calendar settings and applies the calendars.
+    ///
+    /// # Errors
+    /// Fails if a calendar does not exist, or if the schedule runs too often for `next_day`.
+    pub(super) fn validate_calendars(&self, plan: Plan, now: Time) -> Result<Plan, Problem> {
+        let Some(spec) = plan.calendars() else {
+            return Ok(plan);
+        };
+        let calendars = CalendarSet::snapshot(self.cluster()?.state());
+        if let Some(name) = calendars.first_missing(&plan) {
+            let detail = format!(
+                "`calendars.except`: no calendar named {name:?}; create it with PUT \
+                 /v1/calendars/{name}"
+            );
+            return Err(Problem::invalid(detail));
+        }
+        let mut next = plan.after(now).without_limit();
+        let first = next.next().unwrap_or(Time::MAX);
+        let at_limit = next.nth(NEXT_DAY_RUNS_MAX - 1);
+        if spec.then == Then::NextDay && at_limit.is_some_and(|at| at.since(first) < Span::days(1))
+        {
+            let detail = format!(
+                "`calendars.then`: next_day requires a schedule that runs at most \
+                 {NEXT_DAY_RUNS_MAX} times a day"
+            );
+            return Err(Problem::invalid(detail));
+        }
+        Ok(calendars.apply(plan))
+    }
+}

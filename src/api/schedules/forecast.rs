@@ -1,0 +1,316 @@
+//! `GET /v1/forecast`: counts upcoming tasks and schedule occurrences in time buckets.
+//!
+//! Expanding thousands of plans takes too long for one request, so results are cached while they
+//! remain valid. Each request continues the computation for a bounded time, and reports up to when
+//! the forecast is complete.
+
+use axum::Extension;
+use axum::extract::State;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use utoipa::ToSchema;
+
+use super::run_history::select_schedules;
+use super::stored_plan::parse_plan;
+use crate::api::base::problem::{ApiResult, Problem};
+use crate::api::base::url_params::Params;
+use crate::api::request::Api;
+use crate::api::request::propose::{json, unexpected_outcome};
+use crate::calendar::Plan;
+use crate::model::{Clock, Schedule, Span, Time};
+use crate::raft::Busy;
+use crate::state::ForecastScan;
+
+/// The smallest bucket width. Occurrences are cached at this resolution.
+const MIN_BUCKET: Span = Span::minutes(5);
+/// Maximum number of buckets in a response.
+const MAX_BUCKETS: u64 = 72;
+const DEFAULT_SPAN: Span = Span::hours(6);
+const MAX_SPAN: Span = Span::days(1);
+/// Number of cache buckets by which each plan is expanded before moving on to the next plan.
+const BUCKETS_PER_ROUND: u64 = Span::hours(1).0 / MIN_BUCKET.0;
+/// Time that one request may spend expanding plans.
+const TIME_BUDGET: Duration = Duration::from_millis(40);
+/// Task counts stay cached for this multiple of the time it took to compute them, which limits the
+/// cost to 1/500 of a core.
+const CACHE_TTL_FACTOR: u32 = 500;
+/// Number of next occurrences listed in a response.
+const MAX_NEXT_RUNS: usize = 20;
+
+/// Cached occurrence and task counts, shared between forecast requests.
+#[derive(Default)]
+pub struct ForecastCache(Mutex<CacheState>);
+
+#[derive(Default)]
+struct CacheState {
+    plans: BTreeMap<Arc<str>, PlanEntry>,
+    tasks: Option<TaskCounts>,
+}
+
+/// The most recent count of waiting tasks per bucket.
+struct TaskCounts {
+    /// The cache key: start time, bucket width and number of buckets.
+    key: (Time, Span, usize),
+    slots: Vec<u64>,
+    until: Time,
+    expires: Duration,
+}
+
+/// The cached occurrences of one active schedule.
+struct PlanEntry {
+    born: u64,
+    version: u32,
+    /// `None` if the plan has not been parsed yet; `Some(None)` if it is invalid and never runs.
+    plan: Option<Option<Plan>>,
+    /// Runs of this version so far, which count towards `max_runs`.
+    runs: u64,
+    next: Option<Time>,
+    /// Occurrence counts by [`MIN_BUCKET`] bucket number.
+    slots: BTreeMap<u64, u64>,
+    /// All buckets before this one have been counted.
+    counted: u64,
+}
+
+/// A forecast of the tasks and schedule occurrences due in the coming hours.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Forthcoming)]
+pub struct ForecastView {
+    from: Time,
+    /// The counts are complete up to this time. If it is earlier than requested, the forecast is
+    /// still being computed; repeat the request.
+    until: Time,
+    /// The width of each bucket in `stretches`.
+    #[schema(value_type = String)]
+    step: Span,
+    stretches: Vec<ForecastBucket>,
+    /// The schedules that run next.
+    next: Vec<NextRunView>,
+}
+
+/// One time bucket of a forecast.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ForthcomingStretch)]
+struct ForecastBucket {
+    at: Time,
+    /// The number of waiting tasks due in this bucket, including retries.
+    tasks: u64,
+    /// The number of schedule occurrences in this bucket.
+    runs: u64,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = NextRun)]
+struct NextRunView {
+    #[schema(value_type = String)]
+    schedule: Arc<str>,
+    at: Time,
+}
+
+/// Forecasts the number of waiting tasks and schedule occurrences due in the coming hours.
+#[utoipa::path(get, path = "/v1/forecast", tag = "tasks", params(
+    ("span" = Option<String>, Query, description = "How far to look ahead; 6 h by default, at most 1 d"),
+    ("read" = Option<String>, Query),
+), responses((status = 200, description = "The forecast", body = ForecastView)))]
+pub async fn forecast(
+    State(api): State<Arc<Api>>,
+    Extension(cache): Extension<Arc<ForecastCache>>,
+    params: Params,
+) -> ApiResult {
+    let span = params
+        .span("span", MAX_SPAN)?
+        .unwrap_or(DEFAULT_SPAN)
+        .max(MIN_BUCKET);
+    let cluster = api.read_barrier(params.local_read()?).await?.clone();
+    let schedules = select_schedules(&cluster, None);
+    let work = move || {
+        let mut cached = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = api.clock.wall();
+        let step = Span(span.0.div_ceil(MAX_BUCKETS).div_ceil(MIN_BUCKET.0) * MIN_BUCKET.0);
+        let count = span.0.div_ceil(step.0) as usize;
+        let from = Time(now.0 / step.0 * step.0);
+        let end = Time(from.0 + step.0 * count as u64);
+        let (mut slots, mut until) = (vec![(0, 0); count], end);
+        cached.sync(&schedules);
+        let deadline = api.clock.steady() + TIME_BUDGET;
+        let out_of_time = || api.clock.steady() >= deadline;
+        until = until.min(cached.expand(&schedules, (now, end), out_of_time));
+        for (at, runs) in cached.runs() {
+            let slot = at.0.checked_sub(from.0).map(|past| past / step.0);
+            if let Some(slot) = slot.and_then(|slot| slots.get_mut(slot as usize)) {
+                slot.1 += runs;
+            }
+        }
+        let counted = cached.tasks(&*api.clock, (from, step, count), |load| cluster.load(load))?;
+        until = until.min(counted.until);
+        for (slot, tasks) in slots.iter_mut().zip(&counted.slots) {
+            slot.0 = *tasks;
+        }
+        let stretches = slots.into_iter().enumerate().map(|(n, (tasks, runs))| {
+            let at = Time(from.0 + step.0 * n as u64);
+            ForecastBucket { at, tasks, runs }
+        });
+        Ok::<_, Problem>(ForecastView {
+            from: now,
+            until,
+            step,
+            stretches: stretches.collect(),
+            next: cached.next(),
+        })
+    };
+    let result = tokio::task::spawn_blocking(work).await;
+    Ok(json(&result.map_err(|_| unexpected_outcome())??))
+}
+
+impl CacheState {
+    /// Drops the cache entries of changed or inactive schedules, and adds entries for new ones.
+    fn sync(&mut self, schedules: &[Arc<Schedule>]) {
+        let mut before = std::mem::take(&mut self.plans);
+        for schedule in schedules {
+            let version = schedule.version().filter(|version| version.until.is_none());
+            let Some(version) =
+                version.filter(|_| schedule.deleted.is_none() && schedule.paused.is_none())
+            else {
+                continue;
+            };
+            let (born, number, runs) = (schedule.born, version.number, version.runs);
+            let cached = before.remove(&schedule.id);
+            let cached = cached.filter(|e| (e.born, e.version) == (born, number));
+            let entry = cached.unwrap_or_else(|| PlanEntry {
+                born,
+                version: number,
+                plan: None,
+                runs,
+                next: None,
+                slots: BTreeMap::new(),
+                counted: 0,
+            });
+            self.plans
+                .insert(schedule.id.clone(), PlanEntry { runs, ..entry });
+        }
+    }
+
+    /// Expands plans until `out_of_time` returns true. Returns the time before which all
+    /// occurrences are counted.
+    fn expand(
+        &mut self,
+        schedules: &[Arc<Schedule>],
+        (now, end): (Time, Time),
+        out_of_time: impl Fn() -> bool,
+    ) -> Time {
+        let first = now.0 / MIN_BUCKET.0;
+        for schedule in schedules {
+            let Some(entry) = self.plans.get_mut(&schedule.id) else {
+                continue;
+            };
+            if entry.plan.is_none() {
+                if out_of_time() {
+                    return now;
+                }
+                let definition = schedule.version().map(|version| &version.definition);
+                entry.plan = Some(definition.and_then(|d| parse_plan(&schedule.id, d).ok()));
+            }
+            entry.advance(now, first);
+        }
+        let end = end.0.div_ceil(MIN_BUCKET.0);
+        let mut upto = first;
+        while upto < end {
+            let round = (upto + BUCKETS_PER_ROUND).min(end);
+            for entry in self.plans.values_mut().filter(|e| e.counted < round) {
+                if out_of_time() {
+                    return Time(upto * MIN_BUCKET.0);
+                }
+                entry.count(first, round);
+            }
+            upto = round;
+        }
+        Time(end * MIN_BUCKET.0)
+    }
+
+    /// Returns the cached occurrence counts, each with the start time of its bucket.
+    fn runs(&self) -> impl Iterator<Item = (Time, u64)> {
+        let slots = self.plans.values().flat_map(|entry| &entry.slots);
+        slots.map(|(slot, n)| (Time(slot * MIN_BUCKET.0), *n))
+    }
+
+    /// Returns the schedules that run next, earliest first.
+    fn next(&self) -> Vec<NextRunView> {
+        let next = self.plans.iter();
+        let mut next: Vec<NextRunView> = next
+            .filter_map(|(id, entry)| {
+                let (schedule, at) = (id.clone(), entry.next?);
+                Some(NextRunView { schedule, at })
+            })
+            .collect();
+        next.sort_by(|a, b| (a.at, &a.schedule).cmp(&(b.at, &b.schedule)));
+        next.truncate(MAX_NEXT_RUNS);
+        next
+    }
+
+    /// Returns the waiting tasks per bucket, from the cache if it is still valid.
+    fn tasks(
+        &mut self,
+        clock: &dyn Clock,
+        key: (Time, Span, usize),
+        count: impl FnOnce(&mut ForecastScan) -> Result<(), Busy>,
+    ) -> Result<&TaskCounts, Problem> {
+        let started = clock.steady();
+        let cached = self.tasks.take();
+        let cached = cached.filter(|cached| cached.key == key && started < cached.expires);
+        let counted = match cached {
+            Some(counted) => counted,
+            None => {
+                let (from, step, slots) = key;
+                let mut load = ForecastScan::new(from, step, slots);
+                count(&mut load)?;
+                let (slots, until) = load.into_counts();
+                let now = clock.steady();
+                TaskCounts {
+                    key,
+                    slots,
+                    until,
+                    expires: now + now.saturating_sub(started) * CACHE_TTL_FACTOR,
+                }
+            }
+        };
+        Ok(self.tasks.insert(counted))
+    }
+}
+
+impl PlanEntry {
+    fn plan(&self) -> Option<&Plan> {
+        self.plan.as_ref()?.as_ref()
+    }
+
+    /// Advances to `now`: refreshes the next occurrence and drops the buckets before `first`.
+    fn advance(&mut self, now: Time, first: u64) {
+        if self.next.is_none_or(|next| next <= now) {
+            let next = self
+                .plan()
+                .map(|plan| plan.after(now).having_run(self.runs));
+            self.next = next.and_then(|mut next| next.next());
+        }
+        if self
+            .slots
+            .first_key_value()
+            .is_some_and(|(slot, _)| *slot < first)
+        {
+            self.slots = self.slots.split_off(&first);
+        }
+    }
+
+    /// Counts the occurrences in all buckets before `upto`.
+    fn count(&mut self, first: u64, upto: u64) {
+        let from = self.counted.max(first);
+        let mut slots = std::mem::take(&mut self.slots);
+        if let Some(plan) = self.plan() {
+            let planned = plan.since(Time(from * MIN_BUCKET.0)).having_run(self.runs);
+            for at in planned.take_while(|at| at.0 < upto * MIN_BUCKET.0) {
+                *slots.entry(plan.fires_at(at).0 / MIN_BUCKET.0).or_default() += 1;
+            }
+        }
+        self.slots = slots;
+        self.counted = upto;
+    }
+}

@@ -1,0 +1,116 @@
+//! Resolves the schedule id in a request to the stored id.
+//!
+//! Application names may contain dots, so `com.acme.nightly` is ambiguous: it is `acme.nightly` of `com`, or
+//! `nightly` of `com.acme`, which is stored as `com.acme@nightly`. The first dot ends the group unless an
+//! existing schedule or the scope of the caller's token says otherwise.
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::api::base::problem::Problem;
+use crate::api::base::url_params::{Params, Path};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::model::{By, GROUP_SEPARATOR, Level, schedule_id, split_schedule_id};
+
+/// The stored id that `{id}` in a path refers to.
+pub struct ScheduleId(pub Arc<str>);
+
+impl FromRequestParts<Arc<Api>> for ScheduleId {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<ScheduleId, Problem> {
+        let Path(text) = Path::<String>::from_request_parts(parts, api).await?;
+        let Principal(by) = Principal::from_request_parts(parts, api).await?;
+        // Extracting `Params` would take them away from the handler.
+        let params = parts.extensions.get::<Params>();
+        let local = params.map_or(Ok(false), Params::local_read)?;
+        api.find_schedule_id(&text, &by, local)
+            .await
+            .map(ScheduleId)
+    }
+}
+
+/// Every stored id that `text` can refer to, shortest group first. Never empty.
+pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
+    let mut ids = vec![schedule_id(text)?];
+    if !text.contains(GROUP_SEPARATOR) {
+        ids.extend(text.match_indices('.').skip(1).filter_map(|(at, _)| {
+            let (group, name) = (&text[..at], &text[at + 1..]);
+            schedule_id(&format!("{group}{GROUP_SEPARATOR}{name}")).ok()
+        }));
+    }
+    Ok(ids)
+}
+
+/// What is known about one candidate id.
+struct Candidate {
+    /// The caller may change schedules of its group.
+    in_scope: bool,
+    /// A schedule has this id, possibly a deleted one.
+    exists: bool,
+    live: bool,
+}
+
+impl Api {
+    /// The id under which a schedule is created. Repeating the request yields the same id.
+    pub(super) async fn new_schedule_id(&self, text: &str, by: &By) -> Result<Arc<str>, Problem> {
+        let rank = |c: Candidate| (c.in_scope, c.live);
+        let id = self.best_candidate(text, by, false, rank).await?;
+        if id.contains(GROUP_SEPARATOR) {
+            // Older nodes would put its runs into another application.
+            self.require_level(Level::SAFETY)?;
+        }
+        Ok(id)
+    }
+
+    /// The stored id that the `schedule` query parameter refers to.
+    pub(super) async fn schedule_filter(
+        &self,
+        params: &Params,
+        by: &By,
+    ) -> Result<Option<Arc<str>>, Problem> {
+        let Some(text) = params.get("schedule") else {
+            return Ok(None);
+        };
+        let id = self.find_schedule_id(text, by, params.local_read()?);
+        id.await.map(Some)
+    }
+
+    async fn find_schedule_id(
+        &self,
+        text: &str,
+        by: &By,
+        local: bool,
+    ) -> Result<Arc<str>, Problem> {
+        let rank = |c: Candidate| (c.exists, c.in_scope, c.live);
+        self.best_candidate(text, by, local, rank).await
+    }
+
+    /// The candidate with the highest rank; among equals, the one with the shortest group.
+    async fn best_candidate<R: Ord>(
+        &self,
+        text: &str,
+        by: &By,
+        local: bool,
+        rank: impl Fn(Candidate) -> R,
+    ) -> Result<Arc<str>, Problem> {
+        let mut ids = candidate_ids(text)?;
+        if ids.len() > 1 {
+            let state = self.read_barrier(local).await?.state();
+            let apps = self.allowed_apps(by)?;
+            ids.sort_by_cached_key(|id| {
+                let (group, _) = split_schedule_id(id);
+                let schedule = state.read(|state| state.schedule(id));
+                Reverse(rank(Candidate {
+                    in_scope: apps.is_empty() || apps.iter().any(|app| &**app == group),
+                    exists: schedule.is_some(),
+                    live: schedule.is_some_and(|schedule| schedule.deleted.is_none()),
+                }))
+            });
+        }
+        Ok(ids.swap_remove(0))
+    }
+}

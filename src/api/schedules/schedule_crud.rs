@@ -1,0 +1,303 @@
+//! Routes to create, list, read, update, revert, pause, resume and delete schedules.
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use super::bulk::ScheduleFilter;
+use super::calendar_lookup::CalendarSet;
+use super::definition_request::ScheduleDto;
+use super::resolve_id::ScheduleId;
+use super::run_history::OccurrenceView;
+use super::schedule_response::{ScheduleView, VersionList, schedule_view, version_history};
+use super::stored_plan::parse_plan;
+use crate::api::base::problem::{ApiResult, Problem};
+use crate::api::base::request_body::{Json, JsonOrDefault};
+use crate::api::base::task_request::PauseRequest;
+use crate::api::base::url_params::Params;
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
+use crate::model::{DeleteSchedule, Event, Outcome, PauseSchedule, PutSchedule, Schedule};
+use crate::raft::ProposalClass;
+
+/// The version to revert to.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevertDto {
+    pub version: u32,
+}
+
+/// Maximum number of run history entries per schedule in a listing.
+const FIRES_LISTED_MAX: usize = 50;
+
+/// A schedule in a listing.
+#[derive(Serialize, ToSchema)]
+pub struct ListedSchedule {
+    #[serde(flatten)]
+    schedule: ScheduleView,
+    /// The most recent run history entries, newest first, if requested with `fires`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fires: Vec<OccurrenceView>,
+}
+
+/// One page of schedules.
+#[derive(Serialize, ToSchema)]
+pub struct SchedulePage {
+    schedules: Vec<ListedSchedule>,
+    /// Pass as `cursor` to get the next page; null on the last page.
+    #[schema(value_type = Option<String>)]
+    next: Option<Arc<str>>,
+}
+
+/// Creates a schedule.
+#[utoipa::path(post, path = "/v1/schedules", operation_id = "create_schedule", tag = "schedules", responses(
+    (status = 201, description = "The new schedule", body = ScheduleView),
+    (status = 200, description = "The schedule already exists with the same definition", body = ScheduleView),
+    (status = 409, description = "The schedule already exists with a different definition"),
+))]
+pub async fn create(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Json(dto): Json<ScheduleDto>,
+) -> ApiResult {
+    let missing = || Problem::invalid("`id` is required, in the form group.name");
+    let id = dto.id.as_deref().ok_or_else(missing)?;
+    let id = api.new_schedule_id(id, &by).await?;
+    let definition = api.validate_create(dto, &id)?;
+    let location = [(header::LOCATION, format!("/v1/schedules/{id}"))];
+    let event = PutSchedule {
+        id,
+        create: true,
+        if_version: None,
+        definition,
+        why: "created".into(),
+        by,
+    };
+    let (new, schedule, index) = api.propose_for_schedule(event).await?;
+    let response = api.schedule_response(&schedule, index)?;
+    Ok(match new {
+        true => (StatusCode::CREATED, location, response).into_response(),
+        false => response,
+    })
+}
+
+/// Lists schedules, sorted by ID.
+#[utoipa::path(get, path = "/v1/schedules", operation_id = "list_schedules", tag = "schedules", params(
+    ("group" = Option<String>, Query, description = "Only schedules of this group (application)"),
+    ("id" = Option<String>, Query, description = "Only schedules whose ID contains this string"),
+    ("fires" = Option<u32>, Query, description = "Include this many of each schedule's most recent run history entries; at most 50"),
+    ("label.KEY" = Option<String>, Query),
+    ("state" = Option<String>, Query, description = "`active`, `paused`, `finished` or `deleted`; by default, all but deleted schedules"),
+    ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query), ("read" = Option<String>, Query),
+), responses((status = 200, description = "One page", body = SchedulePage)))]
+pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let (limit, local) = (params.limit()?, params.local_read()?);
+    let all: Vec<Arc<Schedule>> = api
+        .read_barrier(local)
+        .await?
+        .state()
+        .read(|state| state.schedules().cloned().collect());
+    let filter = ScheduleFilter {
+        group: params.get("group").map(str::to_owned),
+        state: params.get("state").map(str::to_owned),
+        labels: params.labels(),
+        id: params.get("id").map(str::to_owned),
+    };
+    let fires = params.number("fires", 0, FIRES_LISTED_MAX)?.unwrap_or(0);
+    let now = api.clock.wall();
+    let found = filter.select(&all, params.get("cursor"), now);
+    let mut found: Vec<_> = found.take(limit + 1).collect::<Result<_, _>>()?;
+    let more = found.len() > limit;
+    found.truncate(limit);
+    let next = found.last().filter(|_| more).map(|last| last.id.clone());
+    let calendars = CalendarSet::snapshot(api.cluster()?.state());
+    let schedules = found.iter().map(|schedule| {
+        let last = schedule.fires.iter().rev().take(fires);
+        Ok::<_, Problem>(ListedSchedule {
+            schedule: schedule_view(schedule, now, &calendars)?,
+            fires: last
+                .map(|fire| OccurrenceView::new(schedule, fire))
+                .collect(),
+        })
+    });
+    Ok(json(&SchedulePage {
+        schedules: schedules.collect::<Result<_, _>>()?,
+        next,
+    }))
+}
+
+/// Returns a schedule.
+#[utoipa::path(get, path = "/v1/schedules/{id}", operation_id = "read_schedule", tag = "schedules",
+    params(("read" = Option<String>, Query)),
+    responses((status = 200, description = "The schedule", body = ScheduleView)))]
+pub async fn read(
+    State(api): State<Arc<Api>>,
+    ScheduleId(id): ScheduleId,
+    params: Params,
+) -> ApiResult {
+    let schedule = api.schedule(&id, params.local_read()?).await?;
+    api.schedule_response(&schedule, schedule.index)
+}
+
+/// Replaces a schedule's definition, creating a new version.
+///
+/// With `dry_run`, nothing changes and the response lists the occurrences that would differ.
+#[utoipa::path(put, path = "/v1/schedules/{id}", operation_id = "change_schedule", tag = "schedules", params(
+    ("if-match" = Option<String>, Header, description = "The expected current version; equivalent to `version` in the body"),
+    ("dry_run" = Option<bool>, Query, description = "Change nothing. The response has the `next` occurrences and, for `past` and `future`, \
+         the occurrences that only the old or only the new definition has"),
+    ("from" = Option<String>, Query, description = "Start of the dry run's range; 30 days ago by default"),
+    ("to" = Option<String>, Query, description = "End of the dry run's range; 30 days ahead by default"),
+), responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
+pub async fn update(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    ScheduleId(id): ScheduleId,
+    params: Params,
+    headers: HeaderMap,
+    Json(dto): Json<ScheduleDto>,
+) -> ApiResult {
+    let if_version = api
+        .expected_schedule_version(&headers, &id)
+        .await?
+        .or(dto.version);
+    let current = api.schedule(&id, false).await?;
+    let (definition, plan) = api.validate_update(dto, &id, Some(&current))?;
+    if params.flag("dry_run")? {
+        return api.dry_run(&current, &plan, &params);
+    }
+    let event = PutSchedule {
+        id,
+        create: false,
+        if_version,
+        definition,
+        why: "changed".into(),
+        by,
+    };
+    api.update_schedule(event).await
+}
+
+/// Reverts a schedule to an earlier version, whose definition is saved as a new version.
+#[utoipa::path(post, path = "/v1/schedules/{id}/revert", tag = "schedules",
+    responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
+pub async fn revert(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    ScheduleId(id): ScheduleId,
+    Json(RevertDto { version }): Json<RevertDto>,
+) -> ApiResult {
+    let schedule = api.schedule(&id, false).await?;
+    let missing = || {
+        Problem::invalid(format!(
+            "`version`: {version} is not available; see the schedule's history for the retained \
+             versions"
+        ))
+    };
+    let earlier = schedule.version_of(version).ok_or_else(missing)?;
+    api.validate_calendars(parse_plan(&id, &earlier.definition)?, api.clock.wall())?;
+    let event = PutSchedule {
+        id,
+        create: false,
+        if_version: schedule.version().map(|v| v.number),
+        definition: earlier.definition.clone(),
+        why: format!("reverted to {version}").into(),
+        by,
+    };
+    api.update_schedule(event).await
+}
+
+/// Pauses a schedule. Its occurrences are skipped until it is resumed.
+#[utoipa::path(post, path = "/v1/schedules/{id}/pause", operation_id = "pause_schedule", tag = "schedules",
+    request_body = Option<PauseRequest>,
+    responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
+pub async fn pause(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    ScheduleId(id): ScheduleId,
+    JsonOrDefault(request): JsonOrDefault<PauseRequest>,
+) -> ApiResult {
+    let event = PauseSchedule {
+        id,
+        paused: true,
+        reason: request.into_reason()?,
+        by,
+    };
+    api.update_schedule(event).await
+}
+
+/// Resumes a paused schedule.
+#[utoipa::path(post, path = "/v1/schedules/{id}/resume", operation_id = "resume_schedule", tag = "schedules",
+    responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
+pub async fn resume(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    ScheduleId(id): ScheduleId,
+) -> ApiResult {
+    let event = PauseSchedule {
+        id,
+        paused: false,
+        reason: None,
+        by,
+    };
+    api.update_schedule(event).await
+}
+
+/// Deletes a schedule. Runs in progress continue, and the run history stays readable for a while.
+#[utoipa::path(delete, path = "/v1/schedules/{id}", tag = "schedules",
+    params(("if-match" = Option<String>, Header)),
+    responses((status = 200, description = "The deleted schedule", body = ScheduleView)))]
+pub async fn delete(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    ScheduleId(id): ScheduleId,
+    headers: HeaderMap,
+) -> ApiResult {
+    let if_version = api.expected_schedule_version(&headers, &id).await?;
+    let event = DeleteSchedule { id, if_version, by };
+    api.update_schedule(event).await
+}
+
+/// Lists the versions of a schedule, newest first, with their author, time and changes.
+#[utoipa::path(get, path = "/v1/schedules/{id}/history", tag = "schedules",
+    params(("read" = Option<String>, Query)),
+    responses((status = 200, description = "The retained versions", body = VersionList)))]
+pub async fn history(
+    State(api): State<Arc<Api>>,
+    ScheduleId(id): ScheduleId,
+    params: Params,
+) -> ApiResult {
+    let schedule = api.schedule(&id, params.local_read()?).await?;
+    Ok(json(&version_history(&schedule)?))
+}
+
+impl Api {
+    /// Proposes a schedule event. Returns whether it had an effect, the resulting schedule, and the
+    /// log index.
+    pub(super) async fn propose_for_schedule(
+        &self,
+        event: impl Into<Event>,
+    ) -> Result<(bool, Box<Schedule>, u64), Problem> {
+        match self.propose(ProposalClass::Cancel, event).await? {
+            (index, Outcome::Schedule { new, schedule }) => Ok((new, schedule, index)),
+            _ => Err(unexpected_outcome()),
+        }
+    }
+
+    /// Proposes a schedule event and responds with the resulting schedule.
+    pub(super) async fn update_schedule(&self, event: impl Into<Event>) -> ApiResult {
+        let (_, schedule, index) = self.propose_for_schedule(event).await?;
+        self.schedule_response(&schedule, index)
+    }
+
+    fn schedule_response(&self, schedule: &Schedule, index: u64) -> ApiResult {
+        let version = schedule.version().map_or(0, |v| v.number);
+        let etag = [(header::ETAG, format!("\"{version}\""))];
+        let calendars = CalendarSet::snapshot(self.cluster()?.state());
+        let response = json(&schedule_view(schedule, self.clock.wall(), &calendars)?);
+        Ok((etag, with_index_header(index, response)).into_response())
+    }
+}

@@ -1,0 +1,427 @@
+//! The JSON representation of a schedule in responses. User-supplied JSON is returned verbatim,
+//! because `serde_json::Value` cannot represent all of it.
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
+
+use super::calendar_lookup::CalendarSet;
+use super::definition_request::{CatchUpDto, ScheduleDto};
+use super::stored_plan::{implicit_day_rule, parse_plan};
+use crate::api::base::problem::{Kind, Problem};
+use crate::api::base::task_request::{RetryDto, TemplateDto};
+use crate::api::base::task_response;
+use crate::api::base::task_target::{HttpDto, TargetDto};
+use crate::calendar::Plan;
+use crate::model::{
+    Body, By, Fate, OverlapPolicy, Placement, Schedule, SchedulePause, Span, Spec, Target, Time,
+    Version,
+};
+
+/// The fields of a JSON object, with values kept as raw text.
+pub type RawFields = BTreeMap<String, Box<RawValue>>;
+
+/// A definition in a form that can be sent back unchanged. Secret headers are masked.
+#[derive(Serialize)]
+pub struct DefinitionView {
+    /// `crons`, `zone` and the other fields of the plan.
+    #[serde(flatten)]
+    plan: RawFields,
+    id: Arc<str>,
+    version: u32,
+    overlap: OverlapPolicy,
+    queue_max: u32,
+    catch_up: CatchUpDto,
+    misfire: Span,
+    target: ScheduleTargetView,
+    params: Option<Box<RawValue>>,
+    labels: BTreeMap<String, String>,
+    retry: RetryDto,
+    accept_timeout: Option<Span>,
+    placement: Option<Placement>,
+    on_success: Option<Box<TemplateDto>>,
+    on_failure: Option<Box<TemplateDto>>,
+}
+
+/// Uses the schema of the request type, but allows additional fields.
+impl PartialSchema for DefinitionView {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = ScheduleDto::schema();
+        if let RefOr::T(Schema::Object(fields)) = &mut schema {
+            fields.additional_properties = None;
+        }
+        schema
+    }
+}
+
+impl ToSchema for DefinitionView {
+    fn name() -> Cow<'static, str> {
+        "ScheduleDefinition".into()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        ScheduleDto::schemas(schemas);
+    }
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ScheduleTargetView {
+    Http {
+        http: HttpDto,
+    },
+    Remote {
+        invoke: Arc<str>,
+        url: String,
+        headers: BTreeMap<String, String>,
+        timeout: Span,
+    },
+    Handler {
+        invoke: String,
+        timeout: Span,
+    },
+    Queue(Box<TargetDto>),
+}
+
+/// A schedule's definition and current status.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Schedule)]
+pub struct ScheduleView {
+    #[serde(flatten)]
+    definition: DefinitionView,
+    /// `active`, `paused`, `finished` or `deleted`.
+    state: &'static str,
+    paused: Option<PauseView>,
+    deleted: Option<DeletedView>,
+    /// The next occurrence.
+    next: Option<Time>,
+    /// The next occurrence in the schedule's time zone, with the weekday.
+    next_local: Option<String>,
+    /// Notes on how expressions were interpreted, where other cron implementations differ.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
+    /// If the schedule cannot run because its plan cannot be parsed, the error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+    /// Every occurrence up to this time has an outcome.
+    watermark: Time,
+    /// The number of unfinished runs; `queued` counts the runs waiting for them.
+    running: usize,
+    queued: usize,
+    /// The number of occurrences so far, by outcome.
+    totals: BTreeMap<String, u64>,
+    created_at: Time,
+    changed_at: Time,
+    #[schema(value_type = String)]
+    changed_by: By,
+    /// Log index of the last change.
+    index: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = SchedulePause)]
+struct PauseView {
+    since: Time,
+    #[schema(value_type = Option<String>)]
+    reason: Option<Arc<str>>,
+    #[schema(value_type = String)]
+    by: By,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = ScheduleDeletion)]
+struct DeletedView {
+    at: Time,
+    #[schema(value_type = String)]
+    by: By,
+}
+
+impl From<&SchedulePause> for PauseView {
+    fn from(pause: &SchedulePause) -> PauseView {
+        PauseView {
+            since: pause.since,
+            reason: pause.reason.clone(),
+            by: pause.by.clone(),
+        }
+    }
+}
+
+fn decode_error(id: &str, error: impl std::fmt::Display) -> Problem {
+    Problem::new(Kind::Fault, format!("cannot decode schedule {id}: {error}"))
+}
+
+/// Builds the view of a version's definition.
+///
+/// # Errors
+/// An internal error if the stored definition cannot be decoded.
+pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionView, Problem> {
+    let definition = &version.definition;
+    let mut plan: RawFields =
+        serde_json::from_str(&definition.plan).map_err(|e| decode_error(id, e))?;
+    if let Some(rule) = implicit_day_rule(id, &definition.plan) {
+        plan.insert(
+            "day_rule".into(),
+            task_response::raw_json(format!("\"{rule}\""))?,
+        );
+    }
+    let spec = Spec::decode(&definition.task).map_err(|e| decode_error(id, e))?;
+    let retry = task_response::retry_dto(&spec.retry());
+    let timeout = spec.timeout();
+    let (on_success, on_failure) = task_response::follow_up_dtos(spec.next)?;
+    let target = match (spec.target, &definition.invoke) {
+        (Target::Handler(handled), _) => ScheduleTargetView::Handler {
+            invoke: handled.invoke,
+            timeout,
+        },
+        (Target::Queue(work), _) => {
+            let mut target = task_response::target_dto(Target::Queue(work))?;
+            // Omit a payload that is derived from `params`, so that it tracks later changes to
+            // them.
+            let params = definition.params.as_deref();
+            target.payload = target
+                .payload
+                .filter(|payload| Some(payload.get()) != params);
+            target.params = None;
+            ScheduleTargetView::Queue(Box::new(target))
+        }
+        (Target::Http(mut http), None) => {
+            // Omit a body that is derived from `params`, so that it tracks later changes to them.
+            let params = definition.params.as_deref();
+            if matches!(&http.body, Body::Json(body) if Some(&**body) == params) {
+                http.body = Body::Empty;
+            }
+            let http = task_response::http_dto(http)?;
+            ScheduleTargetView::Http { http }
+        }
+        (Target::Http(http), Some(invoke)) => {
+            let http = task_response::http_dto(http)?;
+            ScheduleTargetView::Remote {
+                invoke: invoke.clone(),
+                url: http.url,
+                headers: http.headers,
+                timeout,
+            }
+        }
+    };
+    let params = definition.params.as_ref();
+    Ok(DefinitionView {
+        plan,
+        id: id.clone(),
+        version: version.number,
+        overlap: definition.overlap,
+        queue_max: definition.queue_max,
+        catch_up: definition.catch_up.into(),
+        misfire: definition.misfire,
+        target,
+        params: params
+            .map(|text| task_response::raw_json(text.to_string()))
+            .transpose()?,
+        labels: spec.labels,
+        retry,
+        accept_timeout: spec.accept_timeout,
+        placement: spec.placement,
+        on_success,
+        on_failure,
+    })
+}
+
+/// The old and new value of a field.
+type FieldChange = [Option<Box<RawValue>>; 2];
+
+/// The versions of a schedule, newest first.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ScheduleVersions)]
+pub struct VersionList {
+    versions: Vec<VersionView>,
+}
+
+/// A version of a schedule.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ScheduleVersion)]
+struct VersionView {
+    version: u32,
+    /// When this version was created. `by` is its author and `why` the type of change.
+    at: Time,
+    #[schema(value_type = String)]
+    by: By,
+    #[schema(value_type = String)]
+    why: Arc<str>,
+    index: u64,
+    /// The version applies to occurrences after this time.
+    from: Time,
+    /// The version applies to occurrences up to this time.
+    until: Option<Time>,
+    /// The number of this version's occurrences that have an outcome.
+    occurrences: u64,
+    /// The fields that differ from the previous version, each as `[old, new]`.
+    #[schema(value_type = Option<BTreeMap<String, Vec<Object>>>)]
+    changed: Option<BTreeMap<String, FieldChange>>,
+    #[schema(value_type = DefinitionView)]
+    definition: RawFields,
+}
+
+/// Builds the schedule's version history.
+///
+/// # Errors
+/// An internal error if a stored version cannot be decoded.
+pub fn version_history(schedule: &Schedule) -> Result<VersionList, Problem> {
+    let mut versions: Vec<VersionView> = Vec::new();
+    for version in &schedule.versions {
+        let text = serde_json::to_string(&definition_view(&schedule.id, version)?);
+        let definition = text.and_then(|text| serde_json::from_str(&text));
+        let definition = definition.map_err(|e| decode_error(&schedule.id, e))?;
+        let before = versions.last().map(|last| &last.definition);
+        versions.push(VersionView {
+            version: version.number,
+            at: version.at,
+            by: version.by.clone(),
+            why: version.why.clone(),
+            index: version.index,
+            from: version.from,
+            until: version.until,
+            occurrences: version.taken,
+            changed: before.map(|before| diff_fields(before, &definition)),
+            definition,
+        });
+    }
+    versions.reverse();
+    Ok(VersionList { versions })
+}
+
+/// Returns the fields in which two definitions differ.
+fn diff_fields(before: &RawFields, after: &RawFields) -> BTreeMap<String, FieldChange> {
+    let text = |fields: &RawFields, name: &str| {
+        let found = fields.get(name).filter(|value| value.get() != "null");
+        found.cloned()
+    };
+    let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    let pairs = names.into_iter().filter(|name| *name != "version");
+    let pairs = pairs.map(|name| (name.clone(), [text(before, name), text(after, name)]));
+    let differ = |(_, [old, new]): &(String, FieldChange)| {
+        old.as_ref().map(|text| text.get()) != new.as_ref().map(|text| text.get())
+    };
+    pairs.filter(differ).collect()
+}
+
+/// A schedule's state, next occurrence and active plan. If the plan cannot be parsed, nothing runs
+/// and `problem` holds the error.
+pub struct ScheduleStatus {
+    pub state: &'static str,
+    pub next: Option<Time>,
+    pub plan: Option<Plan>,
+    pub problem: Option<String>,
+}
+
+/// Computes a schedule's status at `now`.
+pub fn schedule_status(schedule: &Schedule, now: Time) -> ScheduleStatus {
+    let open = schedule
+        .version()
+        .filter(|v| schedule.deleted.is_none() && v.until.is_none());
+    let plan = open.map(|version| parse_plan(&schedule.id, &version.definition));
+    let (plan, problem) = match plan.transpose() {
+        Ok(plan) => (plan, None),
+        Err(problem) => (None, Some(problem.detail)),
+    };
+    let next = plan.as_ref();
+    let next = next.and_then(|plan| plan.next_after(upcoming_after(schedule, now)));
+    let state = match (&schedule.deleted, &schedule.paused) {
+        (Some(_), _) => "deleted",
+        (_, Some(_)) => "paused",
+        _ if next.is_none() && problem.is_none() => "finished",
+        _ => "active",
+    };
+    ScheduleStatus {
+        state,
+        next,
+        plan,
+        problem,
+    }
+}
+
+/// Returns the time after which a schedule's upcoming occurrences lie.
+fn upcoming_after(schedule: &Schedule, now: Time) -> Time {
+    let from = schedule.version().map_or(Time(0), |version| version.from);
+    schedule.watermark.max(now).max(from)
+}
+
+/// Returns the labels of a schedule's runs.
+///
+/// # Errors
+/// An internal error if the stored definition cannot be decoded.
+pub fn labels(schedule: &Schedule) -> Result<BTreeMap<String, String>, Problem> {
+    let spec = schedule.version().map(|v| Spec::decode(&v.definition.task));
+    let spec = spec
+        .transpose()
+        .map_err(|e| decode_error(&schedule.id, e))?;
+    Ok(spec.map(|spec| spec.labels).unwrap_or_default())
+}
+
+/// Builds the API representation of a schedule.
+///
+/// # Errors
+/// An internal error if the stored definition cannot be decoded.
+pub fn schedule_view(
+    schedule: &Schedule,
+    now: Time,
+    calendars: &CalendarSet,
+) -> Result<ScheduleView, Problem> {
+    let version = schedule
+        .version()
+        .ok_or_else(|| decode_error(&schedule.id, "no version"))?;
+    let first = schedule.versions.front().map_or(version, |first| first);
+    let status = schedule_status(schedule, now);
+    let (mut notes, mut next) = (Vec::new(), status.next);
+    let plan = status.plan.map(|plan| calendars.apply(plan));
+    if let Some(plan) = &plan {
+        notes = plan.notes();
+        if plan.calendars().is_some() {
+            let upcoming = plan.next_after(upcoming_after(schedule, now));
+            next = upcoming.map(|planned| plan.moved(planned).unwrap_or(planned));
+        }
+        let missing = calendars.first_missing(plan).into_iter();
+        notes.extend(
+            missing.map(|name| format!("calendar {name} no longer exists and excludes nothing")),
+        );
+    }
+    let deleted = schedule.deleted.as_ref().map(|(at, by)| DeletedView {
+        at: *at,
+        by: by.clone(),
+    });
+    Ok(ScheduleView {
+        definition: definition_view(&schedule.id, version)?,
+        state: status.state,
+        paused: schedule.paused.as_ref().map(PauseView::from),
+        deleted,
+        next,
+        next_local: next
+            .zip(plan)
+            .map(|(next, plan)| plan.shown_with_weekday(next)),
+        notes,
+        problem: status.problem,
+        watermark: schedule.watermark,
+        running: schedule.running.len(),
+        queued: schedule.queue.len(),
+        totals: totals(schedule),
+        created_at: schedule.created,
+        changed_at: version.at,
+        changed_by: version.by.clone(),
+        index: schedule.index.max(first.index),
+    })
+}
+
+/// Returns the number of planned occurrences by outcome.
+pub fn totals(schedule: &Schedule) -> BTreeMap<String, u64> {
+    let named = |(fate, n): (Fate, u64)| match fate.names() {
+        ("skipped", Some(reason)) => (format!("skipped_{reason}"), n),
+        (name, _) => (name.to_owned(), n),
+    };
+    Fate::ALL
+        .into_iter()
+        .zip(schedule.totals)
+        .map(named)
+        .collect()
+}

@@ -1,0 +1,160 @@
+//! Routes that preview a schedule's next occurrences and find the peak load across all schedules.
+
+use axum::extract::State;
+use serde::Serialize;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use super::calendar_lookup::CalendarSet;
+use super::resolve_id::ScheduleId;
+use super::run_history::select_schedules;
+use super::stored_plan::parse_plan;
+use crate::api::base::problem::ApiResult;
+use crate::api::base::url_params::Params;
+use crate::api::request::Api;
+use crate::api::request::propose::{json, unexpected_outcome};
+use crate::calendar::{Jump, Plan, forecast, preview, tz_version};
+use crate::model::limits::OCCURRENCES_LISTED_MAX;
+use crate::model::{Span, Time};
+
+/// How far ahead DST transitions are reported.
+const DST_PREVIEW_SPAN: Span = Span::days(366);
+const DEFAULT_FORECAST_SPAN: Span = Span::days(1);
+/// Maximum span of a peak forecast.
+const MAX_FORECAST_SPAN: Span = Span::days(366);
+/// Number of peak seconds listed in a forecast.
+const MAX_PEAKS: usize = 20;
+/// Default number of occurrences to list.
+const DEFAULT_COUNT: usize = 10;
+
+/// The next occurrences of a schedule.
+#[derive(Serialize, ToSchema)]
+#[schema(as = NextFires)]
+pub struct NextOccurrences {
+    #[schema(value_type = String)]
+    schedule: Arc<str>,
+    version: u32,
+    zone: String,
+    tz_version: &'static str,
+    from: Time,
+    fires: Vec<NextOccurrence>,
+    /// The first occurrences in the same period that calendars exclude.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    excluded: Vec<ExcludedOccurrence>,
+    /// Notes on how expressions were interpreted, where other cron implementations differ.
+    notes: Vec<String>,
+    /// The DST transitions (UTC offset changes) that affect the schedule, and their effects.
+    #[schema(value_type = Vec<Object>)]
+    jumps: Vec<Jump>,
+}
+
+/// An upcoming occurrence.
+#[derive(Serialize, ToSchema)]
+#[schema(as = NextFire)]
+struct NextOccurrence {
+    planned: Time,
+    /// The start time, including jitter.
+    fires_at: Time,
+    /// The local time in the schedule's time zone.
+    local: String,
+    weekday: &'static str,
+    /// The calendar that moved the occurrence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    calendar: Option<Arc<str>>,
+}
+
+/// An occurrence that a calendar excludes.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ExcludedFire)]
+struct ExcludedOccurrence {
+    planned: Time,
+    local: String,
+    #[schema(value_type = String)]
+    calendar: Arc<str>,
+}
+
+/// Lists a schedule's next occurrences and the effects of DST transitions on it.
+#[utoipa::path(get, path = "/v1/schedules/{id}/next", tag = "schedules", params(
+    ("count" = Option<u32>, Query, description = "The number of occurrences; 10 by default, at most 1,000"),
+    ("from" = Option<String>, Query, description = "List occurrences after this time; now by default"), ("read" = Option<String>, Query),
+), responses((status = 200, description = "The next occurrences", body = NextOccurrences)))]
+pub async fn next(
+    State(api): State<Arc<Api>>,
+    ScheduleId(id): ScheduleId,
+    params: Params,
+) -> ApiResult {
+    let count = params.number("count", 1, OCCURRENCES_LISTED_MAX)?;
+    let schedule = api.schedule(&id, params.local_read()?).await?;
+    let version = schedule.version().ok_or_else(unexpected_outcome)?;
+    let unfiltered = parse_plan(&id, &version.definition)?;
+    let plan = CalendarSet::snapshot(api.cluster()?.state()).apply(unfiltered.clone());
+    let from = params.time("from")?.unwrap_or_else(|| api.clock.wall());
+    let has_ended = schedule.deleted.is_some() || version.until.is_some();
+    let count = if has_ended {
+        0
+    } else {
+        count.unwrap_or(DEFAULT_COUNT)
+    };
+    let fires = plan.after(from).having_run(version.runs).take(count);
+    let calendar = |at| plan.ruling(at).map(|ruling| ruling.calendar);
+    let fires = fires.map(|at| NextOccurrence {
+        planned: at,
+        fires_at: plan.fires_at(at),
+        local: plan.shown(at),
+        weekday: plan.weekday(at),
+        calendar: calendar(at),
+    });
+    let fires: Vec<NextOccurrence> = fires.collect();
+    let last = fires.last().map(|last| last.planned);
+    let until = unfiltered.after(from).without_limit();
+    let until = until.take_while(|at| last.is_some_and(|last| *at < last));
+    let excluded = until.filter(|at| plan.moved(*at).is_none());
+    let excluded = excluded.filter_map(|at| {
+        let (planned, local) = (at, unfiltered.shown(at));
+        calendar(at).map(|calendar| ExcludedOccurrence {
+            planned,
+            local,
+            calendar,
+        })
+    });
+    Ok(json(&NextOccurrences {
+        schedule: id,
+        version: version.number,
+        zone: plan.zone().to_owned(),
+        tz_version: tz_version(),
+        from,
+        excluded: excluded.take(count).collect(),
+        fires,
+        notes: plan.notes(),
+        jumps: preview(&plan, from, DST_PREVIEW_SPAN),
+    }))
+}
+
+/// Counts the upcoming occurrences of all schedules per second, to find load peaks.
+#[utoipa::path(get, path = "/v1/schedules/forecast", operation_id = "crowds", tag = "schedules", params(
+    ("from" = Option<String>, Query, description = "Start of the forecast; now by default"),
+    ("span" = Option<String>, Query, description = "Length of the forecast; 1 d by default, at most 366 d"), ("read" = Option<String>, Query),
+), responses((status = 200, body = Object, description = "`busiest`: the seconds with the most occurrences. `histogram`: the number of seconds for \
+     each occurrence count. Both cover occurrences before `until`")))]
+pub async fn peaks(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let from = params.time("from")?.unwrap_or_else(|| api.clock.wall());
+    let span = params
+        .span("span", MAX_FORECAST_SPAN)?
+        .unwrap_or(DEFAULT_FORECAST_SPAN);
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let schedules = select_schedules(cluster, None);
+    let calendars = CalendarSet::snapshot(cluster.state());
+    let work = move || {
+        let active = schedules
+            .iter()
+            .filter(|s| s.deleted.is_none() && s.paused.is_none());
+        let open = active.filter_map(|s| Some((s, s.version().filter(|v| v.until.is_none())?)));
+        // A plan that cannot be parsed never runs.
+        let plans = open.filter_map(|(s, version)| parse_plan(&s.id, &version.definition).ok());
+        let plans: Vec<Plan> = plans.map(|plan| calendars.apply(plan)).collect();
+        forecast(&plans, from, from.plus(span), MAX_PEAKS)
+    };
+    let result = tokio::task::spawn_blocking(work).await;
+    Ok(json(&result.map_err(|_| unexpected_outcome())?))
+}

@@ -1,0 +1,226 @@
+//! `POST /v1/tasks/batch`: streams tasks in as NDJSON, and streams one result line per task back in
+//! the same order.
+//!
+//! Lines are grouped into chunks, and several chunks are proposed concurrently, so that a single
+//! client can fill the pipeline. Results are buffered up to a limit, so that a client that sends
+//! everything before it reads does not deadlock.
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use futures::stream::{Stream, StreamExt};
+use http_body_util::BodyExt;
+use hyper::body::Body as _;
+use serde::Serialize;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::ndjson_reader::{LineItem, LineReader};
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body;
+use crate::api::base::task_request::Submission;
+use crate::api::request::Api;
+use crate::api::request::propose::{PreparedSubmit, TaskWrite, into_outcome, into_task_write};
+use crate::api::request::revocation::Grant;
+use crate::api::request::submitter::Submitter;
+use crate::model::limits::BATCH_BODY_BYTES_MAX;
+use crate::model::{Key, without_comma};
+use crate::raft::{Busy, ProposalClass};
+
+/// Maximum number of lines proposed together.
+const CHUNK_LINES: usize = 500;
+/// Maximum number of chunks that one request proposes concurrently.
+const CHUNKS_IN_FLIGHT: usize = 4;
+/// Maximum number of result chunks buffered until the client reads them.
+const MAX_BUFFERED_CHUNKS: usize = 256;
+
+/// The result of a successfully submitted line. A failed line yields a problem instead.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub struct BatchLine {
+    /// 201 if the task is new; 200 if it already existed with the same content.
+    status: u16,
+    id: String,
+    index: u64,
+}
+
+/// A parsed and validated line, or its error.
+type ParsedLine = Result<PreparedSubmit, Problem>;
+
+/// Submits many tasks, one per line.
+#[utoipa::path(post, path = "/v1/tasks/batch", tag = "tasks",
+    request_body(content = Submission, content_type = "application/x-ndjson",
+        description = "One task per line, up to 1 MiB per line and 64 MiB in total"),
+    responses((status = 200, description = "A `BatchLine` or a problem for each line, in order",
+        body = BatchLine, content_type = "application/x-ndjson")))]
+pub async fn batch(
+    State(api): State<Arc<Api>>,
+    submitter: Submitter,
+    grant: Option<Extension<Arc<Grant>>>,
+    headers: HeaderMap,
+    mut body: Body,
+) -> ApiResult {
+    if let Err(problem) = request_body::check_media_type(&headers, request_body::NDJSON) {
+        request_body::drain(&mut body).await;
+        return Err(problem);
+    }
+    if body.size_hint().lower() > BATCH_BODY_BYTES_MAX as u64 {
+        request_body::drain(&mut body).await;
+        return Err(too_large());
+    }
+    let (sender, receiver) = mpsc::channel(MAX_BUFFERED_CHUNKS);
+    let grant = grant.map(|Extension(grant)| grant);
+    let processing =
+        AbortOnDropHandle::new(tokio::spawn(process(api, submitter, grant, body, sender)));
+    let results = futures::stream::unfold(
+        (receiver, processing),
+        |(mut receiver, processing)| async move {
+            let output = receiver.recv().await?;
+            Some((Ok::<_, Infallible>(output), (receiver, processing)))
+        },
+    );
+    let media = [(header::CONTENT_TYPE, request_body::NDJSON.0)];
+    Ok((media, Body::from_stream(results)).into_response())
+}
+
+pub fn too_large() -> Problem {
+    let detail = format!("the batch exceeds the limit of {BATCH_BODY_BYTES_MAX} bytes");
+    Problem::new(Kind::TooLarge, detail)
+}
+
+/// Reads lines, proposes them and sends the results, until the body ends or the client disconnects.
+async fn process(
+    api: Arc<Api>,
+    submitter: Submitter,
+    grant: Option<Arc<Grant>>,
+    body: Body,
+    sender: mpsc::Sender<Bytes>,
+) {
+    let chunks = chunks(&api, submitter, body).then(move |chunk| authorize(grant.clone(), chunk));
+    let mut results = pin!(
+        chunks
+            .map(|chunk| propose_chunk(&api, chunk))
+            .buffered(CHUNKS_IN_FLIGHT)
+    );
+    while let Some(output) = results.next().await {
+        if sender.send(output).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Fails every line of a chunk if the credential has been revoked. The guard on the response cannot do this: it
+/// is not polled while the client sends without reading.
+async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<ParsedLine> {
+    if let Some(grant) = grant
+        && let Err(problem) = grant.confirm().await
+    {
+        let reject = |line: ParsedLine| Err(problem.clone().with_task(&line?.key));
+        return chunk.into_iter().map(reject).collect();
+    }
+    chunk
+}
+
+/// Groups lines into chunks: full ones under load, and smaller ones when the client pauses.
+fn chunks(api: &Arc<Api>, submitter: Submitter, body: Body) -> impl Stream<Item = Vec<ParsedLine>> {
+    let (api, submitter) = (Arc::clone(api), Arc::new(submitter));
+    futures::stream::unfold(LineReader::new(body), move |mut lines| {
+        let (api, submitter) = (Arc::clone(&api), Arc::clone(&submitter));
+        async move {
+            let mut chunk = Vec::new();
+            while chunk.len() < CHUNK_LINES {
+                let parsed = match lines.next(chunk.is_empty()).await {
+                    LineItem::Line(line) => parse_line(&api, &submitter, &line),
+                    LineItem::Invalid(problem) => Err(problem),
+                    LineItem::Pending | LineItem::End => break,
+                };
+                chunk.push(parsed);
+            }
+            (!chunk.is_empty()).then_some((chunk, lines))
+        }
+    })
+}
+
+fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
+    let submission: Submission = request_body::parse(without_comma(line))?;
+    let prepared = api.prepare_submit(submission, submitter)?;
+    let key = prepared.key.clone();
+    prepared.authorized(api).map_err(|p| p.with_task(&key))
+}
+
+/// Proposes one chunk and returns its results as NDJSON.
+async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
+    let mut events = Vec::with_capacity(chunk.len());
+    let mut keyed = |PreparedSubmit { key, event }| {
+        events.push(event);
+        key
+    };
+    let chunk: Vec<Result<Key, Problem>> =
+        chunk.into_iter().map(|line| line.map(&mut keyed)).collect();
+    let results = match api.cluster() {
+        _ if events.is_empty() => Ok(Vec::new()),
+        Ok(cluster) => Ok(cluster.decide(ProposalClass::Submit, events).await),
+        Err(problem) => Err(problem),
+    };
+    let (mut results, unavailable) = match results {
+        Ok(results) => (results.into_iter(), None),
+        Err(problem) => (Vec::new().into_iter(), Some(problem)),
+    };
+    let mut out = Vec::with_capacity(chunk.len() * 64);
+    for line in chunk {
+        let result = line.and_then(|key| {
+            let outcome = match &unavailable {
+                Some(problem) => Err(problem.clone()),
+                None => into_outcome(results.next().unwrap_or(Err(Busy::Unknown)))
+                    .and_then(into_task_write),
+            };
+            match outcome {
+                Ok(written) => Ok((key, written)),
+                Err(problem) => Err(problem.with_task(&key)),
+            }
+        });
+        append(&mut out, result);
+    }
+    out.into()
+}
+
+fn append(out: &mut Vec<u8>, result: Result<(Key, TaskWrite), Problem>) {
+    match result {
+        Err(problem) => out.extend_from_slice(&problem.json()),
+        Ok((key, written)) => {
+            let line = BatchLine {
+                status: if written.new { 201 } else { 200 },
+                id: key.id.to_string(),
+                index: written.index,
+            };
+            out.extend_from_slice(&serde_json::to_vec(&line).unwrap_or_default());
+        }
+    }
+    out.push(b'\n');
+}
+
+/// Returns the next data frame of a body, or `Some(None)` at its end. Returns `None` if no frame is
+/// ready and `wait` is false.
+pub async fn next_frame(body: &mut Body, wait: bool) -> Option<Option<Result<Bytes, Problem>>> {
+    loop {
+        let frame = if wait {
+            body.frame().await
+        } else {
+            futures::FutureExt::now_or_never(body.frame())?
+        };
+        match frame {
+            None => return Some(None),
+            Some(Err(error)) => return Some(Some(Err(request_body::read_error(error)))),
+            Some(Ok(frame)) => {
+                if let Ok(data) = frame.into_data() {
+                    return Some(Some(Ok(data)));
+                }
+            }
+        }
+    }
+}

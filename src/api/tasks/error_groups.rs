@@ -1,0 +1,100 @@
+//! `GET /v1/mistakes`: groups dead tasks by target and error.
+
+use axum::extract::State;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use super::list::TaskFilterDto;
+use super::pagination::{ListOrder, list_page};
+use crate::api::base::problem::ApiResult;
+use crate::api::base::url_params::Params;
+use crate::api::request::Api;
+use crate::api::request::propose::json;
+use crate::model::limits::PAGE_MAX;
+use crate::model::{Mistake, Stage, Time};
+use crate::state::TaskFilter;
+
+/// Maximum number of dead tasks examined per request, newest first. Takes about 100 ms.
+const MAX_EXAMINED: usize = 10_000;
+
+/// An error group: dead tasks with the same application, target and error.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Mistake)]
+pub struct ErrorGroupView {
+    /// The group's ID, for use as `mistake` in a task filter.
+    id: String,
+    #[schema(value_type = String)]
+    app: Arc<str>,
+    /// The target, with IDs replaced by `…`.
+    target: String,
+    /// The error, with IDs replaced by `…`.
+    error: String,
+    /// The number of examined tasks in this group.
+    tasks: usize,
+    /// When the first of these tasks became dead; `last` is the same for the most recent one.
+    first: Time,
+    last: Time,
+    /// The ID of the most recent task in the group.
+    example: String,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Mistakes)]
+pub struct ErrorGroupList {
+    /// The error groups, largest first.
+    mistakes: Vec<ErrorGroupView>,
+    /// The number of dead tasks examined, starting with the most recent.
+    examined: usize,
+    /// Whether all dead tasks were examined.
+    complete: bool,
+}
+
+/// Groups dead tasks by error. To list the tasks of a group, pass its `id` as the `mistake` filter.
+#[utoipa::path(get, path = "/v1/mistakes", operation_id = "list_mistakes", tag = "tasks", params(
+    ("app" = Option<String>, Query), ("read" = Option<String>, Query),
+), responses((status = 200, description = "The error groups, largest first", body = ErrorGroupList)))]
+pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let filter = TaskFilter {
+        stage: Some(Stage::Dead),
+        ..TaskFilterDto::from_params(&params)?
+    };
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let mut groups: BTreeMap<Mistake, ErrorGroupView> = BTreeMap::new();
+    let (mut examined, mut next) = (0, None);
+    loop {
+        let listed = list_page(cluster, &filter, ListOrder::Time, next.as_ref(), PAGE_MAX)?;
+        examined += listed.tasks.len();
+        for task in &listed.tasks {
+            // Tasks are listed newest first.
+            let group = groups
+                .entry(Mistake::of(task))
+                .or_insert_with_key(|mistake| ErrorGroupView {
+                    id: format!("{:016x}", mistake.id()),
+                    app: mistake.app.clone(),
+                    target: mistake.target.clone(),
+                    error: mistake.error.clone(),
+                    tasks: 0,
+                    first: task.at,
+                    last: task.at,
+                    example: task.key.id.to_string(),
+                });
+            group.tasks += 1;
+            group.first = task.at;
+        }
+        next = listed.next;
+        if next.is_none() || examined >= MAX_EXAMINED {
+            break;
+        }
+        tokio::task::yield_now().await;
+    }
+    let mut mistakes: Vec<ErrorGroupView> = groups.into_values().collect();
+    mistakes.sort_by_key(|group| (Reverse(group.tasks), Reverse(group.last)));
+    Ok(json(&ErrorGroupList {
+        mistakes,
+        examined,
+        complete: next.is_none(),
+    }))
+}

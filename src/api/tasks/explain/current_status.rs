@@ -1,0 +1,152 @@
+//! Describes a task's current status in one sentence.
+
+use crate::model::{Placement, Spec, Stage, Task, Ticket, Time, is_fetched};
+
+/// Describes what the task is waiting for. Returns `None` if it has finished.
+pub fn describe_current_status(task: &Task, now: Time) -> Option<String> {
+    let Task {
+        at, owner, fence, ..
+    } = *task;
+    let relative = if at > now {
+        format!("in {}", at.since(now))
+    } else {
+        format!("{} ago", now.since(at))
+    };
+    let expires_at = Spec::decode(&task.spec)
+        .ok()
+        .and_then(|spec| spec.expires_at);
+    let expires_first = task.may_expire() && expires_at.is_some_and(|end| end <= at);
+    let sentence = match task.stage {
+        Stage::Scheduled if at > now && task.group.is_some() => format!(
+            "It is waiting for {} of {} child tasks, until {at} ({relative}) at the latest.",
+            task.group.map_or(0, |group| group.left()),
+            task.group.map_or(0, |group| group.tasks),
+        ),
+        Stage::Scheduled if expires_first => {
+            format!("It will not run: it is due at {at}, which is past its `expires_at`.")
+        }
+        Stage::Scheduled if at > now => format!("It is not due yet: it runs at {at}, {relative}."),
+        Stage::Scheduled => format!(
+            "It became due {relative} and has not been triggered yet: the log is behind, or \
+             there is no leader."
+        ),
+        Stage::Retrying => format!("It is waiting for its next retry at {at}, {relative}."),
+        Stage::Triggered if is_fetched(&task.spec) => {
+            let queue = Ticket::of(&task.spec).map_or("?", |ticket| ticket.queue);
+            let reason = "for a worker to fetch it";
+            format!(
+                "It has been ready in the queue {queue} since {at}, {relative}, and is waiting \
+                 {reason}."
+            )
+        }
+        Stage::Running if is_fetched(&task.spec) => format!(
+            "A worker holds attempt {}; it times out at {at}, or earlier if the worker stops \
+             extending its lease.",
+            fence.attempt
+        ),
+        Stage::Triggered if at > now => {
+            format!(
+                "Node {owner} holds attempt {} until {at}, {relative}.",
+                fence.attempt
+            )
+        }
+        Stage::Triggered => format!(
+            "Attempt {} has been due on node {owner} since {at}, {relative}; it is waiting for \
+             {}, or started less than a second ago.",
+            fence.attempt,
+            wait_reason(task)
+        ),
+        Stage::Running => format!(
+            "Attempt {} is running on node {owner}; it times out at {at}.",
+            fence.attempt
+        ),
+        Stage::Accepted => {
+            format!("Its completion is awaited until {at}; after that it is retried.")
+        }
+        Stage::Done | Stage::Dead | Stage::Cancelled => return None,
+    };
+    Some(sentence)
+}
+
+/// Describes what a due attempt may be waiting for, based on the task's spec.
+fn wait_reason(task: &Task) -> String {
+    let spec = Spec::decode(&task.spec).ok();
+    let handler = spec.as_ref().and_then(|spec| spec.target.handler());
+    if let Some(name) = handler {
+        return format!("a live node with the handler `{name}` and free capacity");
+    }
+    match spec.and_then(|spec| spec.placement) {
+        Some(Placement::Label { name, value }) => {
+            format!("a live node with the label `{name}={value}` and free capacity")
+        }
+        Some(Placement::Leader) => "the leader to have free capacity".to_owned(),
+        _ => "a free slot at the target".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::tasks::explain::tests::{explanation, row, task};
+    use crate::model::RowKind;
+
+    #[test]
+    fn names_what_a_due_attempt_waits_for() {
+        let rows = [
+            row(1, 9_000, RowKind::Submitted, 0, 10_000),
+            row(2, 9_990, RowKind::Triggered, 1, 10_000),
+        ];
+        let explain_with = |placement: &str| {
+            let text = format!(
+                r#"{{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{{"http":{{"url":"http://a"}}}}{placement}}}"#
+            );
+            let task = Task {
+                stage: Stage::Triggered,
+                at: Time(10_000),
+                ..crate::api::base::task_response::tests::task(&text)
+            };
+            explanation(&task, &rows)
+        };
+        let label = explain_with(r#","placement":{"label":"gpu=yes"}"#);
+        assert!(label.contains("it is waiting for a live node with the label `gpu=yes`"));
+        let leader = explain_with(r#","placement":"leader""#);
+        assert!(leader.contains("it is waiting for the leader"));
+        assert!(explain_with("").contains("it is waiting for a free slot at the target"));
+        let handled = Task {
+            stage: Stage::Triggered,
+            at: Time(10_000),
+            ..crate::api::base::task_response::tests::task(
+                r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"invoke":"demo.run(1)"}}"#,
+            )
+        };
+        let handled = explanation(&handled, &rows);
+        assert!(handled.contains("a live node with the handler `demo.run` and free capacity"));
+    }
+
+    #[test]
+    fn explains_expiry_before_due_time() {
+        let json = r#"{"app":"a","delay":"1h","expires_at":"2030-01-01T00:00:00Z","target":{"queue":"q"}}"#;
+        let expiring = Task {
+            stage: Stage::Scheduled,
+            at: Time(1_900_000_000_000),
+            ..crate::api::base::task_response::tests::task(json)
+        };
+        let rows = [row(1, 1_000, RowKind::Submitted, 0, expiring.at.0)];
+        assert!(explanation(&expiring, &rows).contains("It will not run"));
+    }
+
+    #[test]
+    fn explains_each_waiting_stage() {
+        let rows = [row(1, 1_000, RowKind::Submitted, 0, 20_000)];
+        assert!(
+            explanation(&task(Stage::Scheduled, 20_000), &rows)
+                .contains("it runs at 1970-01-01T00:00:20.000Z, in 8s")
+        );
+        assert!(explanation(&task(Stage::Retrying, 13_000), &rows).contains("next retry"));
+        assert!(explanation(&task(Stage::Accepted, 13_000), &rows).contains("awaited until"));
+        assert!(
+            explanation(&task(Stage::Triggered, 11_000), &rows).contains("free slot at the target")
+        );
+        assert!(explanation(&task(Stage::Scheduled, 11_000), &rows).contains("became due 1s ago"));
+    }
+}

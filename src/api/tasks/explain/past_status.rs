@@ -1,0 +1,182 @@
+//! Describes a task's status at a past time, using only its history rows.
+
+use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
+use crate::model::{Row, RowKind, Span, Stage, Task, Time};
+
+/// Describes what the task was doing at time `at`.
+pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
+    let (before, after) = rows.split_at(rows.partition_point(|row| row.at <= at));
+    // These rows are informational and do not change the task's stage.
+    let changes_stage = |row: &&Row| {
+        let informational = [RowKind::Stale, RowKind::Followed, RowKind::Gathered];
+        !informational.contains(&row.kind)
+    };
+    let Some(last) = before.iter().rev().find(changes_stage) else {
+        return format!(
+            "it did not exist yet: it was submitted at {}.",
+            task.created
+        );
+    };
+    match last.kind {
+        RowKind::Submitted | RowKind::Changed => describe_waiting(last, at),
+        RowKind::Triggered | RowKind::Redispatched | RowKind::Run | RowKind::Started => {
+            describe_attempt(last, after, at)
+        }
+        RowKind::Retry => {
+            let reason = last.error.as_deref().unwrap_or("it failed");
+            format!(
+                "it was waiting for a retry, no earlier than {}, because attempt {} had failed \
+                 at {}: {reason}.",
+                last.until, last.fence.attempt, last.at
+            )
+        }
+        RowKind::Accepted => format!(
+            "the receiver had accepted it at {} (202), and its completion was awaited.",
+            last.at
+        ),
+        RowKind::Done => format!("it had finished: done at {}{}.", last.at, by_suffix(last)),
+        RowKind::Cancelled => format!(
+            "it had finished: cancelled at {}{}.",
+            last.at,
+            by_suffix(last)
+        ),
+        _ => {
+            let reason = last.error.as_deref().unwrap_or("no reason was given");
+            format!("it had finished: dead at {}: {reason}.", last.at)
+        }
+    }
+}
+
+fn describe_waiting(last: &Row, at: Time) -> String {
+    match last.until > at {
+        true => format!("it was not due yet: it was scheduled for {}.", last.until),
+        false => format!(
+            "it had been due since {}, and the cluster had not triggered it yet.",
+            last.until
+        ),
+    }
+}
+
+/// Describes an attempt that was assigned to a node at time `at`, using its end row for the
+/// outcome.
+fn describe_attempt(last: &Row, after: &[Row], at: Time) -> String {
+    let (attempt, node) = (last.fence.attempt, last.node);
+    let end_row = after
+        .iter()
+        .find(|row| row.fence == last.fence && row.end.is_some());
+    let Some((row, end)) = end_row.and_then(|row| Some((row, row.end.as_deref()?))) else {
+        return format!("attempt {attempt} was assigned to node {node}.");
+    };
+    let outcome = describe_attempt_end(row, end, ExecutorKind::Receiver);
+    match end.started {
+        Time(0) => format!("attempt {attempt} was assigned to node {node}, and was never sent."),
+        started if started > at => {
+            let reason = DelayCause::Queued(end.waited_for).phrase();
+            format!(
+                "attempt {attempt} waited on node {node} {reason}; it started at {started}. \
+                 {outcome}"
+            )
+        }
+        started => {
+            format!("attempt {attempt} had been running on node {node} since {started}. {outcome}")
+        }
+    }
+}
+
+/// Returns the time between `at` and the task's nearest event. Zero if an attempt was running, or a
+/// retry was pending, at that time.
+pub fn distance_to_activity(task: &Task, rows: &[Row], at: Time) -> Span {
+    let started = rows.iter().find(|row| row.fence.attempt != 0);
+    let finished = match task.stage.is_final() {
+        true => rows.iter().rfind(|row| row.kind != RowKind::Stale),
+        false => None,
+    };
+    let (started, finished) = (started.map(|row| row.at), finished.map(|row| row.at));
+    let is_scheduled = task.stage == Stage::Scheduled;
+    if !is_scheduled
+        && started.is_some_and(|started| started <= at)
+        && finished.is_none_or(|finished| at <= finished)
+    {
+        return Span::ZERO;
+    }
+    let distances = rows
+        .iter()
+        .map(|row| row.at.since(at).max(at.since(row.at)));
+    distances.min().unwrap_or(Span(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::AttemptEnd;
+
+    fn row(at: u64, kind: RowKind, attempt: u32, until: u64) -> Row {
+        crate::api::tasks::explain::tests::row(at, at, kind, attempt, until)
+    }
+
+    /// Returns a history that is due at 10,000, starts at 10,002, times out after ten seconds, and
+    /// then succeeds on retry.
+    fn rows() -> Vec<Row> {
+        let mut retry = row(20_003, RowKind::Retry, 1, 21_000);
+        retry.error = Some("no answer within 10s".into());
+        retry.end = Some(Box::new(AttemptEnd {
+            started: Time(10_002),
+            ended: Time(20_002),
+            error: retry.error.clone(),
+            ..AttemptEnd::default()
+        }));
+        let mut done = row(22_000, RowKind::Done, 2, 0);
+        done.end = Some(Box::new(AttemptEnd {
+            started: Time(21_500),
+            ended: Time(21_999),
+            status: 200,
+            ..AttemptEnd::default()
+        }));
+        vec![
+            row(5_000, RowKind::Submitted, 0, 10_000),
+            row(9_990, RowKind::Triggered, 1, 10_000),
+            row(11_000, RowKind::Started, 1, 50_000),
+            retry,
+            row(21_000, RowKind::Triggered, 2, 21_000),
+            done,
+        ]
+    }
+
+    #[test]
+    fn describes_each_phase_of_a_task() {
+        let mut task = crate::api::base::task_response::tests::task(
+            r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}}}"#,
+        );
+        task.stage = Stage::Done;
+        let rows = rows();
+        for (at, expected, distance) in [
+            (900, "did not exist yet", 4_100),
+            (
+                6_000,
+                "it was scheduled for 1970-01-01T00:00:10.000Z",
+                1_000,
+            ),
+            (
+                9_995,
+                "attempt 1 waited on node 2 in the queue of its target; it",
+                0,
+            ),
+            (15_000, "attempt 1 had been running on node 2 since", 0),
+            (
+                20_500,
+                "had failed at 1970-01-01T00:00:20.003Z: no answer within 10s",
+                0,
+            ),
+            (21_600, "attempt 2 had been running", 0),
+            (30_000, "it had finished: done at", 8_000),
+        ] {
+            let sentence = describe_status_at(&task, &rows, Time(at));
+            assert!(sentence.contains(expected), "{at}: {sentence}");
+            assert_eq!(
+                distance_to_activity(&task, &rows, Time(at)),
+                Span(distance),
+                "{at}"
+            );
+        }
+    }
+}

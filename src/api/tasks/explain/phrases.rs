@@ -1,0 +1,255 @@
+//! Phrases shared by explanations: lateness by cause, attempt outcomes and principals.
+
+use crate::model::{AttemptEnd, Paused, Row, Span, Spec, Target, Time, Wait};
+use crate::raft::LiveNodes;
+
+/// Lateness up to this is normal for a healthy cluster, and is not broken down by cause.
+const ON_TIME: Span = Span::millis(20);
+
+/// The timestamps from which an attempt's lateness is broken down by cause.
+pub struct LatenessBreakdown {
+    pub due: Time,
+    pub submitted: Time,
+    /// When the attempt was first dispatched to an owner.
+    pub first_dispatched: Option<Time>,
+    /// When the attempt was dispatched to the owner that executed it.
+    pub triggered: Option<Time>,
+    /// Why the attempt was redispatched between those two times.
+    pub redispatch_cause: RedispatchCause,
+    pub started: Time,
+    pub queued: Span,
+    /// Why the attempt was queued.
+    pub waited_for: Wait,
+}
+
+/// Why an attempt was redispatched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RedispatchCause {
+    /// Its shard moved to another node.
+    ShardMoved,
+    /// The remote executor never responded.
+    NoResponse,
+    /// Its worker released the lease.
+    Released,
+    Lost,
+}
+
+/// A cause of delay between an attempt's due time and its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DelayCause {
+    Submitted,
+    Uncommitted,
+    Redispatched(RedispatchCause),
+    Queued(Wait),
+    Node,
+}
+
+impl DelayCause {
+    /// Returns a phrase that follows a duration, as in `2s in the queue of its target`.
+    pub fn phrase(self) -> &'static str {
+        match self {
+            DelayCause::Submitted => "because it was submitted late",
+            DelayCause::Uncommitted => "until its trigger was committed",
+            DelayCause::Redispatched(RedispatchCause::ShardMoved) => "until its shard had moved",
+            DelayCause::Redispatched(RedispatchCause::NoResponse) => {
+                "until it was redispatched because the remote executor did not respond"
+            }
+            DelayCause::Redispatched(RedispatchCause::Released) => "until its worker released it",
+            DelayCause::Redispatched(RedispatchCause::Lost) => "until the watchdog redispatched it",
+            DelayCause::Queued(Wait::Turn) => "in the queue of its target",
+            DelayCause::Queued(Wait::Breaker) => {
+                "in the queue of its target, whose circuit breaker was open"
+            }
+            DelayCause::Queued(Wait::Paused) => "because its application was paused",
+            DelayCause::Queued(Wait::Node) => "until an eligible node was available",
+            DelayCause::Node => "on the node that executed it",
+        }
+    }
+
+    /// Returns a clause about several attempts that follows "because", worded for readers who do
+    /// not know about shards.
+    pub fn reason(self) -> &'static str {
+        match self {
+            DelayCause::Submitted => "they were submitted after their due time",
+            DelayCause::Uncommitted => {
+                "the cluster was slow to commit: it briefly had no leader, or its disks were slow"
+            }
+            DelayCause::Redispatched(RedispatchCause::ShardMoved) => {
+                "another node had to take them over first"
+            }
+            DelayCause::Redispatched(RedispatchCause::NoResponse) => {
+                "the remote executor did not respond"
+            }
+            DelayCause::Redispatched(RedispatchCause::Released) => {
+                "a worker leased them first and then released them"
+            }
+            DelayCause::Redispatched(RedispatchCause::Lost) => {
+                "they were lost and had to be redispatched"
+            }
+            DelayCause::Queued(Wait::Turn) => {
+                "they were queued behind the target's concurrency limit"
+            }
+            DelayCause::Queued(Wait::Breaker) => {
+                "deliveries to the target had failed too often, so its circuit breaker was open"
+            }
+            DelayCause::Queued(Wait::Paused) => "their application was paused",
+            DelayCause::Queued(Wait::Node) => "no live node could execute them",
+            DelayCause::Node => "the executing node was busy",
+        }
+    }
+}
+
+impl LatenessBreakdown {
+    /// Returns how late the attempt started; zero if it never started.
+    pub fn total(&self) -> Span {
+        self.started.since(self.due)
+    }
+
+    /// Returns the cause that accounts for the most delay.
+    pub fn main_cause(&self) -> DelayCause {
+        let longest = self.causes().into_iter().max_by_key(|(span, _)| *span);
+        longest.map_or(DelayCause::Node, |(_, delay)| delay)
+    }
+
+    /// Returns a sentence such as `Attempt 1 started 1s late: 800ms because …`.
+    pub fn sentence(&self, attempt: u32) -> String {
+        if self.started.0 == 0 {
+            return format!("Attempt {attempt} was never sent.");
+        }
+        let late = self.total();
+        if late <= ON_TIME {
+            return format!("Attempt {attempt} started {late} after it was due.");
+        }
+        let causes: Vec<String> = self
+            .causes()
+            .into_iter()
+            .filter(|(span, _)| span.0 > 0)
+            .map(|(span, delay)| format!("{span} {}", delay.phrase()))
+            .collect();
+        format!(
+            "Attempt {attempt} started {late} late: {}.",
+            causes.join(", ")
+        )
+    }
+
+    /// Attributes each part of the time from due to start to one cause. The parts add up to the
+    /// total lateness.
+    fn causes(&self) -> [(Span, DelayCause); 5] {
+        let clamp = |time: Time| time.clamp(self.due, self.started);
+        let submitted = clamp(self.submitted);
+        let first_dispatched = clamp(self.first_dispatched.unwrap_or(self.due)).max(submitted);
+        let triggered = clamp(self.triggered.unwrap_or(first_dispatched)).max(first_dispatched);
+        let rest = self.started.since(triggered);
+        let queued = self.queued.min(rest);
+        [
+            (submitted.since(self.due), DelayCause::Submitted),
+            (first_dispatched.since(submitted), DelayCause::Uncommitted),
+            (
+                triggered.since(first_dispatched),
+                DelayCause::Redispatched(self.redispatch_cause),
+            ),
+            (queued, DelayCause::Queued(self.waited_for)),
+            (Span(rest.0 - queued.0), DelayCause::Node),
+        ]
+    }
+}
+
+/// Returns a sentence if no live node has the handler `name`.
+pub fn explain_handler(name: &str, view: &LiveNodes) -> Option<String> {
+    if view.live.iter().any(|node| node.handlers.contains(name)) {
+        return None;
+    }
+    let nodes: Vec<String> = view.live.iter().map(|n| n.node.to_string()).collect();
+    let nodes = match nodes.len() {
+        0 => "no node is live".to_owned(),
+        1 => format!("the only live node is {}", nodes[0]),
+        _ => format!("the live nodes are {}", nodes.join(", ")),
+    };
+    Some(format!(
+        "No live node has the handler `{name}`: {nodes}. The task waits until a node registers it."
+    ))
+}
+
+/// Returns the closing sentence for a waiting task whose application is paused.
+pub fn explain_pause(app: &str, paused: &Paused) -> String {
+    let reason = match &paused.reason {
+        Some(reason) => format!(", reason: {reason}"),
+        None => String::new(),
+    };
+    format!(
+        "Its application {app} was paused at {} by {} (log index {}){reason}; the task runs once \
+         the application is resumed.",
+        paused.at, paused.by, paused.index
+    )
+}
+
+/// Formats the offset of `at` from `due`, such as `5ms before it was due`.
+pub fn relative_to(at: Time, due: Time, reference: &str) -> String {
+    if at <= due {
+        format!("{} before {reference}", due.since(at))
+    } else {
+        format!("{} after {reference}", at.since(due))
+    }
+}
+
+/// Returns a sentence such as `Attempt 1 ended at …: HTTP 503, busy; the receiver took 30ms.`
+pub fn describe_attempt_end(row: &Row, end: &AttemptEnd, executor: ExecutorKind) -> String {
+    let result = describe_result(end, executor);
+    let executor = executor.name();
+    let took = end.ended.since(end.started);
+    format!(
+        "Attempt {} ended at {}: {result}; the {executor} took {took}.",
+        row.fence.attempt, end.ended
+    )
+}
+
+/// What executes an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExecutorKind {
+    Receiver,
+    Handler,
+    Worker,
+}
+
+impl ExecutorKind {
+    /// Derives the kind from the task's target. Defaults to `Receiver` if there is no spec.
+    pub fn from_spec(spec: Option<&Spec>) -> ExecutorKind {
+        match spec.map(|spec| &spec.target) {
+            Some(Target::Handler(_)) => ExecutorKind::Handler,
+            Some(Target::Queue(_)) => ExecutorKind::Worker,
+            _ => ExecutorKind::Receiver,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            ExecutorKind::Receiver => "receiver",
+            ExecutorKind::Handler => "handler",
+            ExecutorKind::Worker => "worker",
+        }
+    }
+}
+
+/// Formats an attempt's result, such as `HTTP 503, busy`.
+pub fn describe_result(end: &AttemptEnd, executor: ExecutorKind) -> String {
+    let handler = executor != ExecutorKind::Receiver;
+    let status = match end.status {
+        200 if handler => String::from("done"),
+        _ if handler => String::new(),
+        0 => String::from("no response"),
+        status => format!("HTTP {status}"),
+    };
+    match end.error.as_deref() {
+        None => status,
+        // An error about an HTTP status already starts with that status.
+        Some(error) if error.starts_with(&status) => error.to_owned(),
+        Some(error) => format!("{status}, {error}"),
+    }
+}
+
+/// Returns a suffix such as ` by token`, or an empty string if the row has no principal.
+pub fn by_suffix(row: &Row) -> String {
+    row.by
+        .as_deref()
+        .map_or(String::new(), |by| format!(" by {by}"))
+}

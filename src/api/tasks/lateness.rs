@@ -1,0 +1,154 @@
+//! Routes for overdue tasks and for the scheduling delay histogram.
+
+use axum::extract::State;
+use serde::Serialize;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::base::problem::ApiResult;
+use crate::api::base::task_response::TaskView;
+use crate::api::base::url_params::Params;
+use crate::api::request::Api;
+use crate::api::request::propose::json;
+use crate::model::{Span, Stage, Task, Time};
+use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteStats, TaskFilter, TimelineScan};
+
+/// Default overdue threshold. An attempt's start is only reported after a second, in batches, so it
+/// may be unknown before this.
+const DEFAULT_OVERDUE_THRESHOLD: Span = Span::seconds(2);
+const MAX_OVERDUE_THRESHOLD: Span = Span::days(366);
+/// Default time span of the scheduling delay histogram.
+const DEFAULT_SPAN: Span = Span::hours(3);
+/// Maximum number of time buckets in a response.
+const MAX_BUCKETS: u64 = 90;
+const MINUTE: Span = Span::minutes(1);
+
+/// Overdue tasks: due, but not yet started.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Late)]
+pub struct OverdueTasks {
+    /// The number of overdue tasks.
+    count: usize,
+    /// True if `count` is only a lower bound.
+    more: bool,
+    /// Some of the tasks, most overdue first.
+    tasks: Vec<TaskView>,
+}
+
+/// Lists overdue tasks: tasks that are due but whose delivery has not started.
+#[utoipa::path(get, path = "/v1/late", operation_id = "list_late", tag = "tasks", params(
+    ("by" = Option<String>, Query, description = "Only tasks overdue by more than this; 2 s by default"),
+    ("limit" = Option<u32>, Query), ("read" = Option<String>, Query),
+), responses((status = 200, description = "The most overdue tasks", body = OverdueTasks)))]
+pub async fn late(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let limit = params.limit()?;
+    let threshold = params
+        .span("by", MAX_OVERDUE_THRESHOLD)?
+        .unwrap_or(DEFAULT_OVERDUE_THRESHOLD);
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let before = Time(api.clock.wall().0.saturating_sub(threshold.0));
+    let (overdue, triggered_until, shards) = cluster.state().read(|state| {
+        (
+            state.count_delayed(before),
+            state.triggered_until(),
+            state.shard_total(),
+        )
+    });
+    // Tasks remain untriggered if there is no leader or the leader cannot keep up.
+    let untriggered = [Stage::Scheduled, Stage::Retrying].into_iter();
+    let untriggered = untriggered.filter(|_| triggered_until < before);
+    let (mut tasks, mut count, mut more) = (Vec::<Task>::new(), overdue, false);
+    for stage in [Stage::Triggered].into_iter().chain(untriggered) {
+        let filter = TaskFilter {
+            stage: Some(stage),
+            ..TaskFilter::default()
+        };
+        if let Some(timeline) = TimelineScan::new(&filter, None, before, limit) {
+            let page = cluster.timeline(timeline)?;
+            if stage != Stage::Triggered {
+                count += page.tasks.len();
+                more |= page.next.is_some();
+            }
+            tasks.extend(page.tasks);
+        }
+    }
+    tasks.sort_by_key(|task| (task.at, task.seq));
+    tasks.truncate(limit);
+    let tasks = tasks.iter().map(|task| TaskView::new(task, shards));
+    Ok(json(&OverdueTasks {
+        count,
+        more,
+        tasks: tasks.collect::<Result<_, _>>()?,
+    }))
+}
+
+/// A histogram of scheduling delay (start time minus due time), over time.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Lateness)]
+pub struct LatenessHistogram {
+    /// When this node started collecting. There is no data for earlier times.
+    since: Option<Time>,
+    /// The width of each time bucket in `stretches`.
+    #[schema(value_type = String)]
+    step: Span,
+    /// The upper bounds of the delay classes. One more class counts all longer delays.
+    #[schema(value_type = Vec<String>)]
+    bounds: Vec<Span>,
+    /// Consecutive time buckets, oldest first.
+    stretches: Vec<LatenessBucket>,
+}
+
+/// The deliveries, across all nodes, that started in one time bucket.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Stretch)]
+struct LatenessBucket {
+    at: Time,
+    /// The number of deliveries in each delay class.
+    late: Vec<u64>,
+    /// The number of failed attempts.
+    failed: u64,
+}
+
+/// Returns a histogram of scheduling delay across all nodes, per time bucket.
+#[utoipa::path(get, path = "/v1/lateness", tag = "tasks", params(
+    ("span" = Option<String>, Query, description = "How far to look back; 3 h by default, at most 1 d"),
+    ("read" = Option<String>, Query),
+), responses((status = 200, description = "The histogram", body = LatenessHistogram)))]
+pub async fn lateness(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+    let max_span = Span(MINUTES_KEPT * MINUTE.0);
+    let span = params
+        .span("span", max_span)?
+        .unwrap_or(DEFAULT_SPAN)
+        .max(MINUTE);
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let step = Span(span.0.div_ceil(MAX_BUCKETS).div_ceil(MINUTE.0) * MINUTE.0);
+    let count = span.0.div_ceil(step.0);
+    let last = api.clock.wall().0 / step.0;
+    let first = last.saturating_sub(count - 1);
+    let bucket_start = |slot: u64| Time(slot * step.0);
+    let mut stretches: Vec<LatenessBucket> = (first..=last)
+        .map(|slot| LatenessBucket {
+            at: bucket_start(slot),
+            late: vec![0; DELAY_BUCKETS_MS.len() + 1],
+            failed: 0,
+        })
+        .collect();
+    let (since, minutes): (_, Vec<(Time, MinuteStats)>) = cluster.state().read(|state| {
+        let pace = state.delay_stats();
+        (pace.since(), pace.minutes(bucket_start(first)).collect())
+    });
+    for (at, minute) in minutes {
+        let slot = (at.0 / step.0).checked_sub(first);
+        if let Some(bucket) = slot.and_then(|slot| stretches.get_mut(slot as usize)) {
+            let counts = bucket.late.iter_mut().zip(minute.late);
+            counts.for_each(|(sum, n)| *sum += u64::from(n));
+            bucket.failed += u64::from(minute.failed);
+        }
+    }
+    Ok(json(&LatenessHistogram {
+        since,
+        step,
+        bounds: DELAY_BUCKETS_MS.into_iter().map(Span).collect(),
+        stretches,
+    }))
+}

@@ -1,0 +1,200 @@
+//! Routes to submit, read, cancel and update a single task.
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use std::sync::Arc;
+
+use super::patch::TaskPatch;
+use crate::api::base::problem::{ApiResult, Kind, Problem};
+use crate::api::base::request_body::Json;
+use crate::api::base::task_request::{Submission, check_expiry};
+use crate::api::base::task_response::{TaskView, decode_spec};
+use crate::api::base::url_params::{Params, TaskKey};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::propose::PreparedSubmit;
+use crate::api::request::submitter::Submitter;
+use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW};
+use crate::model::{By, Cancel, ChangeTask, IfMatch, Key, Level, Spec, Task, When};
+use crate::raft::ProposalClass;
+
+/// Maximum attempts to apply a patch without `If-Match` when the task changes concurrently.
+const MAX_PATCH_ATTEMPTS: usize = 4;
+
+/// Submits a task.
+#[utoipa::path(post, path = "/v1/tasks", operation_id = "submit_task", tag = "tasks", responses(
+    (status = 201, description = "The new task", body = TaskView),
+    (status = 200, description = "The task already exists with the same content", body = TaskView),
+    (status = 409, description = "The task already exists with different content"),
+    (status = 504, description = "The outcome is unknown; use the returned `id` to look up the task"),
+))]
+pub async fn submit(
+    State(api): State<Arc<Api>>,
+    submitter: Submitter,
+    Json(submission): Json<Submission>,
+) -> ApiResult {
+    let PreparedSubmit { key, event } = api.prepare_submit(submission, &submitter)?;
+    let written = api
+        .propose_for_task(ProposalClass::Submit, event, &key)
+        .await?;
+    if !written.new {
+        return api.write_response(StatusCode::OK, &written);
+    }
+    let location = format!("/v1/tasks/{}/{}", key.app, key.id);
+    let response = api.write_response(StatusCode::CREATED, &written)?;
+    Ok(([(header::LOCATION, location)], response).into_response())
+}
+
+/// Returns a task.
+#[utoipa::path(get, path = "/v1/tasks/{app}/{id}", operation_id = "read_task", tag = "tasks",
+    params(("read" = Option<String>, Query)),
+    responses((status = 200, description = "The task", body = TaskView)))]
+pub async fn read(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Params) -> ApiResult {
+    let task = api.task(&key, params.local_read()?).await?;
+    api.task_response(&task)
+}
+
+/// Cancels a task that has not started.
+#[utoipa::path(delete, path = "/v1/tasks/{app}/{id}", tag = "tasks",
+    params(("if-match" = Option<String>, Header)), responses(
+    (status = 200, description = "The cancelled task; no further attempt will start", body = TaskView),
+    (status = 409, description = "The task is already running or finished"),
+))]
+pub async fn cancel(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    TaskKey(key): TaskKey,
+    headers: HeaderMap,
+) -> ApiResult {
+    let event = Cancel {
+        key: key.clone(),
+        if_match: api.expected_task_version(&headers, &key).await?,
+        withdrawn: None,
+        by,
+    };
+    let written = api
+        .propose_for_task(ProposalClass::Cancel, event, &key)
+        .await?;
+    api.write_response(StatusCode::OK, &written)
+}
+
+/// Updates a task that has not started, using a JSON Merge Patch.
+#[utoipa::path(patch, path = "/v1/tasks/{app}/{id}", operation_id = "change_task", tag = "tasks",
+    params(("if-match" = Option<String>, Header)), responses(
+    (status = 200, description = "The updated task", body = TaskView),
+    (status = 409, description = "The task is already running or finished"),
+))]
+pub async fn update(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    TaskKey(key): TaskKey,
+    headers: HeaderMap,
+    Json(patch): Json<TaskPatch>,
+) -> ApiResult {
+    let expected = api.expected_task_version(&headers, &key).await?;
+    for _ in 0..MAX_PATCH_ATTEMPTS {
+        let event = build_change_event(&api, &key, patch.clone(), expected, by.clone()).await?;
+        match api
+            .propose_for_task(ProposalClass::Cancel, event, &key)
+            .await
+        {
+            Err(problem) if problem.kind == Kind::Changed && expected.is_none() => {}
+            other => return api.write_response(StatusCode::OK, &other?),
+        }
+    }
+    let problem = Problem::new(
+        Kind::Contended,
+        "too many concurrent updates to this task; try again later",
+    );
+    Err(Problem {
+        retry_after: Some(1),
+        ..problem.with_task(&key)
+    })
+}
+
+/// Builds the change event by applying the patch to the task's current state.
+async fn build_change_event(
+    api: &Api,
+    key: &Key,
+    patch: TaskPatch,
+    expected: IfMatch,
+    by: By,
+) -> Result<ChangeTask, Problem> {
+    let mut event = ChangeTask {
+        key: key.clone(),
+        if_match: expected,
+        withdrawn: None,
+        when: patch.when()?,
+        spec: None,
+        by,
+    };
+    if patch.touches_spec() {
+        let task = api.task(key, false).await?;
+        event.spec = Some(api.patched_spec(&task, patch)?);
+        event.if_match = expected.or(Some((task.seq, task.version)));
+    } else if let Some(when) = event.when {
+        // Try a local read first: it is fast and nearly always sufficient.
+        for local in [true, false] {
+            let Ok(task) = api.task(key, local).await else {
+                break;
+            };
+            match check_expiry(decode_spec(&task)?.expires_at, when) {
+                Err(error) if !local => return Err(error.into()),
+                Err(_) => {}
+                Ok(()) => break,
+            }
+        }
+    }
+    Ok(event)
+}
+
+impl Api {
+    /// Returns the task's spec with the patch applied, validated and encoded.
+    pub(super) fn patched_spec(&self, task: &Task, patch: TaskPatch) -> Result<Arc<[u8]>, Problem> {
+        let mut spec = decode_spec(task)?;
+        let attempts = |spec: &Spec| spec.retry.as_ref().and_then(|retry| retry.attempts);
+        let (when, before, had_attempts) =
+            (patch.when()?, spec.expires_at, attempts(&spec).is_some());
+        patch.apply(&mut spec)?;
+        if had_attempts && attempts(&spec).is_none() {
+            // Store the current default explicitly, because a stored task without `attempts` gets
+            // the older default.
+            let default = match self.is_at(Level::DEFAULTS) {
+                true => ATTEMPTS_NEW,
+                false => ATTEMPTS_DEFAULT,
+            };
+            spec.retry.get_or_insert_default().attempts = Some(default);
+        }
+        if when.is_some() || spec.expires_at != before {
+            check_expiry(spec.expires_at, when.unwrap_or(When::At(task.due)))?;
+        }
+        self.validate_spec(&spec)?;
+        Ok(spec.encode())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::submit;
+    use crate::api::queues::fetch::fetch;
+
+    fn future_size<A, B, C, F: Future>(_: impl Fn(A, B, C) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// A handler's future is copied when its request starts, is as large as its largest state, and
+    /// hundreds wait concurrently.
+    #[test]
+    fn handler_futures_stay_small() {
+        for size in [
+            future_size(submit),
+            future_size(|api, by, body| fetch(api, by, None, body)),
+        ] {
+            assert!(
+                size <= 2_048,
+                "the future is {size} bytes; box rarely used state"
+            );
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! The cluster under test: either started by the benchmark or already running.
+
+use anyhow::{Context as _, Result, bail};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+use super::args::BenchArgs;
+use super::load::Load;
+use super::load::request::RequestSpec;
+use super::poll::poll_until;
+use super::report::accounting::TaskAccounting;
+use super::report::system_info::{ResourceUsage, cpu_time};
+use super::sink::BenchReceiver;
+use crate::cli::client::{ApiClient, ClientArgs};
+use crate::cli::local_cluster::{LocalCluster, PEER_PORT_OFFSET};
+use crate::model::Span;
+
+/// Port range for benchmark clusters, below the ephemeral ports.
+const PORTS: std::ops::Range<u16> = 12_000..22_000;
+const PORTS_STEP: u16 = 10;
+/// Size to which a cluster may grow during a benchmark.
+const NODES_MAX: u16 = 4;
+/// Time allowed after the last due time for tasks to arrive and be recorded as done.
+const GRACE: Duration = Duration::from_secs(15);
+/// Extra request timeout for a checkpoint.
+const CHECKPOINT_TIMEOUT: Span = Span::minutes(2);
+
+/// A cluster under test.
+pub struct BenchCluster {
+    pub servers: Vec<SocketAddr>,
+    pub voters: usize,
+    pub token: Option<String>,
+    pub server: ApiClient,
+    nodes: Option<LocalCluster>,
+}
+
+impl BenchCluster {
+    /// Connects to `--server`, or starts `count` nodes with their data in `dir` and the given
+    /// settings.
+    pub async fn new(
+        args: &BenchArgs,
+        dir: &Path,
+        count: u16,
+        settings: Vec<(&'static str, String)>,
+    ) -> Result<BenchCluster> {
+        let mut nodes = None;
+        let urls: Vec<String> = match &args.server {
+            Some(urls) => urls.split(',').map(str::to_owned).collect(),
+            None => {
+                let started = nodes.insert(LocalCluster::start_with(
+                    args.binary.as_deref(),
+                    dir,
+                    free_ports(count)?,
+                    count,
+                    settings,
+                )?);
+                started.wait_ready().await?;
+                started.handles().into_iter().map(|p| p.url).collect()
+            }
+        };
+        let mut target = BenchCluster {
+            servers: Vec::new(),
+            voters: 0,
+            token: args.token.clone(),
+            server: new_client(&urls[0], &args.token)?,
+            nodes,
+        };
+        target.discover(&urls, args.leader_only).await?;
+        Ok(target)
+    }
+
+    /// Counts the voters, and resolves the addresses that requests go to.
+    async fn discover(&mut self, urls: &[String], leader_only: bool) -> Result<()> {
+        let cluster = self.status().await?;
+        let nodes = cluster["nodes"].as_array().cloned().unwrap_or_default();
+        let voter = |node: &&Value| node["role"] != "learner";
+        self.voters = nodes.iter().filter(voter).count();
+        let leader = nodes.iter().find(|n| n["id"] == cluster["leader"]);
+        let leader = leader.and_then(|n| n["http"].as_str());
+        let addresses: Vec<&str> = match (leader_only, leader) {
+            (true, Some(leader)) => vec![leader],
+            _ => urls.iter().map(String::as_str).collect(),
+        };
+        for address in addresses {
+            let authority = address.trim_start_matches("http://").trim_end_matches('/');
+            let mut found = tokio::net::lookup_host(authority)
+                .await
+                .with_context(|| format!("{address}: expected http://HOST:PORT"))?;
+            self.servers.push(
+                found
+                    .next()
+                    .with_context(|| format!("{address} has no address"))?,
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns a load that submits tasks of `app` with the target `url`. See [`Load::new`].
+    pub fn load(&self, app: &str, url: &str) -> Load {
+        let spec = RequestSpec::new(app, url, self.token.clone());
+        Load::new(self.servers.clone(), spec)
+    }
+
+    /// Returns the cluster status as the first node reports it.
+    pub async fn status(&self) -> Result<Value> {
+        Ok(self.server.get("/v1/cluster").await?.json)
+    }
+
+    /// Returns the durability class: D2 if an acknowledged task is fsynced on one disk, D3 if on a
+    /// quorum.
+    pub fn durability(&self) -> &'static str {
+        if self.voters > 1 { "D3" } else { "D2" }
+    }
+
+    /// Formats the cluster size, such as "3 nodes".
+    pub fn size_label(&self) -> String {
+        match self.voters {
+            1 => "1 node".into(),
+            n => format!("{n} nodes"),
+        }
+    }
+
+    /// Returns an application's task counts by stage.
+    pub async fn stats(&self, app: &str) -> Result<Value> {
+        let stats = self.server.get("/v1/stats").query("app", Some(app));
+        Ok(stats.await?.json)
+    }
+
+    /// Waits until `tasks` tasks are done. A timeout is not an error; the accounting shows any
+    /// shortfall.
+    pub async fn wait_until_done(&self, app: &str, tasks: u64, timeout: Duration) -> Result<()> {
+        let done = async || {
+            let stats = self.stats(app).await?;
+            let done = stats["tasks"]["done"].as_u64() >= Some(tasks);
+            Ok(done.then_some(()))
+        };
+        poll_until(timeout, done).await.map(drop)
+    }
+
+    /// Waits until all submitted tasks have arrived and are done. The last one is due `due_to_ms`
+    /// after the submits.
+    pub async fn wait_for_completion(
+        &self,
+        accounting: &TaskAccounting,
+        sink: &BenchReceiver,
+        due_to_ms: u64,
+    ) -> Result<()> {
+        let end = Instant::now() + Span(due_to_ms).std() + GRACE;
+        sink.wait_for_tasks(accounting.submitted, end - Instant::now())
+            .await;
+        self.wait_until_done(&accounting.app, accounting.submitted, end - Instant::now())
+            .await
+    }
+
+    /// Returns the metrics page of the first node.
+    pub async fn metrics(&self) -> Result<String> {
+        Ok(self.server.get("/metrics").await?.text)
+    }
+
+    /// Writes the state to the store.
+    pub async fn checkpoint(&self) -> Result<()> {
+        let request = self.server.post("/v1/lifecycle/checkpoint");
+        request.extend_timeout(CHECKPOINT_TIMEOUT).await.map(drop)
+    }
+
+    /// Returns the total CPU time of the nodes, or `None` for an external cluster.
+    pub fn cpu_time_used(&self) -> Option<Duration> {
+        let handles = self.nodes.as_ref()?.handles();
+        handles.iter().map(|node| cpu_time(node.pid?)).sum()
+    }
+
+    /// Returns the total resource usage of the nodes, or `None` for an external cluster.
+    pub fn usage(&self) -> Option<ResourceUsage> {
+        let handles = self.nodes.as_ref()?.handles();
+        let usage = handles.iter().map(|node| ResourceUsage::of(node.pid?));
+        usage.reduce(|one, other| Some(one?.plus(other?)))?
+    }
+
+    /// Returns the process id and data directory of the first node, or `None` for an external
+    /// cluster.
+    pub fn first_node(&self) -> Option<(u32, PathBuf)> {
+        let node = self.nodes.as_ref()?.handles().into_iter().next()?;
+        Some((node.pid?, node.dir))
+    }
+
+    /// Creates a new client for the first node.
+    pub fn client(&self) -> Result<ApiClient> {
+        new_client(&format!("http://{}", self.servers[0]), &self.token)
+    }
+
+    /// Waits until every node knows a leader.
+    pub async fn wait_ready(&mut self) -> Result<()> {
+        self.local_nodes()?.wait_ready().await
+    }
+
+    /// Kills a node, and waits until its process is gone.
+    pub async fn kill(&mut self, id: u16) -> Result<()> {
+        self.local_nodes()?.kill(id).await
+    }
+
+    /// Restarts a killed node.
+    pub fn restart(&mut self, id: u16) -> Result<()> {
+        self.local_nodes()?.restart(id)
+    }
+
+    /// Sends a signal to the process of a node.
+    pub fn signal(&mut self, id: u16, signal: Signal) -> Result<()> {
+        let handles = self.local_nodes()?.handles();
+        let node = handles.into_iter().find(|node| node.id == u64::from(id));
+        let pid = node.and_then(|node| Pid::from_raw(node.pid? as i32));
+        kill_process(pid.context("the node is not running")?, signal)?;
+        Ok(())
+    }
+
+    /// Returns the leader's id as the first node reports it.
+    pub async fn leader(&self) -> Result<u16> {
+        let leader = self.status().await?["leader"].as_u64();
+        let leader = leader.context("the cluster has no leader")?;
+        Ok(u16::try_from(leader)?)
+    }
+
+    /// Transfers leadership to another node.
+    pub async fn transfer_leadership(&self) -> Result<()> {
+        let request = self.server.post("/v1/cluster/lead").raw_json("{}");
+        request.await.map(drop)
+    }
+
+    /// Starts a new node that joins via node `through`.
+    pub fn join(&mut self, id: u16, through: u16) -> Result<()> {
+        self.local_nodes()?.join(id, through)
+    }
+
+    /// Starts a new node that waits to be added, and returns its peer address.
+    pub fn start_standby(&mut self, id: u16) -> Result<String> {
+        self.local_nodes()?.start_standby(id)
+    }
+
+    /// Returns a client for each running node.
+    pub fn clients(&self) -> Result<Vec<(u64, ApiClient)>> {
+        let handles = self
+            .nodes
+            .as_ref()
+            .map(LocalCluster::handles)
+            .unwrap_or_default();
+        let running = handles.into_iter().filter(|node| node.pid.is_some());
+        running.map(|node| Ok((node.id, node.client()?))).collect()
+    }
+
+    fn local_nodes(&mut self) -> Result<&mut LocalCluster> {
+        self.nodes
+            .as_mut()
+            .context("the benchmark did not start these nodes")
+    }
+
+    /// Stops the nodes, if the benchmark started them.
+    pub async fn stop(self) {
+        if let Some(nodes) = self.nodes {
+            nodes.stop().await;
+        }
+    }
+}
+
+fn new_client(url: &str, token: &Option<String>) -> Result<ApiClient> {
+    ApiClient::new(&ClientArgs::for_url(url, token.clone()))
+}
+
+/// Finds a base port for which the HTTP and peer ports of all nodes are free.
+fn free_ports(count: u16) -> Result<u16> {
+    let candidates: Vec<u16> = PORTS.step_by(usize::from(PORTS_STEP)).collect();
+    // Start the search at a per-process offset, so that concurrent benchmarks pick different ports.
+    let begin = std::process::id() as usize * 37 % candidates.len();
+    let free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let count = count.max(NODES_MAX);
+    let all_free = |base: u16| (base..base + count).all(|p| free(p) && free(p + PEER_PORT_OFFSET));
+    let mut candidates = candidates.iter().cycle().skip(begin).take(candidates.len());
+    match candidates.find(|base| all_free(**base)) {
+        Some(base) => Ok(*base),
+        None => bail!("no free ports between {} and {}", PORTS.start, PORTS.end),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skips_ports_in_use() {
+        let base = free_ports(3).unwrap();
+        let taken = std::net::TcpListener::bind(("127.0.0.1", base + PEER_PORT_OFFSET + 1));
+        let next = free_ports(3).unwrap();
+        assert!(taken.is_err() || next != base);
+    }
+}

@@ -1,0 +1,209 @@
+//! `horolog bench recover` (S8): kills and restarts a node while clients submit.
+//!
+//! Every acknowledged submit must survive. Each client retries its last submit, whose response was
+//! lost, so that all tasks can be accounted for. Some tasks become due while the node is down, and
+//! must arrive as soon as it is ready.
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::backlog::{BacklogCluster, backlog_sizes};
+use crate::api::to_cursor;
+use crate::cli::bench::load::request::{UNREACHABLE_URL, task_id, task_json};
+use crate::cli::bench::poll::sleep_until;
+use crate::cli::bench::report::Measurement;
+use crate::cli::bench::sink::BenchReceiver;
+use crate::cli::bench::{BenchRun, HOUR_MS};
+use crate::cli::block_on;
+use crate::cli::client::{ApiClient, api_path};
+use crate::model::{Clock as _, Key};
+use crate::node::SystemClock;
+
+const CLIENTS: u64 = 8;
+/// How long clients submit before the node is killed.
+const LOAD_DURATION: Duration = Duration::from_secs(3);
+/// Time allowed, before the clients start, for submitting the tasks that will be overdue.
+const PREPARE_DURATION: Duration = Duration::from_secs(4);
+/// After the restart, `SAMPLE_SIZE` tasks are read back from each of this many positions in the
+/// task list.
+const SAMPLE_POSITIONS: u64 = 100;
+const SAMPLE_SIZE: usize = 100;
+/// Number of tasks that become due while the node is down, `OVERDUE_AFTER` after the kill.
+const OVERDUE: u64 = 500;
+const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+/// Overdue tasks that arrive later than this count as lost.
+const OVERDUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Goals: from the kill until the node is ready, and from then until the last overdue task arrives.
+const GOAL: Duration = Duration::from_secs(2);
+const GOAL_OVERDUE: Duration = Duration::from_secs(1);
+
+pub fn run(bench: &mut BenchRun) -> Result<()> {
+    block_on(measure(bench))
+}
+
+async fn measure(bench: &mut BenchRun) -> Result<()> {
+    let steps = backlog_sizes(bench.args.pending);
+    bench.progress.add_steps(steps.len());
+    let mut backlog = BacklogCluster::start(bench, "recover").await?;
+    for (n, tasks) in steps.into_iter().enumerate() {
+        bench
+            .progress
+            .step(format!("{tasks} pending tasks, then a kill"));
+        backlog.fill(tasks).await?;
+        run_round(bench, &mut backlog, n, tasks).await?;
+    }
+    backlog.finish(bench).await
+}
+
+async fn run_round(
+    bench: &mut BenchRun,
+    backlog: &mut BacklogCluster,
+    round: usize,
+    tasks: u64,
+) -> Result<()> {
+    let app = backlog.accounting.app.clone();
+    let sample = sample_ids(&backlog.target.server, &app, tasks).await?;
+    let sink = BenchReceiver::start()?;
+    let kill_at = Instant::now() + PREPARE_DURATION + LOAD_DURATION;
+    let overdue = (PREPARE_DURATION + LOAD_DURATION + OVERDUE_AFTER).as_millis() as u64;
+    let overdue = SystemClock::default().wall().0 + overdue;
+    submit_overdue(backlog, &app, &sink.url(), overdue).await?;
+    ensure!(
+        Instant::now() + LOAD_DURATION / 2 < kill_at,
+        "the machine is too slow: {OVERDUE} submits took more than {PREPARE_DURATION:?}"
+    );
+    let due = SystemClock::default().wall().0 + 48 * HOUR_MS;
+    let mut clients = JoinSet::new();
+    for k in 0..CLIENTS {
+        let server = backlog.target.client()?;
+        let submitter = ClientSubmitter {
+            app: app.clone(),
+            round,
+            client: k,
+            due,
+        };
+        clients.spawn(submitter.until_failure(server));
+    }
+    sleep_until(kill_at).await;
+    let begin = Instant::now();
+    backlog.target.kill(1).await?;
+    backlog.target.restart(1)?;
+    backlog.target.wait_ready().await?;
+    let ready = begin.elapsed();
+    let begin = Instant::now();
+    let arrived = sink.wait_for_tasks(OVERDUE, OVERDUE_TIMEOUT).await;
+    let arrived = arrived.then(|| begin.elapsed());
+    backlog.accounting.add_arrivals(&sink.arrivals());
+    if arrived.is_none() {
+        let text = format!(
+            "only {} of {OVERDUE} overdue tasks have arrived",
+            sink.tasks()
+        );
+        bench.report.problems.push(text);
+    }
+    let mut acknowledged = 0;
+    while let Some(result) = clients.join_next().await {
+        let (submitter, count) = result?;
+        // The outcome of the first unacknowledged submit is unknown. An idempotent retry settles
+        // it.
+        submitter.send(&backlog.target.server, count).await?;
+        backlog.accounting.submitted += count + 1;
+        acknowledged += count;
+    }
+    let stats = backlog.target.stats(&app).await?;
+    let problems = backlog.accounting.clone().reconcile(&stats).problems();
+    bench.report.problems.extend(problems);
+    for id in &sample {
+        let found = backlog
+            .target
+            .server
+            .get(api_path(["tasks", &app, id]))
+            .await;
+        found.with_context(|| format!("task {id} existed before the kill"))?;
+    }
+    let label = format!(
+        "from kill to ready, {tasks} pending tasks, {acknowledged} submits before, {} read after",
+        sample.len()
+    );
+    let figure = Measurement::new("S8", label)
+        .value(ready.as_secs_f64() * 1e3, "ms")
+        .goal("≤ 2 s", ready <= GOAL);
+    bench.report.add(figure);
+    if let Some(after) = arrived {
+        let label = format!("from ready to the last of {OVERDUE} overdue tasks, {tasks} pending");
+        let figure = Measurement::new("S8", label)
+            .value(after.as_secs_f64() * 1e3, "ms")
+            .goal("≤ 1 s", after <= GOAL_OVERDUE);
+        bench.report.add(figure);
+    }
+    Ok(())
+}
+
+/// Submits the tasks that become due while the node is down.
+async fn submit_overdue(
+    backlog: &mut BacklogCluster,
+    app: &str,
+    url: &str,
+    due: u64,
+) -> Result<()> {
+    for number in 0..OVERDUE {
+        let task = task_json(app, &task_id(number, due), due, url);
+        backlog.target.server.post("/v1/tasks").json(&task).await?;
+    }
+    backlog.accounting.submitted += OVERDUE;
+    Ok(())
+}
+
+/// Samples task ids from evenly spaced positions in the task list.
+async fn sample_ids(server: &ApiClient, app: &str, tasks: u64) -> Result<Vec<String>> {
+    let mut ids: Vec<String> = Vec::new();
+    for position in 0..SAMPLE_POSITIONS {
+        let before = task_id(tasks / SAMPLE_POSITIONS * position, 0);
+        let before = Key::new(app, &before).map_err(|e| anyhow!("{before}: {e}"))?;
+        let request = server
+            .get("/v1/tasks")
+            .query("app", Some(app))
+            .query("limit", Some(SAMPLE_SIZE))
+            .query("cursor", Some(to_cursor(&before)));
+        let page = request.await?.json;
+        let tasks = page["tasks"].as_array();
+        let tasks = tasks.context("the server's response is not a list of tasks")?;
+        ids.extend(
+            tasks
+                .iter()
+                .filter_map(|task| task["id"].as_str())
+                .map(str::to_owned),
+        );
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    ensure!(!ids.is_empty(), "the server lists no tasks");
+    Ok(ids)
+}
+
+/// Submits the tasks of one simulated client.
+struct ClientSubmitter {
+    app: String,
+    round: usize,
+    client: u64,
+    due: u64,
+}
+
+impl ClientSubmitter {
+    async fn send(&self, server: &ApiClient, number: u64) -> Result<()> {
+        let id = format!("r-{}-{}-{number}", self.round, self.client);
+        let task = task_json(&self.app, &id, self.due, UNREACHABLE_URL);
+        server.post("/v1/tasks").json(&task).await.map(drop)
+    }
+
+    /// Submits until a request fails, and returns the number of acknowledged submits.
+    async fn until_failure(self, server: ApiClient) -> (ClientSubmitter, u64) {
+        let mut acknowledged = 0;
+        while self.send(&server, acknowledged).await.is_ok() {
+            acknowledged += 1;
+        }
+        (self, acknowledged)
+    }
+}

@@ -1,0 +1,312 @@
+//! Authenticates the console's visitor and calls the in-process API on their behalf.
+
+use axum::Router;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use tower::ServiceExt as _;
+
+use super::layout::components::build_url;
+use crate::api::SkipAccessLog;
+use crate::api::serve::RemoteAddr;
+use crate::model::{Clock, Time};
+
+/// Name of the session cookie.
+pub const SESSION_COOKIE: &str = "horolog";
+/// Header sent by an auto-refreshing page, with the hash of its current content.
+const REFRESH_HEADER: &str = "x-again";
+/// Maximum size of an API response that a page reads.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Headers of the page request that are forwarded to the API.
+const FORWARDED_HEADERS: [&str; 4] = ["host", "origin", "sec-fetch-site", "sec-fetch-mode"];
+
+/// State shared by all console pages of a node.
+pub struct ConsoleState {
+    pub api: Router,
+    pub clock: Arc<dyn Clock>,
+    pub names: Vec<String>,
+    pub https: bool,
+}
+
+/// An error response from the API.
+#[derive(Debug)]
+pub struct ApiFailure {
+    pub status: StatusCode,
+    pub detail: String,
+}
+
+pub type PageResult<T = Value> = Result<T, ApiFailure>;
+
+/// Calls the API with one visitor's credential.
+#[derive(Clone)]
+pub struct ConsoleClient {
+    site: Arc<ConsoleState>,
+    headers: HeaderMap,
+    remote: Option<RemoteAddr>,
+    /// True if the request is an automatic refresh and not a user action.
+    is_refresh: bool,
+}
+
+impl ConsoleClient {
+    /// Creates a client that authenticates with `token`, or else with the session cookie.
+    pub fn new(site: &Arc<ConsoleState>, parts: &Parts, token: Option<&str>) -> ConsoleClient {
+        let mut headers = HeaderMap::new();
+        for name in FORWARDED_HEADERS {
+            if let Some(value) = parts.headers.get(name) {
+                headers.insert(name, value.clone());
+            }
+        }
+        // HTTP/2 carries the host name in the URI.
+        let authority = parts.uri.authority().map(|name| name.as_str());
+        if let Some(Ok(name)) = authority.map(HeaderValue::from_str) {
+            headers.entry(header::HOST).or_insert(name);
+        }
+        let token = token
+            .map(str::to_owned)
+            .or_else(|| session_cookie(&parts.headers));
+        let bearer = token.map(|token| format!("Bearer {token}"));
+        if let Some(Ok(bearer)) = bearer.map(|bearer| HeaderValue::from_str(&bearer)) {
+            headers.insert(header::AUTHORIZATION, bearer);
+        }
+        ConsoleClient {
+            site: Arc::clone(site),
+            headers,
+            remote: parts.extensions.get().copied(),
+            is_refresh: parts.headers.contains_key(REFRESH_HEADER),
+        }
+    }
+
+    pub fn now(&self) -> Time {
+        self.site.clock.wall()
+    }
+
+    pub async fn get(&self, path: &str) -> PageResult {
+        self.request_json(Method::GET, path, None).await
+    }
+
+    /// Reads this node's local state without waiting for the leader. Opening a page has already
+    /// done one linearizable read; see [`Visitor`].
+    pub async fn get_local(&self, path: &str) -> PageResult {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        self.get(&format!("{path}{separator}read=local")).await
+    }
+
+    /// Returns a response without buffering its body.
+    pub async fn stream(&self, path: &str, accept: &'static str) -> PageResult<Response> {
+        let accept = (header::ACCEPT, HeaderValue::from_static(accept));
+        let response = self.send(Method::GET, path, None, Some(accept)).await?;
+        match response.status() {
+            StatusCode::OK => Ok(response),
+            _ => Err(parse_failure(response).await),
+        }
+    }
+
+    /// Sends a request and parses the response as JSON.
+    pub async fn request_json(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> PageResult {
+        let bytes = self.bytes(method, path, body).await?;
+        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+    }
+
+    async fn bytes(&self, method: Method, path: &str, body: Option<&Value>) -> PageResult<Bytes> {
+        let response = self.send(method, path, body, None).await?;
+        match response.status().is_success() {
+            true => read_body(response).await,
+            false => Err(parse_failure(response).await),
+        }
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        header: Option<(HeaderName, HeaderValue)>,
+    ) -> PageResult<Response> {
+        let mut request = Request::builder().method(method).uri(path);
+        if let Some(headers) = request.headers_mut() {
+            headers.extend(self.headers.clone());
+            headers.extend(header);
+            if body.is_some() {
+                let json = HeaderValue::from_static("application/json");
+                headers.insert(header::CONTENT_TYPE, json);
+            }
+        }
+        if let Some(remote) = self.remote {
+            request = request.extension(remote);
+        }
+        if self.is_refresh {
+            request = request.extension(SkipAccessLog);
+        }
+        let body = body.map_or_else(Body::empty, |body| Body::from(body.to_string()));
+        let request = request
+            .body(body)
+            .map_err(|error| bad_request(error.to_string()))?;
+        match self.site.api.clone().oneshot(request).await {
+            Ok(response) => Ok(response),
+            Err(never) => match never {},
+        }
+    }
+}
+
+fn bad_request(detail: String) -> ApiFailure {
+    ApiFailure {
+        status: StatusCode::BAD_REQUEST,
+        detail,
+    }
+}
+
+async fn read_body(response: Response) -> PageResult<Bytes> {
+    let bytes = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await;
+    bytes.map_err(|error| bad_request(error.to_string()))
+}
+
+/// Converts an error response into an `ApiFailure`.
+async fn parse_failure(response: Response) -> ApiFailure {
+    let status = response.status();
+    let bytes = read_body(response).await.unwrap_or_default();
+    let problem: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let detail = problem["detail"].as_str();
+    ApiFailure {
+        status,
+        detail: detail.unwrap_or("The API gave no reason").to_owned(),
+    }
+}
+
+/// The visitor's role. Each role includes the permissions of the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum VisitorRole {
+    Read,
+    Manage,
+    Operate,
+}
+
+/// The authenticated user of a page request.
+///
+/// A newly opened page shows every write acknowledged before it: the node catches up once with a
+/// linearizable read, and all later reads are local. An automatic refresh uses only local reads.
+/// Without a leader the node cannot catch up, and the page shows a warning.
+pub struct Visitor {
+    pub client: ConsoleClient,
+    pub name: String,
+    pub role: VisitorRole,
+    /// The applications that the visitor may change; empty means all.
+    apps: Vec<String>,
+    /// Path and query of the requested page.
+    pub url: String,
+    /// For an automatic refresh, the hash of the content that the browser already has.
+    pub refresh_hash: Option<String>,
+    /// Why the page may be out of date, if the node could not catch up.
+    pub stale: Option<String>,
+    started: Duration,
+}
+
+impl Visitor {
+    /// Returns true if the visitor has the role `needs`, for `app` if the action concerns one
+    /// application.
+    pub fn is_allowed(&self, needs: VisitorRole, app: Option<&str>) -> bool {
+        let covered = || match app {
+            Some(app) => self.apps.iter().any(|own| own == app),
+            None => needs == VisitorRole::Read,
+        };
+        self.role >= needs && (self.apps.is_empty() || covered())
+    }
+
+    /// Returns the time spent on this page request so far.
+    pub fn elapsed(&self) -> Duration {
+        let now = self.client.site.clock.steady();
+        now.saturating_sub(self.started)
+    }
+}
+
+impl FromRequestParts<Arc<ConsoleState>> for Visitor {
+    type Rejection = Response;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        site: &Arc<ConsoleState>,
+    ) -> Result<Visitor, Response> {
+        let started = site.clock.steady();
+        let client = ConsoleClient::new(site, parts, None);
+        let url = parts.uri.path_and_query();
+        let url = url.map_or("/ui", |url| url.as_str()).to_owned();
+        let refresh_hash = parts.headers.get(REFRESH_HEADER).map(|hash| hash.to_str());
+        let refresh_hash = refresh_hash.map(|hash| hash.unwrap_or_default().to_owned());
+        let mut stale = None;
+        let mut me = match refresh_hash {
+            Some(_) => client.get_local("/v1/me").await,
+            None => client.get("/v1/me").await,
+        };
+        if let Err(failure) = &me
+            && failure.status == StatusCode::SERVICE_UNAVAILABLE
+        {
+            stale = Some(failure.detail.clone());
+            me = client.get_local("/v1/me").await;
+        }
+        let me = me.map_err(|failure| match failure.status {
+            StatusCode::UNAUTHORIZED => {
+                let to = build_url("/ui/sign-in", [("to", url.as_str())]);
+                Redirect::to(&to).into_response()
+            }
+            _ => super::layout::error_page(&failure),
+        })?;
+        let apps = me["apps"].as_array().into_iter().flatten();
+        Ok(Visitor {
+            name: me["principal"].as_str().unwrap_or_default().to_owned(),
+            role: match me["role"].as_str() {
+                Some("operate") => VisitorRole::Operate,
+                Some("manage") => VisitorRole::Manage,
+                _ => VisitorRole::Read,
+            },
+            apps: apps
+                .filter_map(|app| Some(app.as_str()?.to_owned()))
+                .collect(),
+            client,
+            url,
+            refresh_hash,
+            stale,
+            started,
+        })
+    }
+}
+
+/// Returns the session from the cookie header.
+fn session_cookie(headers: &HeaderMap) -> Option<String> {
+    let all = headers.get_all(header::COOKIE).into_iter();
+    let all = all.filter_map(|value| value.to_str().ok());
+    let mut pairs = all
+        .flat_map(|value| value.split(';'))
+        .filter_map(|pair| pair.trim().split_once('='));
+    let session = pairs.find_map(|(name, value)| (name == SESSION_COOKIE).then_some(value));
+    session.map(str::to_owned)
+}
+
+/// CSRF check: verifies that a form was submitted by one of this node's pages. Uses `Origin`,
+/// because browsers send `Sec-Fetch-Site` only over HTTPS.
+pub fn check_origin(site: &ConsoleState, headers: &HeaderMap) -> Result<(), String> {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let (origin, host) = (text(header::ORIGIN), text(header::HOST));
+    let from = origin.and_then(|origin| Some(origin.split_once("://")?.1));
+    // The port must match too: another program on the same host also receives the cookie.
+    let listed = |from: &str| site.names.iter().any(|own| own.eq_ignore_ascii_case(from));
+    if from.is_some_and(|from| Some(from) == host || listed(from)) {
+        return Ok(());
+    }
+    let (origin, host) = (
+        origin.unwrap_or("an unknown origin"),
+        host.unwrap_or("an unknown host"),
+    );
+    Err(format!(
+        "Cross-origin request rejected: it came from {origin}, but was addressed to {host}. If \
+         the node is behind a proxy, add the proxy's name to api.hosts"
+    ))
+}

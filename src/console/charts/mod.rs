@@ -1,0 +1,41 @@
+//! Server-rendered SVG and HTML charts. They need no JavaScript and include text alternatives.
+//!
+//! A chart is stretched to the available width, so all its text is placed outside the SVG.
+
+pub mod attempts;
+pub mod forecast;
+pub mod lateness;
+pub mod run_calendar;
+
+use maud::{Markup, html};
+
+use super::layout::format_utc;
+use crate::model::{Span, Time};
+
+/// Number of labels on the time axis.
+const AXIS_LABELS: usize = 5;
+
+/// Renders a time axis with evenly spaced labels.
+fn time_axis(from: Time, to: Time) -> Markup {
+    let step = to.since(from).0 / (AXIS_LABELS as u64 - 1);
+    let labels = (0..AXIS_LABELS as u64).map(|n| from.plus(Span(step * n)));
+    html! {
+        div.axis aria-hidden="true" {
+            @for at in labels { time datetime=(at) data-form="minute" { (format_utc(at).get(11..16).unwrap_or_default()) } }
+        }
+    }
+}
+
+/// Renders a tooltip. JavaScript converts its time to the visitor's time zone.
+fn tooltip(at: Time, label: &str) -> Markup {
+    html! { title data-at=(at) data-says=(label) { (format_utc(at)) " UTC: " (label) } }
+}
+
+/// Formats a count with its noun: `1 task`, `2 tasks`.
+pub fn plural(count: u64, noun: &str) -> String {
+    let suffix = if count == 1 { "" } else { "s" };
+    format!(
+        "{} {noun}{suffix}",
+        super::layout::components::format_count(count)
+    )
+}

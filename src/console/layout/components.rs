@@ -1,0 +1,314 @@
+//! Shared HTML components: tables, times, status badges and buttons.
+
+use maud::{Markup, html};
+use serde_json::Value;
+use std::fmt::Write as _;
+
+use super::asset_url;
+use crate::console::api_client::{Visitor, VisitorRole};
+use crate::model::{Span, Time};
+
+pub fn error_message(detail: &str) -> Markup {
+    html! { p.problem role="alert" { (detail) } }
+}
+
+/// Percent-encodes text for a query string or a path segment.
+pub fn url_encode(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
+                out.push(char::from(byte));
+            }
+            _ => drop(write!(out, "%{byte:02X}")),
+        }
+    }
+    out
+}
+
+/// Builds a URL from a path and the query parameters that are not empty.
+pub fn build_url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let non_empty = query.into_iter().filter(|(_, value)| !value.is_empty());
+    let pairs =
+        non_empty.map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)));
+    let query = pairs.collect::<Vec<_>>().join("&");
+    match query.is_empty() {
+        true => path.to_owned(),
+        false => format!("{path}?{query}"),
+    }
+}
+
+/// Returns a JSON field as text, or an empty string if it is null.
+pub fn field_text(value: &Value, field: &str) -> String {
+    match &value[field] {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// Iterates over the items of a JSON array field.
+pub fn array_items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    value[field].as_array().into_iter().flatten()
+}
+
+/// Parses a timestamp from an API response.
+pub fn parse_time(value: &Value) -> Option<Time> {
+    Time::parse(value.as_str()?).ok()
+}
+
+/// Renders a time, both absolute and relative to now.
+pub fn time_with_relative(value: &Value) -> Markup {
+    time_element(value, Some("too"), false)
+}
+
+/// Renders a time relative to now, with the absolute time as a tooltip.
+pub fn relative_time(value: &Value) -> Markup {
+    time_element(value, Some("only"), false)
+}
+
+/// Renders an absolute time with millisecond precision.
+pub fn exact_time(value: &Value) -> Markup {
+    time_element(value, None, true)
+}
+
+/// Renders an absolute time.
+pub fn absolute_time(value: &Value) -> Markup {
+    time_element(value, None, false)
+}
+
+/// Renders an `explain` sentence, marking up its timestamps as times.
+pub fn explain_sentence(text: &str) -> Markup {
+    /// Length of `2030-01-31T09:00:00.000Z`, and the offset of its `T`.
+    const TIMESTAMP_LAYOUT: (usize, usize) = (24, 10);
+    let timestamp = text.match_indices('T').find_map(|(at, _)| {
+        let from = at.checked_sub(TIMESTAMP_LAYOUT.1)?;
+        let timestamp = text.get(from..from + TIMESTAMP_LAYOUT.0)?;
+        let is_timestamp = timestamp.ends_with('Z') && Time::parse(timestamp).is_ok();
+        is_timestamp.then_some((from, timestamp))
+    });
+    match timestamp {
+        Some((from, timestamp)) => html! {
+            (text[..from]) (exact_time(&Value::from(timestamp))) (explain_sentence(&text[from + TIMESTAMP_LAYOUT.0..]))
+        },
+        None => html! { (text) },
+    }
+}
+
+fn time_element(value: &Value, near: Option<&str>, millis: bool) -> Markup {
+    let Some(at) = value.as_str() else {
+        return html! { span.none { "–" } };
+    };
+    let truncated = at.get(..if millis { 23 } else { 19 }).unwrap_or(at);
+    html! {
+        time datetime=(at) data-near=[near] data-millis[millis] { (truncated.replace('T', " ")) }
+    }
+}
+
+/// Formats a duration with at most two units.
+pub fn format_duration(span: Span) -> String {
+    const UNITS: [(&str, u64); 4] = [
+        ("d", 86_400_000),
+        ("h", 3_600_000),
+        ("min", 60_000),
+        ("s", 1_000),
+    ];
+    let ms = span.0;
+    if ms < 1_000 {
+        return format!("{ms} ms");
+    }
+    if ms < 10_000 && !ms.is_multiple_of(1_000) {
+        return format!("{:.1} s", ms as f64 / 1e3);
+    }
+    let largest = UNITS.iter().position(|(_, unit)| ms >= *unit).unwrap_or(3);
+    let (name, unit) = UNITS[largest];
+    let rest = UNITS
+        .get(largest + 1)
+        .map(|(name, part)| (name, ms % unit / part));
+    match rest.filter(|(_, rest)| *rest > 0) {
+        Some((part, rest)) => format!("{} {name} {rest} {part}", ms / unit),
+        None => format!("{} {name}", ms / unit),
+    }
+}
+
+/// Renders an icon from `marks.svg`. It always accompanies text, so it is hidden from screen
+/// readers.
+pub fn icon(class: &str, symbol: &str) -> Markup {
+    html! {
+        svg.mark.{ (class) } aria-hidden="true" width="12" height="12" { use href={ (asset_url("marks.svg")) "#" (symbol) } {} }
+    }
+}
+
+/// Renders a stage, outcome or state as a badge with text, colour and icon.
+pub fn status_badge(name: &str) -> Markup {
+    let (class, symbol) = match name {
+        "" => return html! {},
+        "done" | "fired" | "delivered" | "active" | "closed" | "leader" | "alive" => {
+            ("good", "check")
+        }
+        "dead" | "expired" | "missed" | "failed" | "open" | "gone" => ("bad", "cross"),
+        "retrying" | "retry" | "late" | "half_open" | "queued" | "paused" => ("warn", "alert"),
+        "running" | "triggered" | "accepted" => ("busy", "run"),
+        _ => ("calm", "dot"),
+    };
+    html! { span.state.{ (class) } { (icon(class, symbol)) (name.replace('_', " ")) } }
+}
+
+/// Returns the URL of a task's page.
+pub fn task_url(app: &str, id: &str) -> String {
+    format!("/ui/tasks/{}/{}", url_encode(app), url_encode(id))
+}
+
+/// Renders a link to a task's page.
+pub fn task_link(app: &str, id: &str) -> Markup {
+    html! { a.name href=(task_url(app, id)) { span.soft { (app) "/" } wbr; (id) } }
+}
+
+/// A button that sends an API request and then returns to the current page.
+pub struct ActionButton<'a> {
+    pub name: &'a str,
+    pub call: String,
+    /// Fields of the request body.
+    pub body: &'a [(&'a str, &'a str)],
+    /// Confirmation text. Without it, the request is sent immediately.
+    pub confirm: Option<String>,
+    pub needs: VisitorRole,
+    /// The application that the action affects, if it concerns only one.
+    pub app: Option<&'a str>,
+}
+
+impl ActionButton<'_> {
+    /// Renders the button, or nothing if the visitor lacks permission.
+    pub fn render(&self, visitor: &Visitor) -> Markup {
+        if !visitor.is_allowed(self.needs, self.app) {
+            return html! {};
+        }
+        let action = match self.confirm {
+            Some(_) => "/ui/sure",
+            None => "/ui/do",
+        };
+        html! {
+            form.action method="post" action=(action) {
+                input type="hidden" name="call" value=(self.call);
+                input type="hidden" name="back" value=(visitor.url);
+                @if let Some(confirm) = &self.confirm { input type="hidden" name="what" value=(confirm); }
+                @for (name, value) in self.body {
+                    input type="hidden" name={ "json." (name) } value=(value);
+                }
+                button { (self.name) @if self.confirm.is_some() { "…" } }
+            }
+        }
+    }
+}
+
+/// Renders a table whose rows become cards on narrow screens. A header that starts with `#` marks a
+/// numeric column.
+pub fn table(headers: &[&str], rows: Vec<Vec<Markup>>, empty_text: &str) -> Markup {
+    if rows.is_empty() {
+        return html! { p.none.empty { (empty_text) } };
+    }
+    let number = |head: &str| head.starts_with('#');
+    html! {
+        div.table {
+            table role="table" {
+                thead role="rowgroup" { tr role="row" {
+                    @for head in headers {
+                        th scope="col" role="columnheader" class=[number(head).then_some("number")] {
+                            (head.trim_start_matches('#'))
+                            @if head.is_empty() { span.unseen { "Actions" } }
+                        }
+                    }
+                } }
+                tbody role="rowgroup" {
+                    @for row in &rows {
+                        tr role="row" {
+                            @for (cell, head) in row.iter().zip(headers) {
+                                td role="cell" class=[number(head).then_some("number")]
+                                    data-head=(head.trim_start_matches('#')) { div { (cell) } }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Renders a page section with a heading and an optional link to more.
+pub fn panel(title: &str, more: Option<(&str, &str)>, body: &Markup) -> Markup {
+    html! {
+        section.panel {
+            div.head {
+                h2 { (title) }
+                @if let Some((name, to)) = more { a href=(to) { (name) } }
+            }
+            (body)
+        }
+    }
+}
+
+/// Renders a list of name-value pairs.
+pub fn summary_list(items: &[(&str, Markup)]) -> Markup {
+    html! {
+        dl.facts { @for (name, value) in items { div { dt { (name) } dd { (value) } } } }
+    }
+}
+
+/// Formats a count with thousands separators: `1,234,567`.
+pub fn format_count(count: u64) -> String {
+    let digits = count.to_string();
+    let mut out = String::new();
+    for (n, digit) in digits.chars().enumerate() {
+        if n > 0 && (digits.len() - n).is_multiple_of(3) {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    out
+}
+
+/// Renders a JSON number with thousands separators.
+pub fn count_cell(value: &Value) -> Markup {
+    html! { @if let Some(count) = value.as_u64() { (format_count(count)) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_durations_with_two_units() {
+        for (ms, expected) in [
+            (0, "0 ms"),
+            (999, "999 ms"),
+            (1_000, "1 s"),
+            (1_500, "1.5 s"),
+            (61_000, "1 min 1 s"),
+            (3_600_000, "1 h"),
+            (90_061_000, "1 d 1 h"),
+        ] {
+            assert_eq!(format_duration(Span(ms)), expected);
+        }
+    }
+
+    #[test]
+    fn marks_up_timestamps_in_sentences() {
+        let html =
+            explain_sentence("Tried at 2030-01-31T09:00:00.000Z, and <b>T</b> 2030.").into_string();
+        let time = "<time datetime=\"2030-01-31T09:00:00.000Z\" data-millis>2030-01-31 09:00:00.000</time>";
+        assert_eq!(
+            html,
+            format!("Tried at {time}, and &lt;b&gt;T&lt;/b&gt; 2030.")
+        );
+    }
+
+    #[test]
+    fn escapes_user_input_in_urls() {
+        let query = [("app", "a&b=c"), ("id", ""), ("label", "k=ü")];
+        assert_eq!(
+            build_url("/ui/tasks", query),
+            "/ui/tasks?app=a%26b%3Dc&label=k%3D%C3%BC"
+        );
+        assert_eq!(build_url("/ui/tasks", [("app", "")]), "/ui/tasks");
+    }
+}

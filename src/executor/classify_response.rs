@@ -1,0 +1,346 @@
+//! Classifies a delivery result (success, retry or permanent failure) and builds the outcome event.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use super::AttemptId;
+use super::delivery::{DeliveryFailure, DeliveryResult, FailureKind};
+use super::flow_control::TargetFeedback;
+use super::metrics::{AttemptResult, Metrics};
+use crate::model::limits::ERROR_BYTES_MAX;
+use crate::model::{Accepted, AttemptEnd, Done, Event, Failed, NodeId, Span, Time, Verdict, Wait};
+use crate::raft::TargetHealth;
+
+/// Cap on `Retry-After`, so that a receiver cannot postpone a task indefinitely.
+const RETRY_AFTER_MAX: Span = Span::days(31);
+
+/// The classification of a delivery result.
+#[derive(Debug, PartialEq, Eq)]
+enum Classification {
+    Done,
+    Accepted,
+    Failed {
+        verdict: Verdict,
+        result: AttemptResult,
+        error: String,
+    },
+}
+
+/// Classifies a delivery result. A permanent-failure status (410, 489) counts even if the response
+/// is incomplete, but a success requires the complete response.
+fn classify(delivered: &DeliveryResult, now: Time) -> Classification {
+    let status = delivered.status;
+    let header = match status {
+        429 | 503 => delivered.retry_after.as_deref(),
+        _ => None,
+    };
+    let delay = header.map_or(Some(Span::ZERO), |value| parse_retry_after(value, now));
+    let not_before = delay.unwrap_or_default();
+    let verdict = match status {
+        410 | 489 => Verdict::Final,
+        _ => Verdict::Retry { not_before },
+    };
+    let failed = |result, error| Classification::Failed {
+        verdict,
+        result,
+        error,
+    };
+    match &delivered.failure {
+        Some(DeliveryFailure { kind, text }) => failed(attempt_result(*kind), text.clone()),
+        None if status == 202 => Classification::Accepted,
+        None if (200..300).contains(&status) => Classification::Done,
+        None if delay.is_none() => failed(
+            AttemptResult::FailedStatus,
+            format!(
+                "HTTP {status}; its Retry-After is neither seconds nor a date, and asks for nothing: {:?}",
+                header.unwrap_or_default()
+            ),
+        ),
+        None => failed(AttemptResult::FailedStatus, format!("HTTP {status}")),
+    }
+}
+
+/// Derives the feedback for the target's circuit breaker and concurrency limit. A 4xx rejects only
+/// this request, so the target counts as healthy. A request that was never sent gives no signal.
+pub(super) fn feedback(delivered: &DeliveryResult, took: Duration) -> TargetFeedback {
+    let kind = delivered.failure.as_ref().map(|failure| failure.kind);
+    let (healthy, has_capacity) = match (kind, delivered.status) {
+        (Some(FailureKind::Denied | FailureKind::ResourceExhausted), _) => (None, None),
+        (Some(FailureKind::Handler), 500..) => (Some(false), None),
+        (Some(FailureKind::Handler), _) => (Some(true), Some(true)),
+        (Some(_), _) | (None, 503) => (Some(false), Some(false)),
+        (None, 429) => (Some(true), Some(false)),
+        (None, 500..) => (Some(false), None),
+        (None, _) => (Some(true), Some(true)),
+    };
+    let health = TargetHealth {
+        succeeded: healthy,
+        has_capacity,
+    };
+    TargetFeedback { health, took }
+}
+
+fn attempt_result(kind: FailureKind) -> AttemptResult {
+    match kind {
+        FailureKind::Timeout => AttemptResult::Timeout,
+        FailureKind::Connect => AttemptResult::Connect,
+        FailureKind::ResourceExhausted => AttemptResult::ResourceExhausted,
+        FailureKind::Denied => AttemptResult::Denied,
+        FailureKind::Broken => AttemptResult::Broken,
+        FailureKind::Handler => AttemptResult::FailedStatus,
+    }
+}
+
+/// Parses `Retry-After`: seconds, or a date in any of the three HTTP formats (RFC 9110, 5.6.7).
+/// Returns `None` for anything else.
+fn parse_retry_after(value: &str, now: Time) -> Option<Span> {
+    let value = value.trim();
+    let delay = match value.bytes().all(|byte| byte.is_ascii_digit()) && !value.is_empty() {
+        // A number that overflows `u64` is capped as well.
+        true => value.parse().map_or(RETRY_AFTER_MAX, |seconds: u64| {
+            Span(seconds.saturating_mul(1000))
+        }),
+        false => parse_date(value)?.since(now),
+    };
+    Some(delay.min(RETRY_AFTER_MAX))
+}
+
+fn parse_date(value: &str) -> Option<Time> {
+    if let Ok(date) = httpdate::parse_http_date(value) {
+        let since = date.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        return Some(Time(Span::from(since).0));
+    }
+    // Fall back to RFC 2822 dates, which may have a UTC offset.
+    let date = jiff::fmt::rfc2822::parse(value).ok()?;
+    u64::try_from(date.timestamp().as_millisecond())
+        .ok()
+        .map(Time)
+}
+
+/// Builds an attempt's outcome event from the details known at its start.
+pub(super) struct OutcomeBuilder {
+    pub id: AttemptId,
+    pub node: NodeId,
+    pub started: Time,
+    pub queued: Span,
+    pub waited_for: Wait,
+}
+
+impl OutcomeBuilder {
+    /// Builds the outcome of an attempted delivery.
+    pub fn delivered(self, delivered: DeliveryResult, now: Time, metrics: &Metrics) -> Event {
+        let classification = classify(&delivered, now);
+        let mut end = self.end(now);
+        end.status = delivered.status;
+        end.answer = delivered.body;
+        let ((seq, fence), node) = (self.id, self.node);
+        match classification {
+            Classification::Done => {
+                metrics.count(AttemptResult::Done);
+                let done = Done {
+                    seq,
+                    fence,
+                    node,
+                    end,
+                };
+                done.into()
+            }
+            Classification::Accepted => {
+                metrics.count(AttemptResult::Accepted);
+                let accepted = Accepted {
+                    seq,
+                    fence,
+                    node,
+                    end,
+                };
+                accepted.into()
+            }
+            Classification::Failed {
+                verdict,
+                result,
+                error,
+            } => {
+                metrics.count(result);
+                self.failed(verdict, end, &error)
+            }
+        }
+    }
+
+    /// Builds the outcome of an attempt that did not start before `expires_at`.
+    pub fn expired(self, at: Time, metrics: &Metrics) -> Event {
+        metrics.count(AttemptResult::Expired);
+        let end = self.end(self.started);
+        self.failed(Verdict::Expired, end, &format!("not started by {at}"))
+    }
+
+    /// Builds the outcome of an attempt that waited past its `max_age`. The retry policy then ends
+    /// the task.
+    pub fn overdue(self, reason: &str, metrics: &Metrics) -> Event {
+        metrics.count(AttemptResult::Expired);
+        let end = self.end(self.started);
+        let verdict = Verdict::Retry {
+            not_before: Span::ZERO,
+        };
+        self.failed(verdict, end, reason)
+    }
+
+    /// Builds the outcome of an attempt whose spec this version cannot decode or execute.
+    pub fn unreadable(self, reason: &str, metrics: &Metrics) -> Event {
+        metrics.count(AttemptResult::Broken);
+        let end = self.end(self.started);
+        let verdict = Verdict::Retry {
+            not_before: Span::ZERO,
+        };
+        self.failed(verdict, end, &format!("the task cannot be read: {reason}"))
+    }
+
+    fn end(&self, now: Time) -> AttemptEnd {
+        AttemptEnd {
+            started: self.started,
+            ended: now.max(self.started),
+            queued: self.queued,
+            waited_for: self.waited_for,
+            ..AttemptEnd::default()
+        }
+    }
+
+    fn failed(self, verdict: Verdict, mut end: AttemptEnd, error: &str) -> Event {
+        end.error = Some(truncate(error, ERROR_BYTES_MAX));
+        let failed = Failed {
+            seq: self.id.0,
+            fence: self.id.1,
+            node: self.node,
+            verdict,
+            end,
+        };
+        failed.into()
+    }
+}
+
+/// Truncates `text` to at most `bytes` bytes, at a character boundary.
+pub(super) fn truncate(text: &str, bytes: usize) -> Arc<str> {
+    let mut end = text.len().min(bytes);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    text[..end].into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(status: u16, retry_after: Option<&str>) -> Option<Verdict> {
+        let delivered = DeliveryResult {
+            retry_after: retry_after.map(Into::into),
+            ..DeliveryResult::status(status)
+        };
+        // 1994-11-06T08:49:37Z
+        match classify(&delivered, Time(784_111_777_000)) {
+            Classification::Failed { verdict, .. } => Some(verdict),
+            _ => None,
+        }
+    }
+
+    fn retry(millis: u64) -> Option<Verdict> {
+        let not_before = Span(millis);
+        Some(Verdict::Retry { not_before })
+    }
+
+    #[test]
+    fn classifies_status_codes() {
+        for ok in [200, 201, 204, 299] {
+            assert_eq!(
+                classify(&DeliveryResult::status(ok), Time(0)),
+                Classification::Done
+            );
+        }
+        assert_eq!(
+            classify(&DeliveryResult::status(202), Time(0)),
+            Classification::Accepted
+        );
+        for last in [410, 489] {
+            assert_eq!(verdict(last, None), Some(Verdict::Final));
+        }
+        for again in [301, 302, 307, 400, 401, 404, 408, 429, 500, 502, 503, 599] {
+            assert_eq!(verdict(again, None), retry(0), "{again}");
+        }
+    }
+
+    #[test]
+    fn honours_retry_after_on_429_and_503() {
+        assert_eq!(verdict(429, Some("7")), retry(7_000));
+        assert_eq!(verdict(503, Some(" 120 ")), retry(120_000));
+        assert_eq!(verdict(500, Some("7")), retry(0));
+        for date in [
+            "Sun, 06 Nov 1994 08:50:37 GMT",
+            "Sunday, 06-Nov-94 08:50:37 GMT",
+            "Sun Nov  6 08:50:37 1994",
+            "Sun, 06 Nov 1994 09:50:37 +0100",
+        ] {
+            assert_eq!(verdict(503, Some(date)), retry(60_000), "{date}");
+        }
+        assert_eq!(
+            verdict(503, Some("Sun, 06 Nov 1994 08:00:00 GMT")),
+            retry(0)
+        );
+        assert_eq!(verdict(503, Some("soon")), retry(0));
+        assert_eq!(verdict(503, Some("-5")), retry(0));
+        assert_eq!(
+            verdict(429, Some("99999999999999")),
+            retry(RETRY_AFTER_MAX.0)
+        );
+    }
+
+    #[test]
+    fn reports_invalid_retry_after() {
+        let error = |status, value: &str| {
+            let delivered = DeliveryResult {
+                retry_after: Some(value.into()),
+                ..DeliveryResult::status(status)
+            };
+            match classify(&delivered, Time(0)) {
+                Classification::Failed { error, .. } => error,
+                other => panic!("{other:?}"),
+            }
+        };
+        for invalid in ["soon", "-5", "1.5", ""] {
+            let message = error(503, invalid);
+            assert!(
+                message.ends_with(&format!("asks for nothing: {invalid:?}")),
+                "{message}"
+            );
+        }
+        assert_eq!(error(503, "5"), "HTTP 503");
+        assert_eq!(error(500, "soon"), "HTTP 500");
+    }
+
+    #[test]
+    fn truncated_response_voids_success_but_not_final_status() {
+        let half = |status| DeliveryResult {
+            status,
+            ..DeliveryResult::failed(FailureKind::Broken, "the answer broke off")
+        };
+        assert!(matches!(
+            classify(&half(200), Time(0)),
+            Classification::Failed {
+                verdict: Verdict::Retry { .. },
+                ..
+            }
+        ));
+        assert!(matches!(
+            classify(&half(410), Time(0)),
+            Classification::Failed {
+                verdict: Verdict::Final,
+                ..
+            }
+        ));
+    }
+
+    #[test]
+    fn truncates_at_char_boundary() {
+        assert_eq!(&*truncate("añb", 2), "a");
+        assert_eq!(&*truncate("añb", 3), "añ");
+        assert_eq!(&*truncate("a", 9), "a");
+    }
+}

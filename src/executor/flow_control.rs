@@ -1,0 +1,240 @@
+//! Flow control for deliveries: per-flow queues, concurrency limits, circuit breakers and fair
+//! queueing.
+//!
+//! ```text
+//! due attempt ─► flow (application, target) ─► target has capacity: offered ─► round-robin over
+//!                queue (spill.rs)              breaker, limit (targets.rs)     applications ─► permit
+//! ```
+//!
+//! * A target accepts deliveries up to its adaptive concurrency limit (`concurrency_limit.rs`), and
+//!   none while its circuit breaker is open (`circuit_breaker.rs`). Flows that wait for the same
+//!   target are served round-robin.
+//! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
+//!   delays another by one delivery, not by its whole queue.
+//! * When permits are scarce, a target may hold at most twice the number that are still free (the
+//!   dynamic threshold of shared-buffer switches). Unresponsive targets therefore cannot take all
+//!   permits.
+//! * An outbound remote attempt counts against the target's concurrency limit here, but holds no
+//!   permit. An inbound one counts against that limit on its owner, and takes a permit from a
+//!   second pool of the same size.
+//! * Queue memory is shared by the same dynamic threshold (`spill.rs`). Attempts that do not fit
+//!   are dropped and later reloaded from the state. A paused application keeps nothing in memory.
+
+mod circuit_breaker;
+mod concurrency_limit;
+mod permits;
+mod round_robin;
+mod spill;
+mod targets;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::AttemptId;
+use crate::model::{Seq, Time, Wait};
+use crate::raft::TargetHealth;
+use targets::TargetState;
+
+pub use circuit_breaker::{BreakerSettings, BreakerState};
+pub(super) use permits::DeliveryPermit;
+pub use targets::TargetView;
+
+/// A reference to a due attempt that is waiting for a permit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct AttemptRef {
+    pub id: AttemptId,
+    pub at: Time,
+    /// When the attempt left the timer heap.
+    pub released_at: Time,
+    /// Size of the task's spec in bytes, or 0 before the lookup.
+    pub bytes: usize,
+    /// When the attempt expires (`expires_at` or `max_age`), if known.
+    pub deadline: Option<Time>,
+    /// The deadline passed while the circuit breaker was open, so the attempt fails without a
+    /// delivery.
+    pub overdue: bool,
+    /// Whether the attempt may be offloaded to another node when this one is overloaded.
+    pub offloadable: bool,
+}
+
+/// `scheme://host:port`, in lower case.
+pub(super) type TargetKey = Arc<str>;
+/// An application's name.
+pub(super) type App = Arc<str>;
+
+/// Identifies a flow: the deliveries of one application to one target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FlowKey {
+    pub app: App,
+    pub target: TargetKey,
+}
+
+/// What a delivery revealed about its target, for the circuit breaker and the concurrency limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TargetFeedback {
+    pub health: TargetHealth,
+    pub took: Duration,
+}
+
+impl TargetFeedback {
+    /// Feedback for an attempt that made no delivery.
+    pub const NONE: TargetFeedback = TargetFeedback {
+        health: TargetHealth {
+            succeeded: None,
+            has_capacity: None,
+        },
+        took: Duration::ZERO,
+    };
+}
+
+/// The limits of [`Flows`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FlowLimits {
+    pub per_target: usize,
+    pub total: usize,
+    /// Maximum total size of the tasks in flight, in bytes.
+    pub bytes: usize,
+    /// Maximum number of queued attempts across all flows.
+    pub queued: usize,
+    pub breaker: BreakerSettings,
+}
+
+/// Number of targets above which idle ones are evicted, with their breaker and limit state.
+const MAX_IDLE_TARGETS: usize = 4096;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum FlowState {
+    #[default]
+    Idle,
+    /// Waiting for capacity in the target's `blocked` queue.
+    Blocked,
+    /// Holds capacity at the target and waits in its application's ring.
+    Offered,
+}
+
+#[derive(Default)]
+struct Flow {
+    queue: VecDeque<AttemptRef>,
+    state: FlowState,
+    /// The first position that did not fit into the queue.
+    spilled: Option<(Time, Seq)>,
+}
+
+#[derive(Default)]
+struct AppFlows {
+    flows: BTreeMap<TargetKey, Flow>,
+    /// Targets of the offered flows, in round-robin order.
+    ring: VecDeque<TargetKey>,
+    in_ring: bool,
+    queued: usize,
+    in_flight: usize,
+    paused: bool,
+    /// When the application was last resumed. Attempts due earlier were delayed by the pause.
+    resumed: Option<Time>,
+    /// The first position dropped because the application was at its limit or paused.
+    spilled: Option<(Time, Seq)>,
+}
+
+impl AppFlows {
+    fn flow(&mut self, target: &TargetKey) -> &mut Flow {
+        self.flows.entry(target.clone()).or_default()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.flows.is_empty()
+            && self.in_flight == 0
+            && !self.paused
+            && !self.in_ring
+            && self.spilled.is_none()
+    }
+}
+
+/// The queues, targets and permits of all flows.
+pub(super) struct Flows {
+    limits: FlowLimits,
+    targets: HashMap<TargetKey, TargetState>,
+    apps: BTreeMap<App, AppFlows>,
+    /// Applications with an offered flow, in round-robin order.
+    ring: VecDeque<App>,
+    /// Open circuit breakers, ordered by when they become half-open.
+    open_breakers: BTreeSet<(Duration, TargetKey)>,
+    in_flight: usize,
+    /// Number of inbound remote attempts that use the second permit pool.
+    inbound: usize,
+    bytes: usize,
+    queued: usize,
+    sweep_at: usize,
+}
+
+impl Flows {
+    pub fn new(limits: FlowLimits) -> Flows {
+        Flows {
+            limits: FlowLimits {
+                per_target: limits.per_target.max(1),
+                total: limits.total.max(1),
+                queued: limits.queued.max(4),
+                ..limits
+            },
+            targets: HashMap::new(),
+            apps: BTreeMap::new(),
+            ring: VecDeque::new(),
+            open_breakers: BTreeSet::new(),
+            in_flight: 0,
+            inbound: 0,
+            bytes: 0,
+            queued: 0,
+            sweep_at: MAX_IDLE_TARGETS,
+        }
+    }
+
+    /// Returns the number of queued attempts.
+    pub fn queued(&self) -> usize {
+        self.queued
+    }
+
+    /// Returns why an attempt had to wait: a pause, an open circuit breaker or ordinary queueing.
+    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
+        let app = self.apps.get(&key.app).and_then(|app| app.resumed);
+        let target = self.targets.get(&key.target).and_then(|t| t.last_tripped);
+        if app.is_some_and(|resumed| resumed >= reference.at) {
+            Wait::Paused
+        } else if target.is_some_and(|broken| broken >= reference.released_at) {
+            Wait::Breaker
+        } else {
+            Wait::Turn
+        }
+    }
+
+    fn app(&mut self, name: &App) -> &mut AppFlows {
+        self.apps.entry(name.clone()).or_default()
+    }
+
+    fn adjust_queued(&mut self, key: &FlowKey, increment: bool) {
+        let adjust = |n: usize| if increment { n + 1 } else { n - 1 };
+        self.queued = adjust(self.queued);
+        let target = self.target(&key.target);
+        target.queued = adjust(target.queued);
+        let app = self.app(&key.app);
+        app.queued = adjust(app.queued);
+    }
+
+    /// Evicts idle applications and targets, so that one-off names do not leak memory.
+    ///
+    /// A resumed application may be idle before its attempts have been reloaded, so it is kept
+    /// until the next sweep.
+    fn evict_idle(&mut self, app: &App) {
+        let is_evictable = |app: &AppFlows| app.is_idle() && app.resumed.is_none();
+        if self.apps.get(app).is_some_and(is_evictable) {
+            self.apps.remove(app);
+        }
+        if self.targets.len() > self.sweep_at {
+            self.targets.retain(|_, target| !target.is_idle());
+            self.apps.retain(|_, app| !app.is_idle());
+            self.sweep_at = MAX_IDLE_TARGETS.max(self.targets.len() * 2);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

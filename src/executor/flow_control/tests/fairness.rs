@@ -1,0 +1,69 @@
+//! Tests of round-robin fairness and of the permit and byte limits.
+
+use super::*;
+
+#[test]
+fn applications_are_served_round_robin() {
+    let mut flows = flows(100, 9, 1_000);
+    for n in 0..60 {
+        let target = format!("t{}", n % 20);
+        assert!(flows.push(&key("hot", &target), reference(n)));
+    }
+    (60..63).for_each(|n| assert!(flows.push(&key("cold", "t0"), reference(n))));
+    let all = dequeue_all(&mut flows);
+    let cold = all.iter().filter(|(key, ..)| &*key.app == "cold").count();
+    assert_eq!((all.len(), cold), (9, 3));
+    let first: Vec<bool> = all.iter().map(|(key, ..)| &*key.app == "cold").collect();
+    assert_eq!(first[..6], [false, true, false, true, false, true]);
+}
+
+#[test]
+fn applications_share_one_target_round_robin() {
+    let mut flows = flows(1, 100, 1_000);
+    (0..50).for_each(|n| assert!(flows.push(&key("hot", "t"), reference(n))));
+    (50..53).for_each(|n| assert!(flows.push(&key("cold", "t"), reference(n))));
+    let mut order = Vec::new();
+    for _ in 0..8 {
+        let all = dequeue_all(&mut flows);
+        assert_eq!(all.len(), 1);
+        let (key, seq, permit) = &all[0];
+        order.push(*seq);
+        flows.release_permit(key, *permit, SUCCESS, NOW);
+    }
+    assert_eq!(order, [0, 50, 1, 51, 2, 52, 3, 4]);
+}
+
+#[test]
+fn unresponsive_targets_leave_permits_for_others() {
+    let mut flows = flows(64, 64, 10_000);
+    for n in 0..1_000 {
+        assert!(flows.push(&key("slow", ["a", "b"][n as usize % 2]), reference(n)));
+    }
+    assert!(
+        dequeue_all(&mut flows).len() <= 52,
+        "2/5 each: both together 4/5"
+    );
+    for n in 1_000..1_010 {
+        let quick = key("quick", &format!("t{n}"));
+        assert!(flows.push(&quick, reference(n)));
+    }
+    let quick = dequeue_all(&mut flows);
+    assert_eq!(quick.len(), 10, "each gets a permit immediately");
+    assert!(quick.iter().all(|(_, seq, _)| *seq >= 1_000));
+}
+
+#[test]
+fn byte_limit_always_admits_one_delivery() {
+    let mut flows = flows(64, 64, 1_000);
+    flows.limits.bytes = 250;
+    let large = |seq| AttemptRef {
+        bytes: 1_000,
+        ..reference(seq)
+    };
+    flows.push(&key("a", "t"), large(1));
+    (2..6).for_each(|n| assert!(flows.push(&key("b", "t"), reference(n))));
+    let one = dequeue_all(&mut flows);
+    assert_eq!(seqs(&one), [1]);
+    flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [2, 3]);
+}

@@ -1,0 +1,246 @@
+//! Outbound HTTP proxy support for deliveries.
+//!
+//! The proxy comes only from the settings. `HTTPS_PROXY` is ignored, because it is usually set for
+//! other tools on the machine and would let deliveries bypass the SSRF guard.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use bytes::Bytes;
+use http::header::{HOST, HeaderValue, PROXY_AUTHORIZATION};
+use http::{Request, StatusCode, Uri};
+use http_body_util::Empty;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
+use tokio::net::TcpStream;
+
+use super::special_addresses::{AddressKind, classify_address, embedded_ipv4};
+use super::ssrf_guard::{Rule, normalise_host, parse_ip_literal};
+
+/// An HTTP proxy and the hosts that bypass it.
+#[derive(Clone)]
+pub struct Proxy {
+    pub(super) host: String,
+    pub(super) port: u16,
+    authorization: Option<HeaderValue>,
+    bypass: Vec<Rule>,
+    /// Whether only the proxy resolves host names (`callbacks.proxy_resolves`).
+    pub(super) resolves: bool,
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self}")
+    }
+}
+
+/// Omits the credentials.
+impl fmt::Display for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "http://{}:{}", self.host, self.port)
+    }
+}
+
+impl Proxy {
+    /// Parses `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`, and the list of hosts that
+    /// bypass the proxy.
+    ///
+    /// # Errors
+    /// The error names the setting and the expected format, and never includes credentials.
+    pub fn parse(url: &str, bypass: &[String], resolves: bool) -> Result<Proxy, String> {
+        let invalid = |reason: &str| {
+            format!(
+                "callbacks.proxy: {reason}; use http://HOST:PORT or \
+                 http://USER:PASSWORD@HOST:PORT, and percent-encode special characters in the \
+                 password (%40 for @)"
+            )
+        };
+        let uri: Uri = url.trim().parse().map_err(|_| invalid("not a valid URL"))?;
+        match uri.scheme_str() {
+            Some("http") => {}
+            Some(scheme) => return Err(invalid(&format!("unsupported proxy scheme {scheme}"))),
+            None => return Err(invalid("missing http://")),
+        }
+        let authority = uri.authority().ok_or_else(|| invalid("missing host"))?;
+        let credentials = authority.as_str().rsplit_once('@').map(|(user, _)| user);
+        Ok(Proxy {
+            host: authority.host().to_owned(),
+            port: authority
+                .port_u16()
+                .ok_or_else(|| invalid("missing port"))?,
+            authorization: credentials.map(basic_auth),
+            bypass: parse_bypass_rules(bypass)?,
+            resolves,
+        })
+    }
+
+    /// Returns whether requests to `host` go through the proxy. Loopback hosts never do, because
+    /// the proxy would connect to its own machine.
+    pub(super) fn applies_to(&self, host: &str) -> bool {
+        let Some(ip) = parse_ip_literal(host) else {
+            let host = normalise_host(host);
+            let is_local = host == "localhost" || host.ends_with(".localhost");
+            return !is_local && !self.bypass.iter().any(|rule| rule.matches_host(&host));
+        };
+        !is_local_address(ip) && !self.bypass.iter().any(|rule| rule.matches_address(ip))
+    }
+
+    /// Returns the `Proxy-Authorization` value for a plain `http://` request that goes through the
+    /// proxy.
+    pub(super) fn authorization_for(&self, uri: &Uri) -> Option<HeaderValue> {
+        let plain = uri.scheme_str() == Some("http") && self.applies_to(uri.host()?);
+        self.authorization.clone().filter(|_| plain)
+    }
+
+    /// Opens a CONNECT tunnel to `host:port` over an established connection to the proxy.
+    ///
+    /// # Errors
+    /// Fails if the proxy rejects the request or does not respond.
+    pub(super) async fn tunnel(
+        &self,
+        stream: TcpStream,
+        host: &str,
+        port: u16,
+    ) -> Result<TcpStream, String> {
+        let broken = |e: hyper::Error| format!("the proxy {self} gave no answer: {e}");
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(broken)?;
+        tokio::spawn(connection.with_upgrades());
+        let target = format!("{host}:{port}");
+        let mut request = Request::connect(&target).header(HOST, &target);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(PROXY_AUTHORIZATION, authorization);
+        }
+        let request = request.body(Empty::<Bytes>::new());
+        let request =
+            request.map_err(|e| format!("the proxy cannot be asked for {target}: {e}"))?;
+        let response = sender.send_request(request).await.map_err(broken)?;
+        match response.status() {
+            status if status.is_success() => {}
+            StatusCode::PROXY_AUTHENTICATION_REQUIRED => return Err(self.auth_required_error()),
+            status => {
+                return Err(format!(
+                    "the proxy {self} does not connect to {target}: HTTP {status}"
+                ));
+            }
+        }
+        let upgraded = hyper::upgrade::on(response).await.map_err(broken)?;
+        // The client speaks first in TLS, so hyper has buffered no tunnel bytes.
+        let parts = upgraded.downcast::<TokioIo<TcpStream>>();
+        let parts = parts.map_err(|_| "the connection to the proxy was lost".to_owned())?;
+        Ok(parts.io.into_inner())
+    }
+
+    /// Returns the error text for a 407 response.
+    pub(super) fn auth_required_error(&self) -> String {
+        format!(
+            "the proxy {self} wants other credentials (407): write callbacks.proxy as \
+             http://USER:PASSWORD@HOST:PORT"
+        )
+    }
+}
+
+/// Returns whether an address refers to the connecting machine itself (loopback or unspecified).
+pub(super) fn is_local_address(ip: IpAddr) -> bool {
+    let is_local = |ip| {
+        matches!(
+            classify_address(ip),
+            Some(AddressKind::Loopback | AddressKind::Unspecified)
+        )
+    };
+    is_local(ip)
+        || embedded_ipv4(ip)
+            .into_iter()
+            .any(|inner| is_local(inner.into()))
+}
+
+/// Parses the bypass list. As in `NO_PROXY`, a name also matches its subdomains.
+fn parse_bypass_rules(texts: &[String]) -> Result<Vec<Rule>, String> {
+    let mut rules = Vec::new();
+    for text in texts {
+        let bare = text.trim().trim_start_matches('*').trim_start_matches('.');
+        let rule = Rule::parse(bare).map_err(|_| {
+            format!("callbacks.no_proxy: {text:?} is not an address, a CIDR range or a domain")
+        })?;
+        if let Rule::Host(name) = &rule {
+            rules.push(Rule::Below(name.clone()));
+        }
+        rules.push(rule);
+    }
+    Ok(rules)
+}
+
+/// Builds a Basic authorization header from a percent-encoded `user:password`.
+fn basic_auth(credentials: &str) -> HeaderValue {
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let [user, password] = [user, password].map(percent_decode_str);
+    let plain: Vec<u8> = user.chain([b':']).chain(password).collect();
+    let text = base64::engine::general_purpose::STANDARD.encode(plain);
+    #[allow(clippy::expect_used)] // Base64 has nothing else.
+    let mut value = HeaderValue::try_from(format!("Basic {text}")).expect("visible ASCII");
+    value.set_sensitive(true);
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn proxy(url: &str, bypass: &[&str]) -> Result<Proxy, String> {
+        let bypass: Vec<String> = bypass.iter().map(|text| text.to_string()).collect();
+        Proxy::parse(url, &bypass, false)
+    }
+
+    #[test]
+    fn decodes_and_redacts_credentials() {
+        let proxy = proxy("http://us%40er:p%3Ass@proxy.corp:3128/", &[]).unwrap();
+        assert_eq!(
+            format!("{proxy:?} {proxy}"),
+            "http://proxy.corp:3128 http://proxy.corp:3128"
+        );
+        // us@er:p:ss
+        assert_eq!(proxy.authorization.unwrap(), "Basic dXNAZXI6cDpzcw==");
+        for bad in [
+            "https://s3cret:s3cret@proxy:3128",
+            "socks5://s3cret@proxy:1080",
+            "http://u:s3cret#x@proxy:3128",
+            "http://u:s3cret@proxy",
+            "proxy:3128",
+            "",
+        ] {
+            let reason = super::Proxy::parse(bad, &[], false).unwrap_err();
+            let good = reason.starts_with("callbacks.proxy: ") && !reason.contains("s3cret");
+            assert!(good, "{bad}: {reason}");
+        }
+    }
+
+    #[test]
+    fn no_proxy_hosts_bypass_proxy() {
+        let bypass = ["example.org", ".corp", "*.svc", "10.0.0.0/8", "[fd00::1]"];
+        let proxy = proxy("http://proxy:3128", &bypass).unwrap();
+        for host in [
+            "example.org",
+            "A.Example.ORG.",
+            "corp",
+            "a.b.corp",
+            "x.svc",
+            "10.1.2.3",
+            "0x0a.1",
+            "[fd00::1]",
+            "localhost",
+            "127.0.0.1",
+            "127.1",
+            "[::1]",
+        ] {
+            assert!(!proxy.applies_to(host), "{host}");
+        }
+        for host in ["notexample.org", "example.com", "11.0.0.1", "[fd00::2]"] {
+            assert!(proxy.applies_to(host), "{host}");
+        }
+        let error = super::Proxy::parse("http://p:1", &["http://a:8".into()], false).unwrap_err();
+        assert!(error.starts_with("callbacks.no_proxy: "), "{error}");
+    }
+}

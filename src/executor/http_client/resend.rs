@@ -1,0 +1,92 @@
+//! Decides when a failed request is resent immediately, within the same attempt.
+//!
+//! There are two cases:
+//!
+//! * The request was certainly not processed. HTTP/2 guarantees this for a refused stream and for
+//!   streams above the last one named in a GOAWAY (RFC 9113, 8.7), which servers send on graceful
+//!   restart.
+//! * The method is idempotent, and the server closed an idle pooled connection just as it was
+//!   reused (RFC 9110, 9.2.2).
+
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use h2::Reason;
+use http::{Extensions, Method};
+use hyper_util::client::legacy::Error;
+
+use super::connector::{HasResponded, find_cause};
+
+/// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
+/// back-off applies.
+const MAX_UNPROCESSED_RESENDS: u8 = 3;
+
+/// A close that races with a request arrives within a round trip. A later close means that the
+/// receiver was already processing the request.
+const CLOSE_RACE_WINDOW: Duration = Duration::from_secs(1);
+
+/// The resends made so far in one attempt.
+#[derive(Default)]
+pub(super) struct Resends {
+    refused: u8,
+    lost: bool,
+}
+
+impl Resends {
+    /// Returns whether to resend the request on another connection, and counts the resend.
+    /// `elapsed` is the time since the request was sent.
+    pub fn should_resend(&mut self, error: &Error, method: &Method, elapsed: Duration) -> bool {
+        let raced_with_close = || elapsed < CLOSE_RACE_WINDOW && is_stale_connection(error);
+        if is_unprocessed(error) && self.refused < MAX_UNPROCESSED_RESENDS {
+            self.refused += 1;
+        } else if method.is_idempotent() && !self.lost && raced_with_close() {
+            self.lost = true;
+        } else {
+            return false;
+        }
+        if let Some(connected) = error.connect_info() {
+            connected.poison();
+        }
+        true
+    }
+
+    /// Whether an earlier request may have been processed.
+    pub fn may_have_been_processed(&self) -> bool {
+        self.lost
+    }
+}
+
+/// Returns whether the server guarantees that the request was not processed, or it was never sent.
+fn is_unprocessed(error: &Error) -> bool {
+    // A remote GOAWAY fails only the requests above its last stream id. The others continue, or
+    // fail when the connection closes.
+    let refused = |e: &h2::Error| {
+        e.is_remote() && (e.is_go_away() || e.reason() == Some(Reason::REFUSED_STREAM))
+    };
+    find_cause(error).is_some_and(refused)
+        || find_cause(error).is_some_and(hyper::Error::is_canceled)
+}
+
+/// Returns whether a reused connection was closed before it responded to this request.
+fn is_stale_connection(error: &Error) -> bool {
+    let mut extras = Extensions::new();
+    if let Some(connected) = error.connect_info() {
+        connected.get_extras(&mut extras);
+    }
+    let answered = extras
+        .get()
+        .is_some_and(|HasResponded(yes)| yes.load(Relaxed));
+    let closed = |e: &io::Error| {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        [
+            BrokenPipe,
+            ConnectionAborted,
+            ConnectionReset,
+            UnexpectedEof,
+        ]
+        .contains(&e.kind())
+    };
+    let incomplete = find_cause(error).is_some_and(hyper::Error::is_incomplete_message);
+    answered && (incomplete || find_cause(error).is_some_and(closed))
+}

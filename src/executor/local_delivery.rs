@@ -1,0 +1,190 @@
+//! Executes an attempt on this node and converts the result into an outcome event.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use super::attempt_lookup::PreparedAttempt;
+use super::classify_response;
+use super::delivery::{DeliveryRequest, DeliveryResult, FailureKind};
+use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
+use super::handlers::AttemptContext;
+use super::metrics::AttemptResult;
+use super::shared_state::Inner;
+#[cfg(feature = "otlp")]
+use super::spans::AttemptSpan;
+use crate::model::{Again, Event, Target, Time, Wait};
+use crate::raft::REMOTE_ATTEMPT_CAUSE;
+
+/// Delay before retrying an attempt that could not start for lack of local resources. Short,
+/// because the end of another delivery often frees them.
+const RESOURCE_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Error text for a queue task, which the executor cannot run.
+const QUEUE_TARGET_ERROR: &str = "a worker is to fetch it";
+/// Error text for an attempt that was blocked by an open circuit breaker until its `max_age`.
+const BREAKER_OPEN_ERROR: &str =
+    "the circuit breaker of its target was open until its max_age had passed";
+
+/// A delivery in flight.
+struct InFlightDelivery<'a> {
+    future: BoxFuture<'a, DeliveryResult>,
+    #[cfg(feature = "otlp")]
+    span: Option<AttemptSpan>,
+}
+
+impl Inner {
+    /// Returns an `Expired` outcome if the attempt starts at or after the task's `expires_at`.
+    pub fn expired_outcome(
+        &self,
+        prepared: &PreparedAttempt,
+        start: (Time, Wait),
+    ) -> Option<Event> {
+        let (dispatch, spec) = (&prepared.dispatch, prepared.spec.as_ref().ok()?);
+        let due = |at: &Time| dispatch.may_expire && start.0 >= *at;
+        let at = spec.expires_at.filter(due)?;
+        let report = self.outcome_builder(prepared.reference, start);
+        Some(report.expired(at, &self.metrics))
+    }
+
+    pub fn outcome_builder(
+        &self,
+        reference: AttemptRef,
+        (started, waited_for): (Time, Wait),
+    ) -> classify_response::OutcomeBuilder {
+        classify_response::OutcomeBuilder {
+            id: reference.id,
+            node: self.settings.node,
+            started,
+            queued: match waited_for {
+                // The attempt was held again or reloaded while it waited, so `released_at` is too
+                // late. Measure from the due time.
+                Wait::Paused | Wait::Node => started.since(reference.at),
+                _ => started.since(reference.at.max(reference.released_at)),
+            },
+            waited_for,
+        }
+    }
+
+    /// Executes the attempt and returns its outcome event and the feedback on the target's health.
+    ///
+    /// An error names the local resource that is exhausted. Nothing was sent then, and the attempt
+    /// does not count as started.
+    pub async fn execute(
+        &self,
+        prepared: Box<PreparedAttempt>,
+        start: (Time, Wait),
+    ) -> Result<(Event, TargetFeedback), String> {
+        if let Some(expired) = self.expired_outcome(&prepared, start) {
+            return Ok((expired, TargetFeedback::NONE));
+        }
+        let report = self.outcome_builder(prepared.reference, start);
+        if prepared.reference.overdue && prepared.spec.is_ok() {
+            let given_up = report.overdue(BREAKER_OPEN_ERROR, &self.metrics);
+            return Ok((given_up, TargetFeedback::NONE));
+        }
+        let in_flight = match self.start_delivery(*prepared, start.0) {
+            Ok(in_flight) => in_flight,
+            Err(reason) => {
+                return Ok((
+                    report.unreadable(&reason, &self.metrics),
+                    TargetFeedback::NONE,
+                ));
+            }
+        };
+        let sent_at = self.clock.steady();
+        // A panic in the delivery must not leave the attempt open forever.
+        let delivered = AssertUnwindSafe(in_flight.future).catch_unwind().await;
+        let delivered = delivered.unwrap_or_else(|_| {
+            DeliveryResult::failed(
+                FailureKind::Broken,
+                "the delivery has a defect; see the log",
+            )
+        });
+        if let Some(failure) = &delivered.failure
+            && failure.kind == FailureKind::ResourceExhausted
+        {
+            return Err(failure.text.clone());
+        }
+        #[cfg(feature = "otlp")]
+        if let Some((spans, span)) = self.settings.spans.as_ref().zip(in_flight.span) {
+            spans.end_span(span, &delivered, self.clock.wall_us());
+        }
+        let feedback =
+            classify_response::feedback(&delivered, self.clock.steady().saturating_sub(sent_at));
+        let event = report.delivered(delivered, self.clock.wall(), &self.metrics);
+        Ok((event, feedback))
+    }
+
+    /// Starts the HTTP delivery or handler call. Fails if the task has no executable target.
+    fn start_delivery(
+        &self,
+        prepared: PreparedAttempt,
+        started: Time,
+    ) -> Result<InFlightDelivery<'_>, String> {
+        let (dispatch, spec) = (prepared.dispatch, prepared.spec?);
+        #[cfg(feature = "otlp")]
+        let (spec, span) = match &self.settings.spans {
+            Some(spans) => {
+                let at = (self.settings.node, self.clock.wall_us());
+                spans.start_span(spec, &dispatch, at)
+            }
+            None => (spec, None),
+        };
+        let (timeout, node, due) = (spec.timeout(), self.settings.node, dispatch.due);
+        let (key, fence, group) = (dispatch.key, dispatch.fence, dispatch.group);
+        let future = match spec.target {
+            Target::Http(http) => self.delivery.deliver(DeliveryRequest {
+                seq: dispatch.seq,
+                fence,
+                key,
+                due,
+                group,
+                started,
+                node,
+                http,
+                timeout,
+            }),
+            Target::Handler(handled) => {
+                let attempt = AttemptContext {
+                    key,
+                    fence,
+                    due,
+                    group,
+                    started,
+                    node,
+                    timeout,
+                };
+                self.settings.handlers.call(handled, attempt).boxed()
+            }
+            // The state machine never hands queue tasks to the executor.
+            Target::Queue(_) => return Err(QUEUE_TARGET_ERROR.to_owned()),
+        };
+        Ok(InFlightDelivery {
+            future,
+            #[cfg(feature = "otlp")]
+            span,
+        })
+    }
+
+    /// Reschedules an attempt that could not start for lack of local resources.
+    ///
+    /// Returns a redispatch event if the attempt cannot wait here: its shard is being moved, and
+    /// this node has already reported the attempt as started.
+    pub fn defer_start(&self, key: &FlowKey, reference: AttemptRef, reason: &str) -> Option<Event> {
+        tracing::warn!(
+            "deliveries are delayed because this node is out of resources: {reason}; no retry is \
+             used up"
+        );
+        self.metrics.count(AttemptResult::ResourceExhausted);
+        let until = self.clock.wall().plus(RESOURCE_RETRY_DELAY.into());
+        let requeued = self.lock().revert_start(key, reference, Some(until));
+        let redispatch = Again {
+            attempts: vec![reference.id],
+            cause: REMOTE_ATTEMPT_CAUSE.into(),
+        };
+        (!requeued).then(|| redispatch.into())
+    }
+}

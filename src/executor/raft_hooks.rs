@@ -1,0 +1,131 @@
+//! Implements the hooks through which the Raft layer drives the executor.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use super::attempt_lookup::{decode_spec, flow_key};
+use super::{AttemptId, Executor};
+use crate::model::{Change, Fence, Seq};
+use crate::raft::{ExecutorHooks, RemoteAttempt, RemoteOutcome};
+use crate::state::{OpenAttempt, ShardRelease};
+
+/// Maximum number of attempts that one watchdog query looks up to check whether they were spilled.
+const MAX_SPILL_LOOKUPS: usize = 64;
+
+impl ExecutorHooks for Executor {
+    /// Takes one lock, with no lookups and no waiting. Every triggered attempt must eventually be
+    /// closed by a change, whatever its outcome. Until then the executor remembers that it started.
+    fn on_changes(&self, changes: &[Change]) {
+        let mut core = self.inner.lock();
+        let before = core.next_at();
+        let wall = self.inner.clock.wall();
+        changes
+            .iter()
+            .for_each(|change| core.apply_change(change, wall));
+        let dispatch_requested = core.dispatch_requested;
+        let earlier = match (before, core.next_at()) {
+            (Some(before), Some(now)) => now < before,
+            (before, now) => before != now,
+        };
+        drop(core);
+        if earlier || dispatch_requested {
+            self.inner.timer.wake();
+        }
+    }
+
+    fn renew_lease(&self, contact: Duration) {
+        let mut core = self.inner.lock();
+        let renewed = core.renew_lease(contact, self.inner.clock.steady());
+        // Queued attempts may now be offloaded, and nothing else would trigger that check.
+        if renewed || core.flows.queued() > 0 {
+            core.dispatch_requested = true;
+            drop(core);
+            self.inner.timer.wake();
+        }
+    }
+
+    /// Works even if the change that triggers the attempt has not arrived yet.
+    fn withdraw(&self, seq: Seq, fence: Fence) -> bool {
+        let steady = self.inner.clock.steady();
+        let mut core = self.inner.lock();
+        core.attempts.withdraw((seq, fence), steady)
+    }
+
+    fn restore(&self, seq: Seq, fence: Fence) {
+        self.inner.lock().restore((seq, fence));
+        self.inner.timer.wake();
+    }
+
+    fn release(&self, release: &ShardRelease) -> Vec<AttemptId> {
+        self.inner.lock().release_shards(release)
+    }
+
+    fn on_new_term(&self, term: u64) {
+        self.inner.lock().new_term(term);
+        self.inner.timer.wake();
+    }
+
+    /// Spills are tracked per flow, and finding an attempt's flow needs a lookup. So only a
+    /// rotating sample of the candidates is looked up, and the rest are assumed known. A lost
+    /// attempt is then detected slightly later, but a long pause does not cause its whole backlog
+    /// to be read.
+    fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool> {
+        let steady = self.inner.clock.steady();
+        let core = self.inner.lock();
+        let mut known: Vec<bool> = open
+            .iter()
+            .map(|open| core.is_tracked(open, steady))
+            .collect();
+        let first = core.flows.first_spilled();
+        drop(core);
+        let maybe_spilled =
+            |open: &OpenAttempt| first.is_some_and(|first| first <= (open.at, open.seq));
+        let unsure = (0..open.len()).filter(|n| !known[*n] && maybe_spilled(&open[*n]));
+        let unsure: Vec<usize> = unsure.collect();
+        unsure.iter().for_each(|n| known[*n] = true);
+        let sample_size = MAX_SPILL_LOOKUPS.min(unsure.len());
+        let offset = steady.as_secs() as usize * sample_size % unsure.len().max(1);
+        let sample: Vec<usize> = unsure
+            .iter()
+            .cycle()
+            .skip(offset)
+            .take(sample_size)
+            .copied()
+            .collect();
+        let ids: Vec<AttemptId> = sample
+            .iter()
+            .map(|n| (open[*n].seq, open[*n].fence))
+            .collect();
+        let found = (self.inner.source.dispatch)(&ids);
+        let core = self.inner.lock();
+        for (n, dispatch) in sample.into_iter().zip(found) {
+            // An attempt that the log has closed cannot be lost.
+            let Some(dispatch) = dispatch else { continue };
+            let (key, position) = (
+                flow_key(&dispatch, &decode_spec(&dispatch)),
+                (open[n].at, open[n].seq),
+            );
+            known[n] = core.flows.has_spilled(&key, position) || core.is_tracked(&open[n], steady);
+        }
+        known
+    }
+
+    fn remote_attempt(
+        &self,
+        errand: RemoteAttempt,
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, String>> {
+        self.inner.clone().execute_inbound(errand).boxed()
+    }
+
+    fn load(&self) -> f64 {
+        self.inner.lock().load()
+    }
+
+    fn queue_age(&self) -> Duration {
+        let oldest = self.inner.lock().flows.oldest_due();
+        let now = self.inner.clock.wall();
+        oldest.map_or(Duration::ZERO, |at| now.since(at).std())
+    }
+}

@@ -1,0 +1,152 @@
+//! Drives one attempt from its permit to its outcome, whether it executes locally or remotely.
+
+use std::sync::Arc;
+
+use super::AttemptId;
+use super::attempt_lookup::PreparedAttempt;
+use super::core::{NodeChoice, StartDecision};
+use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
+use super::shared_state::Inner;
+use crate::model::{Event, Time, Wait};
+
+/// RAII guard for the capacity that an attempt occupies: its permit and its share of each remote
+/// executor. Releases them on drop, even after a panic.
+pub(super) struct AttemptSlot {
+    inner: Arc<Inner>,
+    id: AttemptId,
+    pub choice: NodeChoice,
+    /// `None` if the attempt was offloaded straight from the queue.
+    pub permit: Option<(FlowKey, DeliveryPermit)>,
+    pub feedback: TargetFeedback,
+    /// Whether the attempt's tokio task has been polled.
+    pub polled: bool,
+    started: bool,
+}
+
+impl AttemptSlot {
+    pub fn new(
+        inner: &Arc<Inner>,
+        prepared: &PreparedAttempt,
+        choice: NodeChoice,
+        grant: Option<DeliveryPermit>,
+    ) -> AttemptSlot {
+        AttemptSlot {
+            inner: inner.clone(),
+            id: prepared.reference.id,
+            choice,
+            permit: grant.map(|grant| (prepared.key.clone(), grant)),
+            feedback: TargetFeedback::NONE,
+            polled: false,
+            started: false,
+        }
+    }
+
+    /// Returns whether the attempt is placed anywhere other than this node alone, including
+    /// nowhere.
+    pub fn is_remote(&self) -> bool {
+        self.choice != NodeChoice::Local
+    }
+}
+
+impl Drop for AttemptSlot {
+    fn drop(&mut self) {
+        let (wall, steady) = (self.inner.clock.wall(), self.inner.clock.steady());
+        let mut core = self.inner.lock();
+        for node in self.choice.nodes() {
+            core.outbound.remove(*node);
+        }
+        if self.started {
+            core.attempts.mark_finished(self.id, steady);
+        }
+        if let Some((key, grant)) = &self.permit {
+            core.release_permit(key, *grant, self.feedback, (wall, steady));
+        }
+        // A task dropped before its first poll means that the runtime has shut down. Stop, or each
+        // following attempt would be spawned and dropped too.
+        core.stopping |= !self.polled;
+        core.dispatch_requested |= self.is_remote();
+        drop(core);
+        if self.is_remote() {
+            self.inner.timer.wake();
+        }
+        if self.permit.is_some() {
+            self.inner.dispatch_queued();
+        }
+    }
+}
+
+impl Inner {
+    /// Spawns the task that starts and runs an attempt.
+    pub fn spawn(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: AttemptSlot) {
+        let inner = self.clone();
+        self.deliveries.spawn_on(
+            async move {
+                let mut slot = slot;
+                slot.polled = true;
+                tokio::select! {
+                    biased;
+                    () = inner.abandon.cancelled() => {}
+                    () = inner.run_attempt(prepared, &mut slot) => {}
+                }
+            },
+            &self.runtime,
+        );
+    }
+
+    /// Starts the attempt, executes it and sends its outcome. The slot is held until the outcome
+    /// channel accepts the event, which provides backpressure.
+    async fn run_attempt(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: &mut AttemptSlot) {
+        let wall_us = self.clock.wall_us();
+        let wall = Time(wall_us / 1000);
+        let (decision, waited_for, lease_expiry) = {
+            let (key, reference) = (&prepared.key, prepared.reference);
+            let steady = self.clock.steady();
+            let mut core = self.lock();
+            let waited_for = core.wait_reason(key, reference);
+            let decision = core.try_start(key, reference, wall, steady);
+            if let (StartDecision::Started, NodeChoice::Remote(node)) = (decision, &slot.choice) {
+                core.attempts.set_remote_executor(reference.id, *node);
+            }
+            (decision, waited_for, core.lease_expiry())
+        };
+        match decision {
+            StartDecision::Started => slot.started = true,
+            StartDecision::Dropped => return,
+            StartDecision::Deferred => return self.timer.wake(),
+        }
+        self.attempt_started.notify_one();
+        let start = (wall, waited_for);
+        let event = match slot.is_remote() {
+            // Boxed because this path is rare and its future is large.
+            true => Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await,
+            false => {
+                let due_us = prepared.reference.at.0.saturating_mul(1000);
+                self.metrics.record_lateness(wall_us.saturating_sub(due_us));
+                self.execute_locally(prepared, start, slot).await
+            }
+        };
+        match event {
+            // The channel closes only at shutdown. The attempt is then redispatched through the
+            // log.
+            Some(event) => drop(self.outcomes.send(event).await),
+            None => slot.started = false,
+        }
+    }
+
+    /// Executes the attempt locally. Returns `None` if it could not start and was deferred.
+    async fn execute_locally(
+        &self,
+        prepared: Box<PreparedAttempt>,
+        start: (Time, Wait),
+        slot: &mut AttemptSlot,
+    ) -> Option<Event> {
+        let (key, reference) = (prepared.key.clone(), prepared.reference);
+        match self.execute(prepared, start).await {
+            Ok((event, feedback)) => {
+                slot.feedback = feedback;
+                Some(event)
+            }
+            Err(reason) => self.defer_start(&key, reference, &reason),
+        }
+    }
+}

@@ -1,0 +1,535 @@
+//! Tests of outbound and inbound remote attempts.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::fixture::*;
+use super::handlers::invokes;
+use crate::executor::*;
+use crate::model::*;
+use crate::raft::{LiveNode, LiveNodes, RemoteAttempt, RemoteOutcome, RemoteResult, TargetHealth};
+use crate::state::ShardRelease;
+
+const OTHER: NodeId = NODE + 1;
+
+type RespondFn = Box<dyn Fn(usize, RemoteAttempt) -> RemoteResult + Send + Sync>;
+
+/// A fake idle peer. `respond` decides its response to the n-th remote attempt.
+struct FakePeer {
+    requests: Mutex<Vec<RemoteAttempt>>,
+    gate: tokio::sync::Semaphore,
+    respond: RespondFn,
+}
+
+impl FakePeer {
+    fn new(
+        respond: impl Fn(usize, RemoteAttempt) -> RemoteResult + Send + Sync + 'static,
+    ) -> Arc<FakePeer> {
+        Arc::new(FakePeer {
+            requests: Mutex::default(),
+            gate: tokio::sync::Semaphore::new(1 << 20),
+            respond: Box::new(respond),
+        })
+    }
+    fn requests(&self) -> Vec<RemoteAttempt> {
+        self.requests.lock().unwrap().clone()
+    }
+}
+
+/// Exposes a `FakePeer` to the executor as a two-node cluster.
+struct FakeCluster(Arc<FakePeer>);
+
+impl RemoteNodes for FakeCluster {
+    fn cluster_view(&self) -> LiveNodes {
+        let live_node = |node| LiveNode {
+            node,
+            load: 0.0,
+            labels: match node {
+                OTHER => BTreeMap::from([("gpu".to_owned(), "yes".to_owned())]),
+                _ => BTreeMap::new(),
+            },
+            handlers: match node {
+                OTHER => Arc::new(["other.work".to_owned()].into()),
+                _ => Arc::default(),
+            },
+        };
+        LiveNodes {
+            leader: Some(OTHER),
+            live: vec![live_node(NODE), live_node(OTHER)],
+        }
+    }
+    fn execute_remote(
+        &self,
+        _: NodeId,
+        attempt: RemoteAttempt,
+    ) -> BoxFuture<'static, RemoteResult> {
+        let nth = {
+            let mut requests = self.0.requests.lock().unwrap();
+            requests.push(attempt);
+            requests.len()
+        };
+        let fake = self.0.clone();
+        async move {
+            fake.gate.acquire().await.unwrap().forget();
+            (fake.respond)(nth, attempt)
+        }
+        .boxed()
+    }
+}
+
+fn done(attempt: RemoteAttempt) -> RemoteResult {
+    let done = Done {
+        seq: attempt.seq,
+        fence: attempt.fence,
+        node: OTHER,
+        end: AttemptEnd::default(),
+    };
+    ended(done.into(), true)
+}
+
+/// Returns a completed remote attempt with the given target health.
+fn ended(event: Event, healthy: bool) -> RemoteResult {
+    RemoteResult::Finished(RemoteOutcome {
+        event,
+        health: TargetHealth {
+            succeeded: Some(healthy),
+            has_capacity: Some(true),
+        },
+    })
+}
+
+fn fixture_with_peer(
+    placement: &str,
+    respond: impl Fn(usize, RemoteAttempt) -> RemoteResult + Send + Sync + 'static,
+) -> (ExecutorFixture, Arc<FakePeer>) {
+    let settings = Settings {
+        placement: placement.parse().unwrap(),
+        ..settings()
+    };
+    let (fixture, fake) = (ExecutorFixture::new(settings), FakePeer::new(respond));
+    fixture
+        .executor
+        .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
+    (fixture, fake)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn remote_attempt_carries_owner_lease_and_fence() {
+    let (mut fixture, fake) = fixture_with_peer("label:gpu=yes", |_, attempt| done(attempt));
+    fixture.trigger(1, START, "http://a/");
+    let Event::Done(event) = fixture.outcome().await else {
+        panic!("expected Done")
+    };
+    assert_eq!((event.seq, event.node), (Seq(1), OTHER));
+    let attempt = fake.requests()[0];
+    assert_eq!((attempt.fence, attempt.at), (fence(1, 1), START));
+    assert_eq!(attempt.lease_end, fixture.clock.steady() + settings().lease);
+    assert!(
+        fixture.delivery.started().is_empty(),
+        "nothing was delivered locally"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_remote_attempt_without_lease() {
+    let (mut fixture, fake) = fixture_with_peer("leader", |_, attempt| done(attempt));
+    fixture.clock.advance(settings().lease);
+    fixture.trigger(1, START, "http://a/");
+    until(|| fixture.queued() == 1).await;
+    assert!(fake.requests().is_empty());
+    fixture.renew();
+    assert!(matches!(fixture.outcome().await, Event::Done(_)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_attempt_is_retried_and_can_be_withdrawn() {
+    let (fixture, fake) = fixture_with_peer("leader", |_, _| RemoteResult::Rejected("busy".into()));
+    fixture.trigger(1, START, "http://a/");
+    until(|| fake.requests().len() == 1 && fixture.executor.withdraw(Seq(1), fence(1, 1))).await;
+    // Advance well past the placement retry delay.
+    fixture.clock.advance(Duration::from_secs(1));
+    fixture.renew();
+    fixture.set_wall(START.plus(Span::minutes(1)));
+    fixture.settle_locally(90).await;
+    assert_eq!(fake.requests().len(), 1, "it was withdrawn");
+    fixture.executor.restore(Seq(1), fence(1, 1));
+    until(|| fake.requests().len() == 2).await;
+}
+
+/// The remote executor measures only from when it accepts the attempt, so the owner must add the
+/// wait.
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_attempt_reports_wait_for_node() {
+    const LATE: Span = Span::seconds(2);
+    let (mut fixture, fake) = fixture_with_peer("leader", |nth, attempt| match nth {
+        1 => RemoteResult::Rejected("busy".into()),
+        _ => {
+            let done = Done {
+                seq: attempt.seq,
+                fence: attempt.fence,
+                node: OTHER,
+                end: AttemptEnd {
+                    started: attempt.at.plus(LATE),
+                    ..AttemptEnd::default()
+                },
+            };
+            ended(done.into(), true)
+        }
+    });
+    fixture.trigger(1, START, "http://a/");
+    until(|| fake.requests().len() == 1).await;
+    fixture.clock.advance(LATE.std());
+    fixture.renew();
+    fixture.set_wall(START.plus(LATE));
+    let Event::Done(event) = fixture.outcome().await else {
+        panic!("expected Done")
+    };
+    assert_eq!((event.end.queued, event.end.waited_for), (LATE, Wait::Node));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unplaceable_attempt_fails_at_max_age() {
+    let (mut fixture, fake) = fixture_with_peer("label:gpu=no", |_, attempt| done(attempt));
+    let aged = Spec {
+        retry: Some(Retry {
+            max_age: Some(Span::seconds(30)),
+            ..Retry::default()
+        }),
+        ..spec("http://a/")
+    };
+    let change = fixture.state.trigger(1, fence(1, 1), START, &aged);
+    fixture.executor.on_changes(&[change]);
+    fixture.set_wall(START.plus(Span::seconds(29)));
+    fixture.settle_locally(90).await;
+    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(90)));
+    fixture.set_wall(START.plus(Span::seconds(30)));
+    let Event::Failed(event) = fixture.outcome().await else {
+        panic!("expected Failed")
+    };
+    let error = event.end.error.unwrap();
+    assert!(
+        event.seq == Seq(1) && error.contains("placement"),
+        "{error}"
+    );
+    assert!(fake.requests().is_empty() && fixture.delivery.started() == [90]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handler_runs_on_node_that_has_it() {
+    let (mut fixture, fake) = fixture_with_peer("owner", |_, attempt| done(attempt));
+    let change = fixture
+        .state
+        .trigger(1, fence(1, 1), START, &invokes("other.work(1)"));
+    fixture.executor.on_changes(&[change]);
+    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.node == OTHER));
+    let change = fixture
+        .state
+        .trigger(2, fence(1, 1), START, &invokes("nobodys.work(1)"));
+    fixture.executor.on_changes(&[change]);
+    // This node must reject an inbound attempt whose handler it lacks.
+    let rejected = fixture.executor.remote_attempt(RemoteAttempt {
+        seq: Seq(2),
+        ..fake.requests()[0]
+    });
+    let error = rejected.await.unwrap_err();
+    assert_eq!(error, "this node has no handler nobodys.work");
+    assert_eq!(fake.requests().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_blocks_remote_attempts() {
+    let (mut fixture, fake) = fixture_with_peer("leader", |_, attempt| done(attempt));
+    let pause = |apps: &[&str]| Change::Paused {
+        apps: Arc::new(apps.iter().map(|app| (*app).into()).collect()),
+    };
+    fixture.executor.on_changes(&[pause(&["shop"])]);
+    fixture.trigger(1, START, "http://a/");
+    // The attempt is spilled, and reloaded when the application is resumed.
+    until(|| fixture.waiting() == 0).await;
+    assert!(fake.requests().is_empty());
+    fixture.executor.on_changes(&[pause(&[])]);
+    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(1)));
+    assert_eq!(fake.requests().len(), 1);
+}
+
+/// Remote attempts queue on their owner. If they queued on the remote executor, they would be
+/// rejected for as long as it had a backlog of its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn remote_attempts_queue_on_owner() {
+    let settings = Settings {
+        per_target: 1,
+        placement: Placement::Leader,
+        breaker: BreakerSettings {
+            least: 3,
+            ..BreakerSettings::default()
+        },
+        ..settings()
+    };
+    let failed = |attempt: RemoteAttempt| {
+        let failed = Failed {
+            seq: attempt.seq,
+            fence: attempt.fence,
+            node: OTHER,
+            verdict: Verdict::Final,
+            end: AttemptEnd::default(),
+        };
+        ended(failed.into(), false)
+    };
+    let (mut fixture, fake) = (
+        ExecutorFixture::new(settings),
+        FakePeer::new(move |_, attempt| failed(attempt)),
+    );
+    let all = fake.gate.available_permits();
+    fake.gate.forget_permits(all);
+    fixture
+        .executor
+        .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
+    (1..=4).for_each(|seq| fixture.trigger(seq, START, "http://a/"));
+    until(|| fake.requests().len() == 1 && fixture.queued() == 3).await;
+    assert!(fake.requests()[0].has_permit && fixture.executor.in_flight() == 0);
+    for seq in 1..=3 {
+        fake.gate.add_permits(1);
+        assert!(matches!(fixture.outcome().await, Event::Failed(e) if e.seq == Seq(seq)));
+    }
+    fake.gate.add_permits(1);
+    let is_open = |view: &TargetView| matches!(view.breaker, BreakerState::Open { .. });
+    until(|| fixture.executor.targets().iter().any(is_open)).await;
+    assert_eq!(fake.requests().len(), 3, "the fourth waits");
+    fixture.clock.advance(BreakerSettings::default().open);
+    fixture.renew();
+    assert!(matches!(fixture.outcome().await, Event::Failed(e) if e.seq == Seq(4)));
+}
+
+/// The round-robin counter advances once per attempt, however often it was examined while queued.
+#[tokio::test(flavor = "multi_thread")]
+async fn queued_attempts_keep_round_robin_order() {
+    let settings = Settings {
+        per_target: 1,
+        placement: Placement::RoundRobin,
+        ..settings()
+    };
+    let (mut fixture, fake) = (
+        ExecutorFixture::new(settings),
+        FakePeer::new(|_, attempt| done(attempt)),
+    );
+    fixture
+        .executor
+        .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
+    (1..=8).for_each(|seq| fixture.trigger(seq, START, "http://a/"));
+    let mut nodes = Vec::new();
+    while nodes.len() < 8 {
+        if let Event::Done(event) = fixture.outcome().await {
+            nodes.push(event.node);
+        }
+    }
+    let (one, other) = ([NODE, OTHER].repeat(4), [OTHER, NODE].repeat(4));
+    assert!(nodes == one || nodes == other, "{nodes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_attempt_is_redispatched_through_log() {
+    let (mut fixture, _) = fixture_with_peer("leader", |_, _| RemoteResult::Lost("gone".into()));
+    fixture.trigger(1, START, "http://a/");
+    let Event::Again(again) = fixture.outcome().await else {
+        panic!("expected Again")
+    };
+    assert_eq!(again.attempts, [(Seq(1), fence(1, 1))]);
+    assert_eq!(&*again.cause, "performer");
+    assert!(
+        !fixture.executor.withdraw(Seq(1), fence(1, 1)),
+        "it may have started"
+    );
+    assert_eq!(fixture.executor.result_count(AttemptResult::Lost), 1);
+}
+
+/// The shard is released while the remote attempt is pending. The owner has promised to finish the
+/// attempt, so it must not requeue it locally after a rejection.
+#[tokio::test(flavor = "multi_thread")]
+async fn rejection_after_shard_release_is_redispatched() {
+    let (mut fixture, fake) =
+        fixture_with_peer("leader", |_, _| RemoteResult::Rejected("busy".into()));
+    let all = fake.gate.available_permits();
+    fake.gate.forget_permits(all);
+    fixture.trigger(1, START, "http://a/");
+    until(|| fake.requests().len() == 1).await;
+    let release = ShardRelease {
+        term: 1,
+        total: 1,
+        shards: vec![Shard(0)],
+        epoch: Epoch(1),
+    };
+    assert_eq!(fixture.executor.release(&release), [(Seq(1), fence(1, 1))]);
+    fake.gate.add_permits(1);
+    assert!(matches!(fixture.outcome().await, Event::Again(_)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overloaded_node_offloads_queued_attempts() {
+    let settings = Settings {
+        total: 2,
+        ..settings()
+    };
+    let (mut fixture, fake) = (
+        ExecutorFixture::new(settings),
+        FakePeer::new(|_, attempt| done(attempt)),
+    );
+    (1..=2).for_each(|seq| fixture.trigger(seq, START, "http://slow/"));
+    until(|| fixture.executor.in_flight() == 2).await;
+    // An attempt triggered before any peer is known is queued locally.
+    fixture.trigger(3, START, "http://slow/");
+    until(|| fixture.queued() == 1).await;
+    fixture
+        .executor
+        .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
+    fixture.trigger(4, START, "http://slow/");
+    fixture.renew();
+    let mut ended = Vec::new();
+    while ended.len() < 2 {
+        fixture.clock.advance(Duration::from_millis(50));
+        fixture.renew();
+        if let Event::Done(event) = fixture.outcome().await {
+            assert_eq!(event.node, OTHER);
+            ended.push(event.seq.0);
+        }
+    }
+    ended.sort_unstable();
+    assert_eq!(ended, [3, 4]);
+    fixture.delivery.gate.add_permits(2);
+    for _ in 0..2 {
+        let Event::Done(event) = fixture.outcome().await else {
+            panic!("expected Done")
+        };
+        assert_eq!(event.node, NODE);
+    }
+    let counts =
+        [AttemptResult::Remote, AttemptResult::Done].map(|r| fixture.executor.result_count(r));
+    assert_eq!(counts, [2, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcast_yields_one_merged_outcome() {
+    let (mut fixture, fake) = fixture_with_peer("broadcast", |_, attempt| done(attempt));
+    fixture.trigger(1, START, "http://a/");
+    let Event::Done(event) = fixture.outcome().await else {
+        panic!("expected Done")
+    };
+    assert_eq!((event.node, fake.requests().len()), (NODE, 1));
+    assert_eq!(fixture.delivery.started(), [1]);
+    let summary = event.end.answer.unwrap();
+    assert_eq!(
+        &*summary,
+        &format!("node {NODE}: HTTP 200; node {OTHER}: no answer")
+    );
+}
+
+fn remote_attempt(fixture: &ExecutorFixture, seq: u64) -> RemoteAttempt {
+    RemoteAttempt {
+        seq: Seq(seq),
+        fence: fence(1, 1),
+        at: START,
+        lease_end: fixture.clock.steady() + Duration::from_secs(1),
+        leader_only: false,
+        has_permit: false,
+        timeout: Span::seconds(10),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
+    let settings = Settings {
+        total: 1,
+        ..settings()
+    };
+    let fixture = ExecutorFixture::new(settings);
+    // These attempts are in this node's state, but another node owns them.
+    let _ = fixture
+        .state
+        .trigger(1, fence(1, 1), START, &spec("http://slow/"));
+    let _ = fixture
+        .state
+        .trigger(2, fence(1, 2), START, &spec("http://a/"));
+    let _ = fixture
+        .state
+        .trigger(3, fence(1, 1), START, &spec("http://a/"));
+    let rejected =
+        |ran: Result<Option<RemoteOutcome>, String>| ran.expect_err("expected a rejection");
+    let stale = fixture
+        .executor
+        .remote_attempt(remote_attempt(&fixture, 2))
+        .await;
+    assert!(rejected(stale).contains("not current"));
+    let late = RemoteAttempt {
+        lease_end: fixture.clock.steady(),
+        ..remote_attempt(&fixture, 1)
+    };
+    assert!(rejected(fixture.executor.remote_attempt(late).await).contains("lease"));
+    let early = RemoteAttempt {
+        at: START.plus(Span(5)),
+        ..remote_attempt(&fixture, 3)
+    };
+    let early = tokio::spawn(fixture.executor.remote_attempt(early));
+    fixture.clock.advance(Duration::from_secs(2));
+    assert!(
+        rejected(early.await.unwrap()).contains("clock"),
+        "never early"
+    );
+
+    let running = tokio::spawn(fixture.executor.remote_attempt(remote_attempt(&fixture, 1)));
+    fixture.expect_started(vec![1]).await;
+    assert_eq!(fixture.executor.load(), 1.0);
+    assert!(
+        rejected(
+            fixture
+                .executor
+                .remote_attempt(remote_attempt(&fixture, 3))
+                .await
+        )
+        .contains("room")
+    );
+    // An attempt that already counts against its owner's limits is not blocked by local ones.
+    let _ = fixture
+        .state
+        .trigger(4, fence(1, 1), START, &spec("http://a/"));
+    let in_turn = RemoteAttempt {
+        has_permit: true,
+        ..remote_attempt(&fixture, 4)
+    };
+    assert!(fixture.executor.remote_attempt(in_turn).await.is_ok());
+    fixture.delivery.gate.add_permits(1);
+    let Ok(Some(outcome)) = running.await.unwrap() else {
+        panic!("expected an outcome")
+    };
+    assert_eq!(outcome.health.succeeded, Some(true));
+    let Event::Done(event) = outcome.event else {
+        panic!("expected Done")
+    };
+    assert_eq!(
+        (event.seq, event.fence, event.node),
+        (Seq(1), fence(1, 1), NODE)
+    );
+    until(|| fixture.executor.in_flight() == 0).await;
+    assert!(
+        fixture
+            .executor
+            .remote_attempt(remote_attempt(&fixture, 3))
+            .await
+            .is_ok()
+    );
+}
+
+/// A rejection would let the owner withdraw or restart the attempt without a log entry, although it
+/// may have been delivered.
+#[tokio::test(flavor = "multi_thread")]
+async fn inbound_attempt_aborted_by_shutdown_is_not_rejected() {
+    let fixture = ExecutorFixture::new(settings());
+    let _ = fixture
+        .state
+        .trigger(1, fence(1, 1), START, &spec("http://slow/"));
+    let running = tokio::spawn(fixture.executor.remote_attempt(remote_attempt(&fixture, 1)));
+    fixture.expect_started(vec![1]).await;
+    fixture.executor.stop(Duration::from_millis(10)).await;
+    assert_eq!(running.await.unwrap(), Ok(None));
+}

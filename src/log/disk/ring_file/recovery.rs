@@ -1,0 +1,208 @@
+//! Recovery of a ring file: finds its end, tells a torn write from corruption, and makes the result
+//! durable.
+//!
+//! A record is synced before the next one is written, and a slot header before the slot's data. A
+//! crash can therefore tear only the last record. An intact record beyond an unreadable one, or
+//! beyond the end in a slot without a header, proves that synced data was lost.
+//!
+//! Task bodies can imitate records, and a reused slot keeps old bodies beyond the end. So a log
+//! that ends in the zeroes of a completed append is not searched, and a match must contain its
+//! exact position.
+
+use std::io;
+
+use redb::StorageBackend;
+
+use super::{
+    BLOCK, BLOCK_BYTES, MAGIC, RECORD_HEADER_BYTES, Ring, corruption_error, encode_record_header,
+    lock,
+};
+
+impl Ring {
+    /// Opens a ring file, which may be empty, and passes each record and its position to `each`, in
+    /// order. All records are durable when this returns.
+    ///
+    /// An unreadable last record is dropped: only the caller can know whether it was acknowledged.
+    ///
+    /// # Errors
+    /// The file is not a ring or is corrupt before its last record, or `each` fails.
+    pub fn open(
+        backend: Box<dyn StorageBackend>,
+        slot_bytes: u64,
+        each: &mut dyn FnMut(u64, Vec<u8>) -> io::Result<()>,
+    ) -> io::Result<Ring> {
+        let ring = Ring::new(backend, slot_bytes);
+        ring.check_magic()?;
+        let (start, headerless) = ring.load_slots()?;
+        let (mut last, mut end) = (start, start);
+        while let Some(bytes) = ring.read_record(end)? {
+            last = end;
+            end += (RECORD_HEADER_BYTES + bytes.len()) as u64;
+            each(last, bytes)?;
+        }
+        ring.check_end(end, headerless)?;
+        ring.persist_tail(last, end)?;
+        let mut bytes = vec![0; (end % BLOCK) as usize];
+        ring.read(end - end % BLOCK, &mut bytes)?;
+        {
+            let mut writer = lock(&ring.writer);
+            (writer.end, writer.buffer) = (end, bytes);
+        }
+        Ok(ring)
+    }
+
+    /// Checks the file header, or writes it into a new file.
+    fn check_magic(&self) -> io::Result<()> {
+        let length = self.backend.len()?;
+        let mut magic = [0; MAGIC.len()];
+        if length >= BLOCK {
+            self.backend.read(0, &mut magic)?;
+        }
+        if magic == [0; MAGIC.len()] && length <= BLOCK {
+            let mut block = vec![0; BLOCK_BYTES];
+            block[..MAGIC.len()].copy_from_slice(&MAGIC);
+            self.backend.set_len(BLOCK)?;
+            self.backend.write(0, &block)?;
+        } else if magic != MAGIC {
+            return Err(corruption_error(match magic[..4] == MAGIC[..4] {
+                true => format!("it has format {}, written by a newer version", magic[4]),
+                false => "it does not start with a log header".to_owned(),
+            }));
+        }
+        Ok(())
+    }
+
+    /// Builds the slot table. Returns the position of the first record, and the slots that have no
+    /// valid header or are cut short by the end of the file.
+    fn load_slots(&self) -> io::Result<(u64, Vec<u64>)> {
+        let length = self.backend.len()?;
+        let total = (length - BLOCK) / self.slot_bytes;
+        let (mut headers, mut headerless) = (Vec::new(), Vec::new());
+        for slot in 0..total {
+            match self.read_slot_header(slot)? {
+                Some(header) => headers.push((slot, header)),
+                None => headerless.push(slot),
+            }
+        }
+        if length > self.slot_offset(total) + BLOCK {
+            headerless.push(total);
+        }
+        headers.sort_by_key(|(_, header)| header.chunk);
+        let newest = headers
+            .last()
+            .map(|(_, header)| *header)
+            .unwrap_or_default();
+        headers.retain(|(_, header)| header.chunk >= newest.first);
+        let chunks = headers.iter().map(|(_, header)| header.chunk);
+        if !headers.is_empty() && !chunks.eq(newest.first..=newest.chunk) {
+            return Err(corruption_error("one of its chunks is missing".to_owned()));
+        }
+        lock(&self.writer).newest = newest;
+        let mut slots = lock(&self.slots);
+        (slots.free, slots.total) = ((0..total).collect(), total);
+        for (slot, header) in &headers {
+            slots.free.remove(slot);
+            slots.by_chunk.insert(header.chunk, *slot);
+        }
+        Ok((
+            headers.first().map_or(0, |(_, header)| header.next),
+            headerless,
+        ))
+    }
+
+    /// Fails if an intact record exists at or beyond `end`.
+    fn check_end(&self, end: u64, headerless: Vec<u64>) -> io::Result<()> {
+        // Later chunks have slots only after an interrupted write or data loss.
+        let first = end / self.chunk_bytes() + u64::from(self.is_terminated(end)?);
+        let live = lock(&self.slots).by_chunk.clone().split_off(&first);
+        let live = live.into_iter().map(|(chunk, slot)| (slot, Some(chunk)));
+        for (slot, chunk) in live.chain(headerless.into_iter().map(|slot| (slot, None))) {
+            if let Some(later) = self.find_record(slot, chunk, end)? {
+                return Err(corruption_error(format!(
+                    "recovery stops at position {end} and would drop a later record (at {later})"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether `end` is followed by the zeroes that an append writes after its record.
+    fn is_terminated(&self, end: u64) -> io::Result<bool> {
+        let mut header = [0; RECORD_HEADER_BYTES];
+        if let Ok((offset, left)) = self.locate(end) {
+            self.backend
+                .read(offset, &mut header[..left.min(RECORD_HEADER_BYTES)])?;
+        }
+        Ok(header == [0; RECORD_HEADER_BYTES])
+    }
+
+    /// Searches a slot for an intact record whose position is at least `from`. `number` is the
+    /// chunk that the slot holds, if known.
+    pub(super) fn find_record(
+        &self,
+        slot: u64,
+        number: Option<u64>,
+        from: u64,
+    ) -> io::Result<Option<u64>> {
+        let offset = self.slot_offset(slot) + BLOCK;
+        let length = self.chunk_bytes().min(self.backend.len()? - offset);
+        let mut chunk = vec![0; length as usize];
+        self.backend.read(offset, &mut chunk)?;
+        // The unused part of a new slot is zeroed.
+        let used = chunk
+            .chunks(BLOCK_BYTES)
+            .rposition(|block| block != [0; BLOCK_BYTES]);
+        let used = used
+            .map_or(0, |last| (last + 1) * BLOCK_BYTES)
+            .min(chunk.len());
+        for (at, byte) in chunk[..used].iter().enumerate() {
+            // A record starts with its position, whose low byte equals that of its offset.
+            if *byte != at as u8 {
+                continue;
+            }
+            let Some(position) = chunk[at..].first_chunk().copied().map(u64::from_le_bytes) else {
+                break;
+            };
+            let plausible = position >= from
+                && position % self.chunk_bytes() == at as u64
+                && number.is_none_or(|number| position / self.chunk_bytes() == number);
+            // The second test finds a record that continues in the next slot. It reads by chunk, so
+            // it is only valid if this slot's chunk is known.
+            if plausible
+                && (starts_with_record(&chunk[at..], position)
+                    || (number.is_some() && self.read_record(position)?.is_some()))
+            {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Rewrites the last record, `last..end`, and syncs the file.
+    ///
+    /// The previous process may have died before its sync. A sync alone is not enough: after a failed
+    /// one, Linux keeps the pages readable but no longer treats them as dirty.
+    fn persist_tail(&self, last: u64, end: u64) -> io::Result<()> {
+        let mut block = vec![0; BLOCK_BYTES];
+        for position in (last - last % BLOCK..end).step_by(BLOCK_BYTES) {
+            let (offset, _) = self.locate(position)?;
+            self.backend.read(offset, &mut block)?;
+            self.backend.write(offset, &block)?;
+        }
+        // The header of a partly allocated slot must not reappear when the file grows.
+        let length = self.slot_offset(lock(&self.slots).total);
+        if self.backend.len()? > length {
+            self.backend.set_len(length)?;
+        }
+        self.backend.sync_data()
+    }
+}
+
+fn starts_with_record(bytes: &[u8], position: u64) -> bool {
+    let Some((header, rest)) = bytes.split_first_chunk::<RECORD_HEADER_BYTES>() else {
+        return false;
+    };
+    let length = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
+    let content = rest.get(..length as usize);
+    content.is_some_and(|content| *header == encode_record_header(position, content))
+}

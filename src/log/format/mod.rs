@@ -1,0 +1,10 @@
+//! The on-disk format of the log's rows: entries, and the head that records the log's bounds.
+
+mod bounds;
+mod entry;
+mod head;
+
+pub use bounds::LogBounds;
+pub(crate) use bounds::clamp_committed;
+pub use entry::{Entry, HEADER_BYTES, LogEntryKind, LogPosition, PAYLOAD_BYTES_MAX};
+pub use head::LogHead;

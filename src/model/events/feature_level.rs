@@ -1,0 +1,84 @@
+//! Feature levels, which gate new event kinds and rules during rolling upgrades.
+//!
+//! A node that cannot apply an entry must stop, so the leader only writes events that every member
+//! supports. The cluster's level is part of the replicated state. A new cluster starts at the level
+//! of its first leader. The level rises once every member has reported a higher one, and never
+//! falls. New features therefore become available when the last node has been upgraded.
+//! CockroachDB's `cluster version` and Kafka's `metadata.version` work the same way.
+
+use bincode::{Decode, Encode};
+use serde::Serialize;
+
+use super::event::Event;
+
+/// The feature level that a node supports or that a cluster has enabled.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize,
+)]
+pub struct Level(pub u16);
+
+impl Level {
+    /// The task lifecycle and shard ownership.
+    pub const TASKS: Level = Level(1);
+    /// Schedules, shard sets and pausing applications.
+    pub const SCHEDULES: Level = Level(2);
+    /// Signed frames on peer connections, and rewinding schedules that were planned with a wrong
+    /// clock.
+    pub const GUARDED: Level = Level(3);
+    /// Revised defaults and rules for tasks and schedules.
+    pub const DEFAULTS: Level = Level(4);
+    /// Metadata entries, in which bridges store their offsets.
+    pub const MEMOS: Level = Level(5);
+    /// Named calendars for schedules.
+    pub const CALENDARS: Level = Level(6);
+    /// Worker queues.
+    pub const QUEUES: Level = Level(7);
+    /// Stricter rules for worker leases, expiry and restored clusters.
+    pub const SAFETY: Level = Level(8);
+    /// The highest level that this version supports.
+    pub const NEWEST: Level = Level::SAFETY;
+}
+
+impl std::fmt::Display for Level {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Event {
+    /// Returns the lowest feature level at which this event may be written.
+    pub const fn level(&self) -> Level {
+        match self {
+            Event::Pause(_)
+            | Event::Resume(_)
+            | Event::MakeSet(_)
+            | Event::FillSets(_)
+            | Event::PopShard(_)
+            | Event::PutSchedule(_)
+            | Event::PauseSchedule(_)
+            | Event::DeleteSchedule(_)
+            | Event::RunSchedule(_)
+            | Event::Fire(_)
+            | Event::Mend(_) => Level::SCHEDULES,
+            Event::Rewind(_) => Level::GUARDED,
+            Event::Replace(_) => Level::DEFAULTS,
+            Event::KeepMemo(_) => Level::MEMOS,
+            Event::FireObserved(_) => Level::CALENDARS,
+            Event::Lease(_) | Event::Progress(_) => Level::QUEUES,
+            Event::Submit(_)
+            | Event::Cancel(_)
+            | Event::Change(_)
+            | Event::Run(_)
+            | Event::Complete(_)
+            | Event::Trigger(_)
+            | Event::Started(_)
+            | Event::Accepted(_)
+            | Event::Done(_)
+            | Event::Failed(_)
+            | Event::Assign(_)
+            | Event::Again(_)
+            | Event::Raise(_)
+            | Event::Retire(_) => Level::TASKS,
+        }
+    }
+}

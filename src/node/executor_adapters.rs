@@ -1,0 +1,72 @@
+//! Adapters that give the executor access to the state and to the other nodes.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+use crate::executor::signing::Keyring;
+use crate::executor::{RemoteNodes, StateReader};
+use crate::model::{Fence, NodeId, Seq};
+use crate::raft::{LiveNodes, RemoteAttempt, RemoteResult, WeakCluster};
+use crate::state::SharedState;
+
+/// Callback for a fatal error.
+pub(super) type FaultHandler = Arc<dyn Fn(String) + Send + Sync>;
+
+/// Builds the executor's state reader. Each lookup also refreshes the signing keys in `keyring`.
+///
+/// A store error is fatal, because an unreadable attempt must not be mistaken for a finished one.
+pub(super) fn state_reader(
+    state: &SharedState,
+    node: NodeId,
+    keyring: Arc<Keyring>,
+    fault: FaultHandler,
+) -> StateReader {
+    let (for_dispatch, for_open) = (state.clone(), state.clone());
+    StateReader {
+        dispatch: Box::new(move |ids| {
+            for_dispatch.read(|state| {
+                let look_up = |(seq, fence): &(Seq, Fence)| match state.dispatch(*seq, *fence) {
+                    Ok(found) => found,
+                    Err(e) => {
+                        fault(e.to_string());
+                        None
+                    }
+                };
+                let found: Vec<_> = ids.iter().map(look_up).collect();
+                let apps = found.iter().flatten().map(|attempt| &attempt.key.app);
+                keyring.learn(apps, |name| state.memo(name));
+                found
+            })
+        }),
+        open_after: Box::new(move |after, limit| {
+            for_open.read(|state| state.open_after(node, after, limit))
+        }),
+    }
+}
+
+/// Gives the executor access to the other nodes. The reference is weak because the cluster owns the
+/// executor.
+pub(super) struct ClusterRemoteNodes(pub(super) WeakCluster);
+
+impl RemoteNodes for ClusterRemoteNodes {
+    fn cluster_view(&self) -> LiveNodes {
+        self.0
+            .upgrade()
+            .map_or_else(LiveNodes::default, |c| c.picture())
+    }
+    fn execute_remote(
+        &self,
+        node: NodeId,
+        attempt: RemoteAttempt,
+    ) -> BoxFuture<'static, RemoteResult> {
+        let cluster = self.0.upgrade();
+        async move {
+            match cluster {
+                Some(cluster) => cluster.errand(node, attempt).await,
+                None => RemoteResult::Rejected("this node is stopping".into()),
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,106 @@
+//! Proposes the executor's outcome events to the log, retrying until they are committed.
+
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::bugs::{self, Bug};
+use crate::model::Event;
+use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
+
+/// Capacity of the outcome channel. When it is full, backpressure makes the executor start fewer
+/// deliveries.
+pub(super) const CHANNEL_CAPACITY: usize = 8_192;
+/// Maximum number of events per proposal.
+const MAX_BATCH_SIZE: usize = 512;
+/// Delay between retries while no leader accepts the events.
+const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
+
+/// Proposes the executor's events until each is committed, because the next owner would repeat an
+/// attempt whose outcome is missing. After `stop`, drains the channel and returns.
+pub(super) async fn run(
+    cluster: Cluster,
+    mut inbox: mpsc::Receiver<Event>,
+    stop: CancellationToken,
+) {
+    let mut events = Vec::with_capacity(MAX_BATCH_SIZE);
+    loop {
+        let received = tokio::select! {
+            biased;
+            received = inbox.recv_many(&mut events, MAX_BATCH_SIZE) => received,
+            () = stop.cancelled() => return,
+        };
+        if received == 0 {
+            return;
+        }
+        commit_all(&mut events, |events| {
+            let cluster = cluster.clone();
+            async move { cluster.decide(ProposalClass::Outcome, events).await }
+        })
+        .await;
+    }
+}
+
+/// Retries until every event is committed.
+async fn commit_all<F>(events: &mut Vec<Event>, decide: impl Fn(Vec<Event>) -> F)
+where
+    F: Future<Output = Vec<Result<CommittedEvent, Busy>>>,
+{
+    while !events.is_empty() {
+        let mut results = decide(events.clone()).await.into_iter();
+        // Retrying is idempotent: a duplicate outcome finds its attempt closed and changes nothing.
+        events.retain(|_| results.next().is_none_or(|result| result.is_err()));
+        if bugs::on(Bug::OutcomeDropped) {
+            events.clear();
+        }
+        if !events.is_empty() {
+            #[allow(clippy::disallowed_methods)] // Until there is a leader.
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{AttemptEnd, Done, Fence, Outcome, Seq};
+    use std::collections::VecDeque;
+    use std::sync::Mutex;
+
+    #[tokio::test]
+    async fn retries_uncommitted_outcomes() {
+        let done = |seq| {
+            Event::from(Done {
+                seq: Seq(seq),
+                fence: Fence::default(),
+                node: 1,
+                end: AttemptEnd::default(),
+            })
+        };
+        let decided = || {
+            Ok(CommittedEvent {
+                index: 1,
+                outcome: Outcome::Folded,
+            })
+        };
+        let results = Mutex::new(VecDeque::from([
+            vec![decided(), Err(Busy::NoLeader)],
+            vec![Err(Busy::Unknown)],
+            vec![decided()],
+        ]));
+        let proposals = Mutex::new(Vec::new());
+        let mut events = vec![done(1), done(2)];
+        commit_all(&mut events, |events| {
+            proposals.lock().unwrap().push(events);
+            let result = results.lock().unwrap().pop_front();
+            async move { result.expect("unexpected extra proposal") }
+        })
+        .await;
+        let proposals = proposals.into_inner().unwrap();
+        let expected = [vec![done(1), done(2)], vec![done(2)], vec![done(2)]];
+        assert_eq!(
+            proposals, expected,
+            "I-16: uncommitted outcomes are proposed again"
+        );
+        assert!(events.is_empty());
+    }
+}

@@ -1,0 +1,28 @@
+//! Process statistics from the operating system.
+
+use rustix::process::{Resource, getrlimit};
+
+/// Returns the number of open file descriptors (0 if unknown) and their limit.
+pub(super) fn open_files() -> (u64, u64) {
+    // Reading the directory uses one descriptor itself.
+    let open = std::fs::read_dir("/dev/fd").map_or(0, |all| all.count().saturating_sub(1) as u64);
+    // Report "unlimited" as the maximum value.
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    (open, limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_open_files() {
+        // Other tests of this process open files, too.
+        let files: Vec<_> = (0..50).map(|_| std::fs::File::open("/dev/null")).collect();
+        let (open, limit) = open_files();
+        assert!(
+            open >= files.len() as u64 && open <= limit,
+            "{open} of {limit}"
+        );
+    }
+}

@@ -1,0 +1,311 @@
+//! Selects ready tasks for each waiting poll, round-robin across keys and within the concurrency
+//! and rate limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::messages::Fetch;
+use super::rounds::WAKEUP_TIMEOUT;
+use super::settings::{QueueSettings, settings_of};
+use super::{AttemptId, OwnerState};
+use crate::bugs::{self, Bug};
+use crate::model::{Epoch, NodeId, Seq, Span, Time};
+use crate::state::{QueueIndex, QueueLane, ReadyTask, State};
+
+/// How long before its due time a task may be leased to a waiting worker. The response is delayed
+/// until the due time, which hides the commit latency.
+pub(super) const LEASE_AHEAD: Span = Span::millis(50);
+/// Tasks due within this span of each other are leased ahead in one response.
+const BATCH_WINDOW: Span = Span::millis(1);
+/// Size limit for the tasks of one response. A single larger task is still delivered.
+const FETCH_BYTES_MAX: usize = 8 << 20;
+
+/// Tasks whose leases have been proposed but not applied, so that the state does not count them
+/// yet.
+#[derive(Default)]
+pub(super) struct PendingLeases {
+    taken: BTreeSet<Seq>,
+    /// Number of pending leases per queue, and per lane (application and key) in it.
+    counts: BTreeMap<(Arc<str>, Option<QueueLane>), usize>,
+}
+
+impl PendingLeases {
+    pub fn contains(&self, seq: Seq) -> bool {
+        self.taken.contains(&seq)
+    }
+
+    fn count(&self, queue: &Arc<str>, lane: Option<&QueueLane>) -> usize {
+        let bucket = (queue.clone(), lane.cloned());
+        self.counts.get(&bucket).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, chosen: &SelectedTask) {
+        self.taken.insert(chosen.ready.seq);
+        for bucket in chosen.limit_keys() {
+            *self.counts.entry(bucket).or_default() += 1;
+        }
+    }
+
+    pub fn remove(&mut self, chosen: &SelectedTask) {
+        self.taken.remove(&chosen.ready.seq);
+        for bucket in chosen.limit_keys() {
+            if let Some(count) = self.counts.get_mut(&bucket) {
+                *count -= 1;
+                if *count == 0 {
+                    self.counts.remove(&bucket);
+                }
+            }
+        }
+    }
+}
+
+/// A task selected for a worker.
+pub(super) struct SelectedTask {
+    pub queue: Arc<str>,
+    lane: QueueLane,
+    pub ready: ReadyTask,
+    /// The queue's ownership epoch when the limits were checked.
+    pub epoch: Epoch,
+    pub first_lease: Span,
+}
+
+impl SelectedTask {
+    pub fn id(&self) -> AttemptId {
+        (self.ready.seq, self.ready.fence)
+    }
+
+    fn limit_keys(&self) -> [(Arc<str>, Option<QueueLane>); 2] {
+        let lanes = [None, Some(self.lane.clone())];
+        lanes.map(|lane| (self.queue.clone(), lane))
+    }
+}
+
+/// The state of one matching round.
+pub(super) struct Round<'a> {
+    state: &'a State,
+    pub owner_state: &'a mut OwnerState,
+    now: (Time, Duration),
+    node: NodeId,
+    settings: BTreeMap<Arc<str>, QueueSettings>,
+    next: NextRound,
+}
+
+/// The delay until the next round, unless something wakes the loop earlier.
+#[derive(Clone, Copy, Default)]
+pub(super) struct NextRound(Option<Duration>);
+
+impl NextRound {
+    pub fn within(&mut self, pause: Duration) {
+        self.0 = Some(self.0.map_or(pause, |next| next.min(pause)));
+    }
+
+    pub fn or(self, max: Duration) -> Duration {
+        self.0.unwrap_or(max).min(max)
+    }
+}
+
+impl<'a> Round<'a> {
+    pub fn new(
+        state: &'a State,
+        owner_state: &'a mut OwnerState,
+        now: (Time, Duration),
+        node: NodeId,
+    ) -> Round<'a> {
+        Round {
+            state,
+            owner_state,
+            now,
+            node,
+            settings: BTreeMap::new(),
+            next: NextRound::default(),
+        }
+    }
+
+    pub fn next(&mut self) -> &mut NextRound {
+        &mut self.next
+    }
+
+    /// Selects tasks for a poll. `None` means that the poll should return now and be retried,
+    /// because a watch has fired or this node owns none of its queues.
+    pub fn serve(&mut self, fetch: &Fetch) -> Option<Vec<SelectedTask>> {
+        let wanted = fetch.max as usize;
+        let (mut chosen, mut owns_any) = (Vec::new(), false);
+        for queue in &fetch.queues {
+            if self.state.queue_owner_node(queue) != self.node {
+                continue;
+            }
+            owns_any = true;
+            if wanted > 0 {
+                self.owner_state.waiting.wakeups.claimed(queue);
+            }
+            let Some(contents) = self.state.queue(queue) else {
+                continue;
+            };
+            let Some(until) = self.lease_horizon(contents) else {
+                continue;
+            };
+            if until > self.now.0 && !chosen.is_empty() {
+                continue;
+            }
+            if wanted == 0 {
+                if self.should_wake((queue, contents), fetch, until) {
+                    return None;
+                }
+                continue;
+            }
+            let left = wanted - chosen.len();
+            let more = self.select_from_queue((queue, contents), fetch, (left, until));
+            let early = until > self.now.0 && !more.is_empty();
+            chosen.extend(more);
+            if early || chosen.len() >= wanted {
+                break;
+            }
+        }
+        owns_any.then_some(chosen)
+    }
+
+    /// Returns whether a watch should return, which it does if more tasks are available than
+    /// watches were already woken.
+    fn should_wake(&mut self, queue: (&Arc<str>, &QueueIndex), fetch: &Fetch, until: Time) -> bool {
+        let woken = self
+            .owner_state
+            .waiting
+            .wakeups
+            .unclaimed(queue.0, self.now.1);
+        let available = self
+            .select_from_queue(queue, fetch, (woken + 1, until))
+            .len();
+        if available > woken {
+            self.owner_state.waiting.wakeups.add(queue.0, self.now.1);
+        } else if available > 0 {
+            self.next.within(WAKEUP_TIMEOUT);
+        }
+        available > woken
+    }
+
+    /// Returns the latest due time of the tasks that may be leased now, or `None` if none is due
+    /// soon.
+    fn lease_horizon(&mut self, contents: &QueueIndex) -> Option<Time> {
+        let now = self.now.0;
+        let next_due = contents.next_due(Some(now));
+        if let Some(next_due) = next_due {
+            // Schedule a round for the next task, whatever is leased now.
+            let pause = next_due.since(now.plus(LEASE_AHEAD)).std();
+            self.next.within(pause.max(Duration::from_millis(1)));
+        }
+        match contents.next_due(None)? {
+            first if first <= now => Some(now),
+            first if first <= now.plus(LEASE_AHEAD) => Some(first.plus(BATCH_WINDOW)),
+            _ => None,
+        }
+    }
+
+    /// Selects up to `wanted` tasks due by `until` from one queue, and reserves them unless the
+    /// poll is a watch.
+    fn select_from_queue(
+        &mut self,
+        (queue, contents): (&Arc<str>, &QueueIndex),
+        fetch: &Fetch,
+        (wanted, until): (usize, Time),
+    ) -> Vec<SelectedTask> {
+        let (state, next) = (self.state, &mut self.next);
+        let settings = self
+            .settings
+            .entry(queue.clone())
+            .or_insert_with(|| settings_of(state, queue).0);
+        let (wall, steady) = self.now;
+        if let Some(pause) = settings.active_pause(None, wall) {
+            if let Some(end) = pause.until {
+                next.within(end.since(wall).std());
+            }
+            return Vec::new();
+        }
+        let limits = settings.queue_limits();
+        let OwnerState {
+            waiting,
+            pending,
+            rate_limiter: rates,
+            ..
+        } = &mut *self.owner_state;
+        let mut max = wanted;
+        if let Some(concurrency) = limits.concurrency {
+            max = max.min(
+                (concurrency as usize)
+                    .saturating_sub(contents.slots_used() + pending.count(queue, None)),
+            );
+        }
+        let queue_bucket = (queue.clone(), None);
+        if let Some(rate) = limits.rate {
+            let (left, after) = rates.available(&queue_bucket, rate, steady);
+            max = max.min(left);
+            if left < wanted {
+                next.within(after);
+            }
+        }
+        if max == 0 {
+            return Vec::new();
+        }
+        let lane_capacity = |lane: &QueueLane, leased: usize| {
+            let (app, key) = (&lane.0, lane.1.as_deref());
+            let covered = fetch.apps.is_empty() || fetch.apps.contains(app);
+            if !covered || state.paused(app).is_some() || settings.active_pause(key, wall).is_some()
+            {
+                return 0;
+            }
+            let limits = settings.key_limits(key);
+            let mut left = usize::MAX;
+            if let Some(concurrency) = limits.concurrency
+                && !bugs::on(Bug::KeyLimitIgnored)
+            {
+                let taken = leased + pending.count(queue, Some(lane));
+                left = (concurrency as usize).saturating_sub(taken);
+            }
+            if let Some(rate) = limits.rate {
+                let bucket = (queue.clone(), Some(lane.clone()));
+                let (allowed, after) = rates.available(&bucket, rate, steady);
+                left = left.min(allowed);
+                if allowed == 0 {
+                    next.within(after);
+                }
+            }
+            left
+        };
+        let after = waiting.cursors.get(queue);
+        let eligible = |ready: &ReadyTask| {
+            ready.at <= until && until < ready.expires_at && !pending.contains(ready.seq)
+        };
+        let (chosen, last) = contents.choose(max, after, eligible, lane_capacity);
+        let (epoch, first_lease) = (state.queue_owner(queue).epoch, settings.first_lease());
+        let chosen = chosen.into_iter().map(|(lane, ready)| {
+            let queue = queue.clone();
+            SelectedTask {
+                queue,
+                lane,
+                ready,
+                epoch,
+                first_lease,
+            }
+        });
+        let mut bytes = 0;
+        let fits = |task: &SelectedTask| {
+            let first = bytes == 0;
+            bytes += task.ready.bytes as usize;
+            first || bytes <= FETCH_BYTES_MAX
+        };
+        let chosen: Vec<SelectedTask> = chosen.take_while(fits).collect();
+        if fetch.max == 0 {
+            // A watch only checks availability and reserves nothing.
+            return chosen;
+        }
+        if let Some(last) = last {
+            waiting.cursors.insert(queue.clone(), last);
+        }
+        rates.consume(&queue_bucket, chosen.len());
+        for task in &chosen {
+            rates.consume(&(queue.clone(), Some(task.lane.clone())), 1);
+            pending.add(task);
+        }
+        chosen
+    }
+}

@@ -1,0 +1,313 @@
+//! Backpressure on dirty state: the changes held in memory since the last checkpoint began.
+//!
+//! ```text
+//! dirty state   checkpoint running   effect
+//! < limit       any                  none
+//! ≥ limit       no                   a checkpoint is requested
+//! ≥ limit       yes                  the leader pauses a burst of triggers, leaving capacity for outcomes
+//! ≥ 1.5 × limit yes                  the leader holds submits back; once its queue is full it rejects them
+//! ≥ 2 × limit   yes                  any node stops applying entries until the checkpoint finishes
+//! ```
+//!
+//! Memory is therefore bounded by three times the limit (one generation being written, two
+//! accumulating), regardless of the event rate and the speed of the disk.
+//!
+//! The store is copy-on-write: a checkpoint frees the pages that it replaces only when it finishes.
+//! So the limit shrinks when disk space is low. Each generation must fit into a fraction of the
+//! free space, and the pages that one frees are reused two generations later.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Notify, watch};
+
+use crate::model::limits::BATCH_EVENTS_MAX;
+
+/// A generation may use 1/n of the available disk space. The rest covers the previous generation's
+/// pages, log growth, and errors in the per-task estimate.
+const SPACE_DIVISOR: u64 = 6;
+/// Bytes rewritten per changed task in the worst case, when it touches a separate page of every
+/// index, as with random ids.
+const TASK_BYTES: u64 = 16 << 10;
+/// Disk bytes written per byte of events. A new task goes to the log and to the store, with its
+/// indexes and history, on pages that may be half empty.
+const WRITE_AMPLIFICATION: u64 = 4;
+/// Lower bound on the limit, however little disk space is left, because each checkpoint has a fixed
+/// cost.
+const MIN_TASKS: u64 = 64;
+const MIN_BYTES: u64 = 64 << 10;
+
+/// Tracks the size of the dirty state against its limit.
+pub(crate) struct DirtyState {
+    /// The configured limit in dirty tasks.
+    tasks_max: u64,
+    /// The configured limit in bytes of events.
+    bytes_max: u64,
+    /// With `bytes_fit`, the limits derived from free disk space. The lowest limit applies.
+    tasks_fit: AtomicU64,
+    bytes_fit: AtomicU64,
+    tasks: AtomicU64,
+    /// Total bytes of events applied by this process.
+    bytes: AtomicU64,
+    /// The value of `bytes` when the latest checkpoint began.
+    bytes_at_checkpoint: AtomicU64,
+    /// The value of `bytes` when the previous checkpoint began.
+    bytes_at_previous_checkpoint: AtomicU64,
+    /// Whether a checkpoint is being written.
+    checkpointing: watch::Sender<bool>,
+    /// Notified when the limit is reached, and when a checkpoint finishes with the limit still
+    /// exceeded.
+    pub(crate) full: Notify,
+    /// The value of `bytes` that [`DirtyState::grown_by`] waits for.
+    threshold: AtomicU64,
+    threshold_reached: Notify,
+}
+
+/// Marks a checkpoint as running until dropped.
+pub(crate) struct CheckpointGuard(Arc<DirtyState>);
+
+impl Drop for CheckpointGuard {
+    fn drop(&mut self) {
+        self.0.checkpointing.send_replace(false);
+        if self.0.is_full() {
+            self.0.full.notify_one();
+        }
+    }
+}
+
+impl DirtyState {
+    pub(crate) fn new(tasks_max: u64, bytes_max: u64) -> DirtyState {
+        DirtyState {
+            tasks_max,
+            bytes_max,
+            tasks_fit: AtomicU64::new(u64::MAX),
+            bytes_fit: AtomicU64::new(u64::MAX),
+            tasks: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
+            bytes_at_checkpoint: AtomicU64::new(0),
+            bytes_at_previous_checkpoint: AtomicU64::new(0),
+            checkpointing: watch::Sender::new(false),
+            full: Notify::new(),
+            threshold: AtomicU64::new(u64::MAX),
+            threshold_reached: Notify::new(),
+        }
+    }
+
+    /// Records an applied entry of `bytes` bytes, after which `tasks` tasks are dirty.
+    pub(crate) fn record(&self, tasks: usize, bytes: usize) {
+        let was_full = self.is_full();
+        self.tasks.store(tasks as u64, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        if !was_full && self.is_full() {
+            self.full.notify_one();
+        }
+        if self.bytes() >= self.threshold.load(Ordering::Relaxed) {
+            self.threshold_reached.notify_one();
+        }
+    }
+
+    /// Waits until `bytes` more bytes of events have been applied. Supports one waiter at a time.
+    pub(crate) async fn grown_by(&self, bytes: u64) {
+        let threshold = self.bytes().saturating_add(bytes);
+        self.threshold.store(threshold, Ordering::Relaxed);
+        while self.bytes() < threshold {
+            self.threshold_reached.notified().await;
+        }
+    }
+
+    /// Records the start of a checkpoint that covers all dirty state.
+    pub(crate) fn begin_checkpoint(self: &Arc<Self>) -> CheckpointGuard {
+        self.bytes_at_previous_checkpoint
+            .store(self.bytes_at_checkpoint(), Ordering::Relaxed);
+        self.checkpointing.send_replace(true);
+        self.clear();
+        CheckpointGuard(self.clone())
+    }
+
+    /// Resets the dirty counts after the state was frozen for a checkpoint or replaced by a
+    /// snapshot.
+    pub(crate) fn clear(&self) {
+        self.tasks.store(0, Ordering::Relaxed);
+        self.bytes_at_checkpoint
+            .store(self.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    fn bytes_at_checkpoint(&self) -> u64 {
+        self.bytes_at_checkpoint.load(Ordering::Relaxed)
+    }
+
+    /// Returns the total bytes of events applied by this process.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes of events that no finished checkpoint covers.
+    pub(crate) fn uncheckpointed_bytes(&self) -> u64 {
+        let saved = match self.is_checkpointing() {
+            true => self.bytes_at_previous_checkpoint.load(Ordering::Relaxed),
+            false => self.bytes_at_checkpoint(),
+        };
+        self.bytes().saturating_sub(saved)
+    }
+
+    /// Derives the limits from the available disk space and the average stored size of a task.
+    pub(crate) fn fit_to_disk(&self, available: u64, task_bytes: u64) {
+        let budget = available / SPACE_DIVISOR;
+        let tasks = budget / task_bytes.max(TASK_BYTES);
+        let bytes = budget / WRITE_AMPLIFICATION;
+        self.tasks_fit
+            .store(tasks.max(MIN_TASKS), Ordering::Relaxed);
+        self.bytes_fit
+            .store(bytes.max(MIN_BYTES), Ordering::Relaxed);
+    }
+
+    /// Returns the maximum number of events per entry, and of tasks per trigger or purge.
+    ///
+    /// Applying an entry holds the state lock, and each record read from disk takes tens of
+    /// microseconds, so this bounds the latency of reads and submits during a burst. It also keeps
+    /// one entry from exceeding a generation on a nearly full disk.
+    pub(crate) fn max_batch_size(&self) -> usize {
+        let fit = self.tasks_fit.load(Ordering::Relaxed);
+        fit.min(BATCH_EVENTS_MAX as u64) as usize
+    }
+
+    /// Returns whether the dirty state is at least `halves / 2` times the limit.
+    fn exceeds_halves(&self, halves: u64) -> bool {
+        // The two loads can race with the start of a checkpoint, hence the order and the
+        // saturation.
+        let at_checkpoint = self.bytes_at_checkpoint();
+        let bytes = self.bytes().saturating_sub(at_checkpoint);
+        let tasks_max = self.tasks_max.min(self.tasks_fit.load(Ordering::Relaxed));
+        let bytes_max = self.bytes_max.min(self.bytes_fit.load(Ordering::Relaxed));
+        let bound = |max: u64| max.saturating_mul(halves) / 2;
+        self.tasks.load(Ordering::Relaxed) >= bound(tasks_max) || bytes >= bound(bytes_max)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.exceeds_halves(2)
+    }
+
+    pub(crate) fn is_checkpointing(&self) -> bool {
+        *self.checkpointing.borrow()
+    }
+
+    /// Returns whether the leader must hold submits back.
+    pub(crate) fn throttles_submits(&self) -> bool {
+        self.is_checkpointing() && self.exceeds_halves(3)
+    }
+
+    /// Waits until the next part of a burst may be triggered. Every triggered task will add an
+    /// outcome to the dirty state.
+    pub(crate) async fn wait_to_trigger(&self) {
+        if self.is_checkpointing() && self.is_full() {
+            // Cannot fail: `self` holds the sender.
+            let _ = self
+                .subscribe()
+                .wait_for(|checkpointing| !checkpointing)
+                .await;
+        }
+    }
+
+    /// Subscribes to the start and end of checkpoints.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
+        self.checkpointing.subscribe()
+    }
+
+    /// Waits until the state machine may apply the next entry.
+    pub(crate) async fn wait_to_apply(&self) {
+        if self.is_checkpointing() && self.exceeds_halves(4) {
+            // Cannot fail: `self` holds the sender.
+            let _ = self
+                .subscribe()
+                .wait_for(|checkpointing| !checkpointing)
+                .await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+
+    #[test]
+    fn backpressure_rises_with_dirty_tasks_or_bytes() {
+        let dirty = Arc::new(DirtyState::new(10, 1_000));
+        dirty.record(9, 999);
+        assert!(!dirty.is_full());
+        dirty.record(10, 0);
+        assert!(dirty.is_full());
+        assert!(
+            dirty.full.notified().now_or_never().is_some(),
+            "a checkpoint is requested"
+        );
+        assert!(!dirty.throttles_submits(), "no checkpoint is running yet");
+        let checkpoint = dirty.begin_checkpoint();
+        assert!(!dirty.is_full());
+        assert_eq!(dirty.bytes_at_checkpoint(), 999);
+        dirty.record(1, 1_000);
+        assert!(dirty.is_full() && !dirty.throttles_submits());
+        assert!(dirty.wait_to_trigger().now_or_never().is_none());
+        dirty.record(15, 0);
+        assert!(dirty.throttles_submits());
+        assert!(
+            dirty.wait_to_apply().now_or_never().is_some(),
+            "apply is not blocked"
+        );
+        drop(checkpoint);
+        assert!(!dirty.throttles_submits());
+        assert!(dirty.wait_to_trigger().now_or_never().is_some());
+        assert!(
+            dirty.full.notified().now_or_never().is_some(),
+            "another checkpoint is requested"
+        );
+    }
+
+    #[test]
+    fn growth_wakes_its_waiter_at_the_threshold() {
+        let dirty = DirtyState::new(10, 1_000);
+        dirty.record(1, 500);
+        for _ in 0..2 {
+            let mut grown = std::pin::pin!(dirty.grown_by(100));
+            assert!(grown.as_mut().now_or_never().is_none());
+            dirty.record(1, 99);
+            assert!(grown.as_mut().now_or_never().is_none());
+            dirty.record(1, 1);
+            assert!(grown.now_or_never().is_some());
+        }
+    }
+
+    #[test]
+    fn limit_shrinks_on_low_disk_space() {
+        let dirty = DirtyState::new(100_000, 64 << 20);
+        dirty.record(5_000, 1 << 20);
+        dirty.fit_to_disk(100 << 30, 1_000);
+        assert!(!dirty.is_full());
+        dirty.fit_to_disk(400 << 20, 1_000);
+        assert!(dirty.is_full(), "5,000 tasks are 80 MB at worst");
+        dirty.record(100, 0);
+        assert!(!dirty.is_full());
+        dirty.fit_to_disk(400 << 20, 1 << 20);
+        assert!(dirty.is_full(), "large tasks lower the limit");
+        dirty.record(1, 0);
+        dirty.fit_to_disk(0, 0);
+        assert!(dirty.is_full(), "the byte limit applies");
+        dirty.clear();
+        assert!(!dirty.is_full(), "an empty generation is never full");
+    }
+
+    #[test]
+    fn apply_waits_for_checkpoint_at_twice_the_limit() {
+        let dirty = Arc::new(DirtyState::new(10, 1_000));
+        dirty.record(20, 0);
+        assert!(
+            dirty.wait_to_apply().now_or_never().is_some(),
+            "apply must not wait when no checkpoint is running"
+        );
+        let checkpoint = dirty.begin_checkpoint();
+        dirty.record(20, 0);
+        let mut ready = std::pin::pin!(dirty.wait_to_apply());
+        assert!(ready.as_mut().now_or_never().is_none());
+        drop(checkpoint);
+        assert!(ready.now_or_never().is_some());
+    }
+}

@@ -1,0 +1,517 @@
+//! openraft's state machine: applies entries, forwards their effects to the executor, and builds
+//! and installs snapshots.
+
+use futures::{Stream, StreamExt};
+use openraft::storage::{
+    EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta,
+};
+use openraft::{EntryPayload, StoredMembership};
+use prometheus_client::metrics::histogram::Histogram;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use super::backpressure::{CheckpointGuard, DirtyState};
+use super::cluster_history::ClusterHistory;
+use super::feature_level::FeatureLevels;
+use super::removed_nodes::RemovedNodes;
+use super::snapshot_store::{SnapshotData, SnapshotStore};
+use super::types::{
+    CheckpointMetadata, Entry, LeaderId, LogId, Member, RaftMembership, Reply, Types,
+};
+use crate::bugs::{self, Bug};
+use crate::feed::Feed;
+use crate::model::{Batch, Boot, Change, Epoch, Fence, Level, NodeId, Seq, decode, encode};
+use crate::raft::base::blocking_runner::{BlockingRunner, blocking};
+use crate::raft::base::executor_hooks::{ExecutorHooks, NoopHooks};
+use crate::raft::base::histogram::latency_histogram;
+use crate::raft::base::maintenance::{JobTracker, MaintenanceJob};
+use crate::raft::base::storage_policy::Cadence;
+use crate::state::{Checkpoint, SharedState, State};
+
+type Meta = SnapshotMeta<LeaderId, u64, Member>;
+
+/// Notifications and counters that the state machine publishes to the other replication components.
+pub(crate) struct ApplyContext {
+    /// The index of the last applied entry.
+    pub(crate) applied: watch::Sender<u64>,
+    /// Notified when a task may be due before `trigger_horizon`.
+    pub(crate) due: Notify,
+    /// The due time, in milliseconds, up to which the trigger loop is sleeping. May change between
+    /// entries.
+    pub(crate) trigger_horizon: AtomicU64,
+    /// Notified when new tasks may be available for workers to fetch.
+    pub(crate) fetchable: Notify,
+    /// Notified when a metadata entry, such as a token, may have been removed.
+    pub(crate) memo_removals: Notify,
+    /// Notified when a schedule needs the planner's attention.
+    pub(crate) plan: Notify,
+    /// Broadcasts each task that reaches a final stage.
+    pub(crate) finished: tokio::sync::broadcast::Sender<Seq>,
+    /// The size of the changes not yet covered by a checkpoint.
+    pub(crate) dirty: Arc<DirtyState>,
+    pub(crate) jobs: JobTracker,
+    /// The log index of the latest shard assignment.
+    pub(crate) last_assignment: AtomicU64,
+    /// The first epoch in which this boot of the node owned a shard; zero if it has owned none.
+    owner_since: AtomicU64,
+    /// Notified when the leader should re-evaluate shard ownership.
+    pub(crate) owners_changed: Notify,
+    /// Notified when the first entry of a term is applied, after which its leader grants leases.
+    pub(crate) new_term: Notify,
+    pub(crate) levels: FeatureLevels,
+    pub(crate) history: ClusterHistory,
+    pub(crate) removed: RemovedNodes,
+    /// The change feed, or `None` if it is disabled.
+    pub(crate) feed: Option<Feed>,
+    /// Time that entries waited before being applied.
+    pub(crate) wait_latency: Histogram,
+    pub(crate) apply_latency: Histogram,
+}
+
+/// Capacity of the `finished` channel. A waiter that lags further must re-read the state.
+const FINISHED_BACKLOG: usize = 4_096;
+
+impl ApplyContext {
+    pub(crate) fn new(cadence: &Cadence, level: Level, feed: Option<Feed>) -> ApplyContext {
+        ApplyContext {
+            applied: watch::Sender::new(0),
+            due: Notify::new(),
+            trigger_horizon: AtomicU64::new(u64::MAX),
+            fetchable: Notify::new(),
+            memo_removals: Notify::new(),
+            plan: Notify::new(),
+            finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),
+            dirty: Arc::new(DirtyState::new(cadence.tasks, cadence.bytes)),
+            jobs: JobTracker::default(),
+            last_assignment: AtomicU64::new(0),
+            owner_since: AtomicU64::new(0),
+            owners_changed: Notify::new(),
+            new_term: Notify::new(),
+            levels: FeatureLevels::new(level),
+            history: ClusterHistory::default(),
+            removed: RemovedNodes::default(),
+            feed,
+            wait_latency: latency_histogram(),
+            apply_latency: latency_histogram(),
+        }
+    }
+}
+
+impl ApplyContext {
+    /// Makes `state` emit change-feed events, if the feed is enabled.
+    fn attach_feed(&self, state: &mut State) {
+        if let Some(feed) = &self.feed {
+            feed.resume_at(state.applied());
+            state.record_feed_events(true);
+        }
+    }
+
+    /// Returns whether an attempt with this fencing token can only have been dispatched to this
+    /// boot of the node, not to an earlier one.
+    pub(crate) fn is_from_this_boot(&self, fence: Fence) -> bool {
+        let since = self.owner_since.load(Ordering::SeqCst);
+        since > 0 && u64::from(fence.epoch.0) >= since
+    }
+}
+
+/// The replicated state machine of one node.
+pub(crate) struct StateMachine {
+    state: SharedState,
+    snapshots: SnapshotStore,
+    applied: Option<LogId>,
+    members: RaftMembership,
+    executor: Arc<dyn ExecutorHooks>,
+    apply_ctx: Arc<ApplyContext>,
+    runner: Arc<dyn BlockingRunner>,
+    me: (NodeId, Boot),
+    /// The first epoch in which this boot owned a shard. Attempts from older epochs belong to an
+    /// earlier boot, so replay must not pass them to the executor.
+    owner_since: Option<Epoch>,
+    changes: Vec<Change>,
+    /// The term of the last applied entry.
+    term: u64,
+}
+
+impl StateMachine {
+    /// Opens the store. openraft then replays the log from its checkpoint.
+    pub(crate) fn open(
+        snapshots: SnapshotStore,
+        apply_ctx: Arc<ApplyContext>,
+        runner: Arc<dyn BlockingRunner>,
+        me: (NodeId, Boot),
+    ) -> io::Result<StateMachine> {
+        let (mut state, metadata) = snapshots.open_state()?;
+        apply_ctx.attach_feed(&mut state);
+        apply_ctx.levels.update(state.level())?;
+        apply_ctx.applied.send_replace(state.applied());
+        // The store does not record the index of the last assignment, so assume the latest.
+        apply_ctx
+            .last_assignment
+            .store(state.applied(), Ordering::SeqCst);
+        Ok(StateMachine {
+            state: SharedState::new(state),
+            snapshots,
+            applied: metadata.applied(),
+            members: metadata.members(),
+            executor: Arc::new(NoopHooks),
+            apply_ctx,
+            runner,
+            me,
+            owner_since: None,
+            changes: Vec::new(),
+            term: metadata
+                .applied()
+                .map_or(0, |id| id.committed_leader_id().term),
+        })
+    }
+
+    /// Returns the last applied index, which after opening is the checkpoint's.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.applied.map_or(0, |id| id.index())
+    }
+
+    /// Attaches the executor and tells it the current term and the paused applications.
+    pub(crate) fn set_executor(&mut self, executor: Arc<dyn ExecutorHooks>) {
+        executor.on_new_term(self.term);
+        executor.on_changes(&[self.state.read(|state| state.paused_change())]);
+        self.executor = executor;
+    }
+
+    /// Returns whether no entry has ever been applied.
+    pub(crate) fn is_new(&self) -> bool {
+        self.applied.is_none()
+    }
+
+    pub(crate) fn state(&self) -> &SharedState {
+        &self.state
+    }
+
+    /// Applies one entry. `since` is when the entry started waiting.
+    fn apply_entry(&mut self, entry: Entry, since: Instant) -> io::Result<Reply> {
+        let index = entry.log_id.index();
+        let term = entry.log_id.committed_leader_id().term;
+        let new_term = std::mem::replace(&mut self.term, term) < term;
+        if new_term {
+            let node = entry.log_id.committed_leader_id().node_id;
+            self.apply_ctx.history.record_term(node, term);
+        }
+        let (mut reply, mut feed_events) = (Reply::default(), Vec::new());
+        match entry.payload {
+            EntryPayload::Blank => self.state.write(|state| state.advance(index)),
+            EntryPayload::Normal(payload) => {
+                let batch = Batch::decode(&payload.0).map_err(io::Error::other)?;
+                self.apply_ctx.history.record_batch(&batch, || {
+                    let owners = |state: &State| {
+                        state
+                            .shards()
+                            .map(|(_, ownership)| ownership.node)
+                            .collect()
+                    };
+                    self.state.read(owners)
+                });
+                let removes_memo = batch.removes_memo();
+                let (changes, apply_ctx) = (&mut self.changes, &self.apply_ctx);
+                let (dirty, wants_planner, level);
+                (reply.0, dirty, wants_planner, level) = self.state.write(|state| {
+                    let started = Instant::now();
+                    apply_ctx
+                        .wait_latency
+                        .observe((started - since).as_secs_f64());
+                    state.prepare(&batch).map_err(io::Error::other)?;
+                    let outcomes = state.apply(index, batch, changes);
+                    feed_events = state.take_feed_events();
+                    apply_ctx
+                        .apply_latency
+                        .observe(started.elapsed().as_secs_f64());
+                    let (dirty, level) = (state.buffered_records(), state.level());
+                    Ok::<_, io::Error>((outcomes, dirty, state.needs_replanning(), level))
+                })?;
+                self.apply_ctx.levels.update(level)?;
+                if removes_memo {
+                    self.apply_ctx.memo_removals.notify_waiters();
+                }
+                if wants_planner {
+                    self.apply_ctx.plan.notify_one();
+                }
+                self.apply_ctx.dirty.record(dirty, payload.0.len());
+            }
+            EntryPayload::Membership(members) => {
+                self.state.write(|state| state.advance(index));
+                let members = StoredMembership::new(Some(entry.log_id), members);
+                self.apply_ctx
+                    .removed
+                    .record_change(&self.members, &members);
+                self.members = members;
+            }
+        }
+        self.applied = Some(entry.log_id);
+        if let Some(feed) = &self.apply_ctx.feed {
+            feed.append(index, feed_events);
+        }
+        if new_term {
+            self.executor.on_new_term(term);
+            self.apply_ctx.new_term.notify_one();
+        }
+        self.dispatch_changes();
+        Ok(reply)
+    }
+
+    /// Passes the pending effects that concern this boot to the executor, in log order.
+    fn dispatch_changes(&mut self) {
+        for change in &self.changes {
+            match *change {
+                Change::Assigned { node, boot, epoch } => {
+                    let index = self.applied.map_or(0, |id| id.index());
+                    self.apply_ctx
+                        .last_assignment
+                        .store(index, Ordering::SeqCst);
+                    // Queue ownership follows shard ownership.
+                    self.apply_ctx.fetchable.notify_one();
+                    if (node, boot) == self.me {
+                        let since = *self.owner_since.get_or_insert(epoch);
+                        let since = u64::from(since.0);
+                        self.apply_ctx.owner_since.store(since, Ordering::SeqCst);
+                    }
+                }
+                Change::Finished { seq, .. } => {
+                    // Fails only if nobody is waiting.
+                    let _ = self.apply_ctx.finished.send(seq);
+                }
+                Change::Fetchable => self.apply_ctx.fetchable.notify_one(),
+                _ => {}
+            }
+        }
+        let (me, since) = (self.me, self.owner_since);
+        self.changes.retain(|change| match change {
+            Change::Triggered { fence, owner, .. } => {
+                *owner == me.0
+                    && (since.is_some_and(|epoch| fence.epoch >= epoch)
+                        || bugs::on(Bug::ReplayFires))
+            }
+            Change::Assigned { node, boot, .. } => (*node, *boot) == me,
+            Change::Fetchable => false,
+            _ => true,
+        });
+        if !self.changes.is_empty() {
+            self.executor.on_changes(&self.changes);
+            self.changes.clear();
+        }
+    }
+
+    /// Passes all of this node's open attempts to the executor after a snapshot has skipped their
+    /// triggers.
+    fn dispatch_open_attempts(&mut self) {
+        let me = self.me;
+        let (paused, open, assigned) = self.state.read(|state| {
+            let mine = state.shards().map(|(_, ownership)| ownership);
+            let mine = mine.filter(|ownership| (ownership.node, ownership.boot) == me);
+            (
+                state.paused_change(),
+                state.open_after(me.0, None, usize::MAX),
+                mine.map(|ownership| ownership.epoch).min(),
+            )
+        });
+        self.changes.push(paused);
+        // The snapshot may have skipped the assignment too.
+        self.changes.extend(assigned.map(|epoch| Change::Assigned {
+            node: me.0,
+            boot: me.1,
+            epoch,
+        }));
+        self.changes
+            .extend(open.into_iter().map(|open| Change::Triggered {
+                seq: open.seq,
+                fence: open.fence,
+                at: open.at,
+                owner: me.0,
+                hash: open.hash,
+            }));
+        self.dispatch_changes();
+        let index = self.applied.map_or(0, |id| id.index());
+        self.apply_ctx
+            .last_assignment
+            .store(index, Ordering::SeqCst);
+    }
+
+    fn meta(&self) -> Meta {
+        SnapshotMeta {
+            last_log_id: self.applied,
+            last_membership: self.members.clone(),
+        }
+    }
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = CheckpointBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, RaftMembership)> {
+        Ok((self.applied, self.members.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        while let Some(item) = entries.next().await {
+            let (entry, responder) = item?;
+            let index = entry.log_id.index();
+            let since = Instant::now();
+            self.apply_ctx.dirty.wait_to_apply().await;
+            if let Some(feed) = &self.apply_ctx.feed {
+                feed.wait_for_capacity().await;
+            }
+            let reply = self.apply_entry(entry, since)?;
+            self.apply_ctx.applied.send_replace(index);
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+        }
+        let soonest = self.state.read(State::next_due_in_memory);
+        if soonest.is_some_and(|at| at.0 < self.apply_ctx.trigger_horizon.load(Ordering::SeqCst)) {
+            self.apply_ctx.due.notify_one();
+        }
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<CheckpointBuilder> {
+        let builder = self.get_snapshot_builder().await;
+        builder.checkpoint.is_some().then_some(builder)
+    }
+
+    /// Freezes the dirty state for a checkpoint. Later entries write to a new generation.
+    async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
+        let metadata = encode(&CheckpointMetadata::new(
+            self.applied.as_ref(),
+            &self.members,
+        ));
+        let checkpoint = self.state.write(|state| state.begin_checkpoint(metadata));
+        let guard = checkpoint
+            .as_ref()
+            .map(|_| self.apply_ctx.dirty.begin_checkpoint());
+        CheckpointBuilder {
+            checkpoint,
+            guard,
+            meta: self.meta(),
+            state: self.state.clone(),
+            apply_ctx: self.apply_ctx.clone(),
+            runner: self.runner.clone(),
+        }
+    }
+
+    async fn install_snapshot(&mut self, _meta: &Meta, snapshot: SnapshotData) -> io::Result<()> {
+        let (snapshots, apply_ctx) = (self.snapshots.clone(), self.apply_ctx.clone());
+        let install = move || {
+            let (mut state, metadata) = match snapshot {
+                SnapshotData::Received(received) => snapshots.install(&received)?,
+                SnapshotData::Local { image, .. } => snapshots.install(&snapshots.copy(image)?)?,
+            };
+            apply_ctx.attach_feed(&mut state);
+            Ok::<_, io::Error>((state, metadata))
+        };
+        let installed = blocking(&*self.runner, "installing a snapshot", install);
+        let (state, metadata) = installed.await.map_err(io::Error::other)??;
+        self.applied = metadata.applied();
+        let members = metadata.members();
+        self.apply_ctx
+            .removed
+            .record_change(&self.members, &members);
+        self.members = members;
+        let term = self.applied.map_or(0, |id| id.committed_leader_id().term);
+        if std::mem::replace(&mut self.term, term) < term {
+            self.executor.on_new_term(term);
+            self.apply_ctx.new_term.notify_one();
+        }
+        let index = state.applied();
+        self.apply_ctx.levels.update(state.level())?;
+        tracing::info!(index, "installed a snapshot");
+        let old = self.state.write(|live| std::mem::replace(live, state));
+        self.apply_ctx.dirty.clear();
+        self.apply_ctx.memo_removals.notify_waiters();
+        self.apply_ctx.history.reset();
+        let drop_old = Box::new(move || drop(old));
+        self.runner.run("dropping the replaced state", drop_old);
+        self.apply_ctx.applied.send_replace(index);
+        self.dispatch_open_attempts();
+        self.apply_ctx.due.notify_one();
+        self.apply_ctx.fetchable.notify_one();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<Snapshot<LeaderId, u64, Member, SnapshotData>>> {
+        let image = self
+            .state
+            .read(|state| state.image())
+            .map_err(io::Error::other)?;
+        let Some((image, bytes, index)) = image else {
+            return Ok(None);
+        };
+        let metadata = decode_metadata(&bytes)?;
+        let meta = SnapshotMeta {
+            last_log_id: metadata.applied(),
+            last_membership: metadata.members(),
+        };
+        Ok(Some(Snapshot {
+            meta,
+            snapshot: SnapshotData::Local { image, index },
+        }))
+    }
+}
+
+/// Writes a checkpoint to the store while the state machine keeps applying entries.
+pub(crate) struct CheckpointBuilder {
+    checkpoint: Option<Checkpoint>,
+    guard: Option<CheckpointGuard>,
+    meta: Meta,
+    state: SharedState,
+    apply_ctx: Arc<ApplyContext>,
+    runner: Arc<dyn BlockingRunner>,
+}
+
+impl RaftSnapshotBuilder<Types> for CheckpointBuilder {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(
+        &mut self,
+    ) -> io::Result<Snapshot<LeaderId, u64, Member, SnapshotData>> {
+        let busy = || io::Error::other("a checkpoint is already in progress");
+        let checkpoint = self.checkpoint.take().ok_or_else(busy)?;
+        let guard = self.guard.take();
+        let (state, index) = (self.state.clone(), checkpoint.index());
+        let (started, tasks) = (Instant::now(), checkpoint.tasks());
+        let feed = self.apply_ctx.feed.clone();
+        let write = move || {
+            // Sync the feed first: entries covered by the checkpoint are never replayed.
+            if let Some(feed) = feed {
+                feed.sync();
+            }
+            checkpoint.write()?;
+            let old = state.write(|state| state.end_checkpoint())?;
+            // Dropping a generation is slow, so do it outside the state lock.
+            drop((old, checkpoint, guard));
+            state.read(|state| state.image())
+        };
+        let image = blocking(&*self.runner, "writing a checkpoint", write)
+            .await
+            .map_err(io::Error::other)?
+            .map_err(io::Error::other)?;
+        let (image, ..) = image.ok_or_else(busy)?;
+        let jobs = &self.apply_ctx.jobs;
+        jobs.record(MaintenanceJob::Checkpoint, started, tasks as u64);
+        let snapshot = SnapshotData::Local { image, index };
+        Ok(Snapshot {
+            meta: self.meta.clone(),
+            snapshot,
+        })
+    }
+}
+
+/// Decodes the Raft metadata stored with a checkpoint.
+pub(crate) fn decode_metadata(bytes: &[u8]) -> io::Result<CheckpointMetadata> {
+    decode(bytes).map_err(io::Error::other)
+}

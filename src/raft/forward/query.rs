@@ -1,0 +1,48 @@
+//! Opaque queries about another node's in-memory state. Higher layers define the encoding and
+//! register the handler.
+
+use futures::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Forwarder;
+use crate::model::NodeId;
+use crate::raft::peer::rpc_kind;
+
+/// Serves queries from this node and its peers.
+pub trait QueryHandler: Send + Sync + 'static {
+    fn handle(&self, request: Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, String>>;
+}
+
+/// An encoded response or an error message.
+pub(crate) type QueryResult = Result<Vec<u8>, String>;
+
+impl Forwarder {
+    /// Registers the query handler. Later calls are ignored.
+    pub(crate) fn set_query_handler(&self, handler: Arc<dyn QueryHandler>) {
+        let _ = self.query_handler.set(handler);
+    }
+
+    /// Sends a query to `node`, which may be this node.
+    pub(crate) async fn query(
+        &self,
+        node: NodeId,
+        request: Vec<u8>,
+        timeout: Duration,
+    ) -> QueryResult {
+        if node == self.ctx.node {
+            return self.handle_query(request).await;
+        }
+        let response = self
+            .replica
+            .request(node, rpc_kind::QUERY, &request, timeout);
+        response.await.unwrap_or_else(|e| Err(e.to_string()))
+    }
+
+    pub(crate) async fn handle_query(&self, request: Vec<u8>) -> QueryResult {
+        match self.query_handler.get() {
+            Some(handler) => handler.handle(request).await,
+            None => Err("this node has just started".into()),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Tests of the maintenance jobs on a running node whose executor drops some attempts.
+
+use super::leader::watchdog::CAUSE;
+use super::test_node::{TestNode, manual_only};
+use super::{Cadence, MaintenanceJob, Retention, Watch};
+use crate::model::{Span, Stage};
+
+const COUNT: u64 = 30;
+
+fn id(n: u64) -> String {
+    format!("t-{n}")
+}
+
+/// Submits tasks and waits until all are triggered. The executor drops every third attempt.
+async fn submit_with_losses(node: &TestNode) {
+    *node.executor.drop_every.lock().unwrap() = 3;
+    for n in 0..COUNT {
+        node.submit(&id(n)).await;
+    }
+    let triggered = |node: &TestNode| {
+        let stage = |n: u64| node.task(&id(n)).unwrap().stage;
+        (0..COUNT).all(|n| stage(n) == Stage::Triggered)
+    };
+    node.wait_until("all are triggered", triggered).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watchdog_redispatches_only_lost_attempts() {
+    let (watchdog, retention) = manual_only();
+    let node = TestNode::start(watchdog, retention, Cadence::default()).await;
+    submit_with_losses(&node).await;
+    let before = node.executor.held();
+    let lost: Vec<u64> = (0..COUNT)
+        .filter(|n| node.task(&id(*n)).unwrap().seq.0 % 3 == 0)
+        .collect();
+    assert_eq!((before.len(), lost.len()), (20, 10));
+
+    let result = node
+        .cluster
+        .run_duty(MaintenanceJob::Watchdog)
+        .await
+        .unwrap();
+    assert_eq!(
+        (result.node, result.examined, result.processed),
+        (1, COUNT, 10)
+    );
+    let arrived = |node: &TestNode| node.executor.held().len() == COUNT as usize;
+    node.wait_until("the executor holds all attempts", arrived)
+        .await;
+    assert!(
+        node.executor.held().is_superset(&before),
+        "attempts that were not lost are unchanged"
+    );
+    for n in 0..COUNT {
+        let (task, redispatches) = (node.task(&id(n)).unwrap(), node.redispatches(&id(n)));
+        let expected = usize::from(lost.contains(&n));
+        assert_eq!((redispatches.len(), task.tries), (expected, 0), "{n}");
+        assert_eq!(task.fence.attempt as usize, 1 + expected);
+        assert!(
+            redispatches
+                .iter()
+                .all(|row| row.by.as_deref() == Some(CAUSE))
+        );
+    }
+
+    let index = node.applied();
+    let result = node
+        .cluster
+        .run_duty(MaintenanceJob::Watchdog)
+        .await
+        .unwrap();
+    assert_eq!((result.examined, result.processed), (COUNT, 0));
+    assert_eq!(
+        node.applied(),
+        index,
+        "no log entry is written when nothing is lost"
+    );
+    let stats = node.cluster.tally(MaintenanceJob::Watchdog);
+    assert!(stats.runs >= 3 && stats.processed == 10, "{stats:?}");
+    // Redispatched attempts complete normally.
+    for n in 0..COUNT {
+        node.complete(&id(n)).await;
+    }
+    assert_eq!(
+        node.cluster
+            .run_duty(MaintenanceJob::Watchdog)
+            .await
+            .unwrap()
+            .examined,
+        0
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watchdog_runs_periodically_after_grace_period() {
+    let (_, retention) = manual_only();
+    let watchdog = Watch {
+        period: Span::millis(20),
+        after: Span::millis(400),
+    };
+    let node = TestNode::start(watchdog, retention, Cadence::default()).await;
+    submit_with_losses(&node).await;
+    let all = |node: &TestNode| node.executor.held().len() == COUNT as usize;
+    node.wait_until("the lost attempts are redispatched", all)
+        .await;
+    for n in 0..COUNT {
+        let due = node.task(&id(n)).unwrap().due;
+        for row in node.redispatches(&id(n)) {
+            assert!(row.at.since(due) >= watchdog.after, "{n}: {row:?}");
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_only_purges_successful_tasks() {
+    let (watchdog, retention) = manual_only();
+    let retention = Retention {
+        finished: Span::ZERO,
+        failures_only: true,
+        period: Span::millis(20),
+        ..retention
+    };
+    let node = TestNode::start(watchdog, retention, Cadence::default()).await;
+    node.submit("a").await;
+    node.submit("b").await;
+    let triggered = |node: &TestNode| node.executor.held().len() == 2;
+    node.wait_until("both are triggered", triggered).await;
+    node.complete("a").await;
+    node.wait_until("the task is purged", |node| node.task("a").is_none())
+        .await;
+    assert!(node.task("b").is_some());
+    node.wait_until("the purge is counted", |node| {
+        node.cluster.tally(MaintenanceJob::Retire).processed == 1
+    })
+    .await;
+    node.stop().await;
+}
+
+#[test]
+fn failures_only_caps_retention_at_one_minute() {
+    let (_, retention) = manual_only();
+    assert_eq!(retention.finished(), Span::hours(1));
+    let only = |finished| Retention {
+        finished,
+        failures_only: true,
+        ..retention
+    };
+    assert_eq!(only(Span::hours(1)).finished(), Span::minutes(1));
+    assert_eq!(only(Span::seconds(3)).finished(), Span::seconds(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manual_checkpoint_covers_applied_entries() {
+    let (watchdog, retention) = manual_only();
+    let node = TestNode::start(watchdog, retention, Cadence::default()).await;
+    submit_with_losses(&node).await;
+    let index = node.applied();
+    assert!(node.cluster.checkpoint() < index);
+    let result = node
+        .cluster
+        .run_duty(MaintenanceJob::Checkpoint)
+        .await
+        .unwrap();
+    assert!(result.index >= index, "{result:?}");
+    assert_eq!(result.processed, COUNT);
+    assert_eq!(node.cluster.tally(MaintenanceJob::Checkpoint).runs, 1);
+    let second = node
+        .cluster
+        .run_duty(MaintenanceJob::Checkpoint)
+        .await
+        .unwrap();
+    assert!(
+        second.processed < COUNT,
+        "only changed tasks are written: {second:?}"
+    );
+    node.stop().await;
+}

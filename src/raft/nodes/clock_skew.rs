@@ -1,0 +1,69 @@
+//! Detects that this node's wall clock is skewed against the other voters.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Nodes;
+
+/// A clock further than this from the voters' median is not trusted.
+pub(crate) const SKEW_MAX_US: i64 = 500_000;
+
+/// Returns the offset with the larger magnitude.
+fn larger_offset(one: i64, other: i64) -> i64 {
+    match one.abs() >= other.abs() {
+        true => one,
+        false => other,
+    }
+}
+
+impl Nodes {
+    /// Computes this node's clock skew from heartbeats no older than `fresh`. Returns `None` unless
+    /// a majority of the clocks is known.
+    ///
+    /// Two clocks must be right: the raw system clock, which is reported to peers, and the filtered
+    /// clock that the node uses, which follows a jump only after a delay. Returns the larger error.
+    pub(crate) fn measure_skew_us(&self, fresh: Duration) -> Option<i64> {
+        let (now, voters) = (self.ctx.now(), self.replica.voters());
+        let filter_lag = self.ctx.clock.wall_us() as i64 - self.ctx.clock.raw_us() as i64;
+        let skew = self.registry.skew_us(self.ctx.node, &voters, now, fresh)?;
+        Some(match voters.len() {
+            0 | 1 => skew,
+            _ => larger_offset(skew, skew + filter_lag),
+        })
+    }
+
+    /// Returns the most recently computed skew.
+    pub(crate) fn skew_us(&self) -> i64 {
+        self.skew_us.load(Ordering::Relaxed)
+    }
+
+    /// Updates the clock-skew flag and returns whether this node may stand for election. A node
+    /// with a skewed clock must neither trigger tasks nor timestamp entries.
+    ///
+    /// The exception is bootstrap: the node that writes the first membership is the only electable
+    /// one until another node has that entry. It stands despite its clock, then transfers
+    /// leadership before proposing anything.
+    pub(super) fn check_clock(&self, interval: Duration) -> bool {
+        let Some(skew) = self.measure_skew_us(interval * 8) else {
+            return self.is_electable();
+        };
+        self.skew_us.store(skew, Ordering::Relaxed);
+        let skewed = skew.abs() > SKEW_MAX_US;
+        if self.local.set_clock_skewed(skewed) {
+            match skewed {
+                true => tracing::error!(
+                    "this node's clock is {} ms off the other nodes; it gives up leadership and \
+                     its shards until the clock is corrected",
+                    skew / 1_000
+                ),
+                false => tracing::info!("this node's clock agrees with the other nodes again"),
+            }
+        }
+        self.is_electable()
+    }
+
+    fn is_electable(&self) -> bool {
+        let bootstrapped = self.replica.applied() > 0;
+        !(self.local.is_clock_skewed() && bootstrapped) && self.is_confirmed_by_majority()
+    }
+}

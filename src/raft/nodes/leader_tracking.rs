@@ -1,0 +1,178 @@
+//! Tracks whether a leader is alive and whether this node has caught up with it. Readiness, cluster
+//! status and metrics all rely on this.
+//!
+//! Raft keeps naming the last leader when that node is dead, when this node restarts alone, or when
+//! this node leads without followers. Here a leader counts only while it responds to heartbeats and
+//! has a quorum.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::Nodes;
+use crate::model::NodeId;
+
+/// A node whose state lags by more than this is catching up. Requests to it would have to wait
+/// longer than a read barrier does.
+const MAX_LAG: Duration = Duration::from_secs(5);
+
+/// The latest evidence of a live leader. All times are on the monotonic clock.
+#[derive(Default)]
+pub(crate) struct LeaderTracker(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    /// The last peer seen leading a quorum, and when.
+    leader: Option<(NodeId, Duration)>,
+    /// The reason for the latest rejection by a peer since a leader was last seen.
+    rejection: Option<String>,
+    /// The catch-up target: the leader's applied index and when it was reported. Replaced only once
+    /// reached.
+    target: Option<(u64, Duration)>,
+    /// Whether this node has reached a catch-up target since it started.
+    caught_up_once: bool,
+}
+
+impl LeaderTracker {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that `leader` had a quorum at time `at`.
+    pub(super) fn record_leader(&self, leader: NodeId, at: Duration) {
+        let mut inner = self.lock();
+        inner.leader = Some((leader, at));
+        inner.rejection = None;
+    }
+
+    /// Records that a peer rejected this node.
+    pub(super) fn record_rejection(&self, reason: &str) {
+        self.lock().rejection = Some(reason.into());
+    }
+
+    /// Updates the catch-up target from the leader's and this node's applied indexes.
+    pub(super) fn record_progress(&self, leader_applied: u64, applied: u64, now: Duration) {
+        let mut inner = self.lock();
+        match inner.target {
+            Some((target, _)) if applied < target => {}
+            Some(_) => {
+                inner.caught_up_once = true;
+                inner.target = Some((leader_applied, now));
+            }
+            None => inner.target = Some((leader_applied, now)),
+        }
+    }
+
+    /// Returns the index to apply before this node is ready, or `None` if it has caught up.
+    fn catch_up_target(&self, applied: u64, now: Duration) -> Option<u64> {
+        let inner = self.lock();
+        let (target, since) = inner.target?;
+        let late = !inner.caught_up_once || now.saturating_sub(since) > MAX_LAG;
+        (applied < target && late).then_some(target)
+    }
+}
+
+impl Nodes {
+    /// Returns the leader if it is alive and has a quorum.
+    ///
+    /// # Errors
+    /// Returns the reason why nothing can be committed at present.
+    pub(crate) fn live_leader(&self) -> Result<NodeId, String> {
+        self.replica.raft().ok_or("the cluster is bootstrapping")?;
+        let (now, timing) = (self.ctx.now(), self.ctx.timing);
+        if self.replica.leader_term().is_some() && self.replica.leader() == Some(self.ctx.node) {
+            return match self.proposer.is_open() {
+                false => Err("this node has just become the leader".into()),
+                true if self.has_quorum(now, timing.unready_after()) => Ok(self.ctx.node),
+                true => Err("no leader: this node was elected but cannot reach a majority".into()),
+            };
+        }
+        let inner = self.leader_tracker.lock();
+        let last = inner.leader;
+        let fresh = |at: Duration| now.saturating_sub(at) < timing.unready_after();
+        match last.filter(|(leader, at)| self.replica.leader() == Some(*leader) && fresh(*at)) {
+            Some((leader, _)) => Ok(leader),
+            None => Err(match &inner.rejection {
+                Some(reason) => format!("no leader is reachable: {reason}"),
+                None => "no leader is reachable".into(),
+            }),
+        }
+    }
+
+    /// Returns the peer that leads a quorum according to recent heartbeats, regardless of the local
+    /// Raft state.
+    pub(crate) fn remote_leader(&self) -> Option<NodeId> {
+        let (now, timing) = (self.ctx.now(), self.ctx.timing);
+        let (leader, at) = self.leader_tracker.lock().leader?;
+        let fresh = now.saturating_sub(at) < timing.unready_after();
+        let leads_here = leader == self.ctx.node || self.has_quorum(now, timing.owner_lease());
+        (fresh && !leads_here).then_some(leader)
+    }
+
+    /// Returns whether this node is the leader and has confirmed a quorum within `max_age`.
+    pub(super) fn has_quorum(&self, now: Duration, max_age: Duration) -> bool {
+        let quorum = self.leases.quorum_age(now).is_some_and(|age| age < max_age);
+        self.proposer.is_open() && (quorum || self.replica.voters() == [self.ctx.node])
+    }
+
+    /// Checks that this node has replayed its own log and caught up with the leader.
+    ///
+    /// # Errors
+    /// Returns a description of its progress.
+    pub(crate) fn check_caught_up(&self, applied: u64) -> Result<(), String> {
+        let replay_end = self.replica.index_at_startup();
+        let behind = match () {
+            () if applied < replay_end => Some(replay_end),
+            () if self.replica.leader_term().is_some() => None,
+            () => self.leader_tracker.catch_up_target(applied, self.ctx.now()),
+        };
+        match behind {
+            None => Ok(()),
+            Some(target) => Err(format!(
+                "catching up from the log or a snapshot: at log index {applied} of {target}"
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const S: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn node_is_behind_after_start_or_prolonged_lag() {
+        let tracker = LeaderTracker::default();
+        assert_eq!(
+            tracker.catch_up_target(0, S),
+            None,
+            "no leader has reported its index"
+        );
+        tracker.record_progress(100, 10, S);
+        assert_eq!(
+            tracker.catch_up_target(10, S),
+            Some(100),
+            "behind immediately after startup"
+        );
+        tracker.record_progress(150, 99, S * 20);
+        assert_eq!(
+            tracker.catch_up_target(99, S * 20),
+            Some(100),
+            "the first target is kept"
+        );
+        tracker.record_progress(200, 100, S * 21);
+        assert_eq!(
+            tracker.catch_up_target(100, S * 21),
+            None,
+            "a brief lag is tolerated after catching up"
+        );
+        tracker.record_progress(900, 199, S * 26);
+        assert_eq!(tracker.catch_up_target(199, S * 26), None);
+        assert_eq!(
+            tracker.catch_up_target(199, S * 27),
+            Some(200),
+            "the lag lasted too long"
+        );
+        assert_eq!(tracker.catch_up_target(200, S * 27), None);
+    }
+}

@@ -1,0 +1,240 @@
+//! Handles RPCs from peers: checks that the caller is allowed, then routes by request kind.
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use openraft::raft::AppendEntriesResponse;
+use std::sync::Arc;
+
+use super::base::executor_hooks::ExecutorHooks;
+use super::cluster::{Cluster, Components};
+use super::consensus::snapshot_receiver::SnapshotReceiver;
+use super::consensus::{divergence, wire};
+use super::members::wiped_message;
+use super::nodes::admission::CallerStatus;
+use super::peer::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, rpc_kind};
+use super::proposal::result::to_wire;
+use crate::model::{decode, encode};
+use crate::state::ShardRelease;
+
+/// The server side of the peer protocol.
+pub(super) struct RpcService {
+    pub(super) cluster: Cluster,
+    pub(super) snapshot_receiver: Arc<SnapshotReceiver>,
+    pub(super) executor: Arc<dyn ExecutorHooks>,
+}
+
+impl RpcHandler for RpcService {
+    fn me(&self) -> NodeIdentity {
+        self.cluster.0.members.me()
+    }
+
+    fn admit(&self, hello: &Hello) -> Result<(), PeerRejection> {
+        let me = self.me();
+        if hello.cluster != 0 && me.cluster != 0 && hello.cluster != me.cluster {
+            let (from, node) = (hello.from, me.node);
+            let reason = format!("node {from} belongs to another cluster than node {node}");
+            return Err(reason.into());
+        }
+        match self.cluster.0.replica.incarnation_of(hello.from) {
+            Ok(Some(incarnation)) if incarnation != hello.incarnation => Err(PeerRejection {
+                reason: wiped_message(hello.from),
+                wiped: true,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn handle(self: Arc<Self>, hello: Arc<Hello>, kind: u8, body: Bytes) -> ResponseFuture {
+        Box::pin(async move {
+            let result = self.route(&hello, kind, &body).await;
+            if let Err(e) = &result {
+                tracing::debug!(from = hello.from, kind, "peer request failed: {e}");
+            }
+            result.map(Bytes::from)
+        })
+    }
+}
+
+type RpcResult = Result<Vec<u8>, String>;
+
+fn to_message(e: impl ToString) -> String {
+    e.to_string()
+}
+
+fn decode_body<T: Decode<()>>(body: &[u8]) -> Result<T, String> {
+    decode(body).map_err(to_message)
+}
+
+fn encode_response(response: &impl Encode) -> RpcResult {
+    Ok(encode(response))
+}
+
+/// Request routing.
+impl RpcService {
+    async fn route(&self, hello: &Hello, kind: u8, body: &[u8]) -> RpcResult {
+        let Components { nodes, members, .. } = &*self.cluster.0;
+        let caller = nodes.classify_caller(hello, self.me().cluster);
+        match kind {
+            rpc_kind::PING if caller == CallerStatus::NonMember => {
+                let same_cluster = hello.cluster != 0 && hello.cluster == self.me().cluster;
+                let notice = nodes.removal_notice().filter(|_| same_cluster);
+                encode_response(&notice.ok_or("the caller is not a member of this cluster")?)
+            }
+            _ if !caller.allows(kind) => Err(format!(
+                "node {} is not a member of this cluster",
+                hello.from
+            )),
+            rpc_kind::STATUS => encode_response(&members.bootstrap_status()),
+            rpc_kind::JOIN => encode_response(&members.join(decode_body(body)?).await),
+            rpc_kind::PING => {
+                encode_response(&nodes.handle_heartbeat(hello.from, decode_body(body)?))
+            }
+            rpc_kind::HIGH_WATER_MARK => {
+                nodes.check_high_water_mark(hello.from, decode_body(body)?);
+                Ok(Vec::new())
+            }
+            rpc_kind::APPEND
+            | rpc_kind::VOTE
+            | rpc_kind::PRE_VOTE
+            | rpc_kind::TRANSFER
+            | rpc_kind::SNAPSHOT
+                if !nodes.trusts(hello.from) =>
+            {
+                Err(
+                    "this node has just started and is waiting for its peers to verify its data \
+                     directory"
+                        .into(),
+                )
+            }
+            rpc_kind::ADDRESS_CHANGE => encode_response(
+                &members
+                    .handle_address_change(hello, decode_body(body)?)
+                    .await,
+            ),
+            _ => self.route_with_raft(caller, kind, body).await,
+        }
+    }
+
+    async fn route_with_raft(&self, caller: CallerStatus, kind: u8, body: &[u8]) -> RpcResult {
+        let Components {
+            replica,
+            nodes,
+            forward,
+            leader,
+            members,
+            ..
+        } = &*self.cluster.0;
+        let raft = replica.raft().ok_or("Raft is not running yet")?;
+        match kind {
+            // Log entries or a heartbeat from the leader.
+            rpc_kind::APPEND => {
+                let request = wire::read_append_request(body).map_err(to_message)?;
+                if let Err(diverged) = divergence::check(&replica.log, &request) {
+                    replica.ctx.fail(&diverged);
+                    return Err(to_message(diverged));
+                }
+                replica.record_append(request.vote.leader_id().term);
+                let response = raft.append_entries(request).await.map_err(to_message)?;
+                let accepted_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
+                if accepted_leader && caller == CallerStatus::Member {
+                    nodes.record_leader_contact();
+                }
+                Ok(wire::append_response(&response).to_vec())
+            }
+            rpc_kind::VOTE => {
+                let request = wire::read_vote_request(body).map_err(to_message)?;
+                let transfer = request.leadership_transfer;
+                nodes.check_vote_hold(transfer)?;
+                let response = raft.vote(request).await.map_err(to_message)?;
+                // Check again: an append may have arrived in the meantime and extended the vote
+                // hold.
+                nodes.check_vote_hold(transfer)?;
+                Ok(wire::vote_response(&response).to_vec())
+            }
+            rpc_kind::PRE_VOTE => {
+                let request = wire::read_vote_request(body).map_err(to_message)?;
+                nodes.check_vote_hold(false)?;
+                Ok(
+                    wire::vote_response(&raft.pre_vote(request).await.map_err(to_message)?)
+                        .to_vec(),
+                )
+            }
+            rpc_kind::TRANSFER => {
+                let request = wire::read_transfer_request(body).map_err(to_message)?;
+                nodes.hold_votes();
+                let result = raft.handle_transfer_leader(request).await;
+                result.map_err(to_message)?.map_err(to_message)?;
+                Ok(Vec::new())
+            }
+            rpc_kind::SNAPSHOT => encode_response(
+                &self
+                    .snapshot_receiver
+                    .receive_chunk(decode_body(body)?)
+                    .await,
+            ),
+            rpc_kind::REPORT => encode_response(&nodes.report(true)),
+            rpc_kind::PROFILE => encode_response(&nodes.own_profile()),
+            rpc_kind::OWNERS => encode_response(&nodes.applied_owners()),
+            rpc_kind::PROPOSE => {
+                encode_response(&forward.handle_propose(decode_body(body)?).await?)
+            }
+            rpc_kind::READ_INDEX => encode_response(&forward.read_index().await),
+            rpc_kind::WITHDRAW => {
+                encode_response(&forward.handle_withdraw(decode_body(body)?).await?)
+            }
+            rpc_kind::REMOTE_ATTEMPT => {
+                encode_response(&forward.handle_remote_attempt(decode_body(body)?).await)
+            }
+            rpc_kind::RELEASE => {
+                encode_response(&self.executor.release(&decode_body::<ShardRelease>(body)?))
+            }
+            rpc_kind::QUERY => encode_response(&forward.handle_query(decode_body(body)?).await),
+            rpc_kind::FEED => encode_response(&forward.read_local_feed(decode_body(body)?).await),
+            rpc_kind::ADMIN_COMMAND => encode_response(&members.execute(decode_body(body)?).await),
+            rpc_kind::DRAIN => encode_response(&members.drain_local(decode_body(body)?).await),
+            rpc_kind::RUN_JOB => encode_response(&to_wire(
+                self.cluster.run_job_detached(decode_body(body)?).await,
+            )),
+            rpc_kind::WATCHDOG_SCAN => {
+                let counts = leader.watchdog.scan_local().await;
+                encode_response(&to_wire(counts.map(|h| (h.examined, h.processed))))
+            }
+            // Peers, including older releases, match the end of this text; see `nodes/profile.rs`.
+            _ => Err(format!("request kind {kind} is unknown here")),
+        }
+    }
+}
+
+/// Fuzz target: decodes `bytes` as every peer message type, and checks that accepted Raft messages
+/// re-encode to the same bytes.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz_decoders(bytes: &[u8]) {
+    use super::{forward, members, nodes, proposal};
+    if let Ok(request) = wire::read_append_request(bytes) {
+        assert_eq!(wire::append_request(&request), bytes);
+    }
+    if let Ok(response) = wire::read_append_response(bytes) {
+        assert_eq!(wire::append_response(&response), bytes);
+    }
+    if let Ok(request) = wire::read_vote_request(bytes) {
+        assert_eq!(wire::vote_request(&request), bytes);
+    }
+    if let Ok(response) = wire::read_vote_response(bytes) {
+        assert_eq!(wire::vote_response(&response), bytes);
+    }
+    if let Ok(request) = wire::read_transfer_request(bytes) {
+        assert_eq!(wire::transfer_request(&request), bytes);
+    }
+    let _ = decode::<wire::SnapshotChunk>(bytes);
+    let _ = decode::<wire::ChunkResponse>(bytes);
+    let _ = decode::<nodes::heartbeat::Heartbeat>(bytes);
+    let _ = decode::<forward::propose::ProposeRequest>(bytes);
+    let _ = decode::<proposal::result::ProposalResult>(bytes);
+    let _ = decode::<forward::withdraw::WithdrawRequest>(bytes);
+    let _ = decode::<forward::remote_attempt::RemoteAttemptRequest>(bytes);
+    let _ = decode::<nodes::profile::NodeProfile>(bytes);
+    let _ = decode::<ShardRelease>(bytes);
+    let _ = decode::<forward::change_feed::FeedResponse>(bytes);
+    let _ = decode::<members::bootstrap::JoinRequest>(bytes);
+    let _ = decode::<nodes::stale_directory::HighWaterMark>(bytes);
+}

@@ -1,0 +1,358 @@
+//! The deterministic state machine: one handler for each kind of event.
+//!
+//! An event may be proposed again after a lost response, so these operations are idempotent:
+//!
+//! * a submit with the same key and content returns the existing task;
+//! * a repeated cancel or completion returns the task unchanged;
+//! * a manual schedule run is deduplicated by its tag, and planned occurrences by the schedule's
+//!   watermark.
+//!
+//! Every attempt has a fencing token (epoch, attempt number) that increases with each new attempt
+//! of the task. A report or lease takes effect only if it carries the token of the task's open
+//! attempt. A stale result is recorded in the history and does not change the task.
+//!
+//! Strings that the handlers write to records are hashed. Changing them would make replicas
+//! diverge.
+//!
+//! ```text
+//! tasks.rs           submit, cancel, change, run, complete
+//! attempts.rs        trigger, started, accepted, done, failed, deadlines
+//! chains.rs          successor tasks
+//! groups.rs          tasks that wait for other tasks
+//! schedules/         definitions, occurrences, run history
+//! ownership.rs       shard assignment and redispatch
+//! shard_progress.rs  the committed position of each shard
+//! shard_sets.rs      named shard sets
+//! retention.rs       purging of finished tasks
+//! repair.rs          repairs proposed by the consistency check
+//! apps.rs            pausing and resuming applications
+//! memos.rs           compare-and-swap metadata entries
+//! leases.rs          worker leases
+//! restore_hold.rs    applications held after a restore
+//! ```
+
+mod apps;
+mod attempts;
+mod chains;
+mod groups;
+mod leases;
+mod memos;
+pub mod ownership;
+mod repair;
+pub(super) mod restore_hold;
+mod retention;
+pub mod schedules;
+mod shard_progress;
+mod shard_sets;
+mod tasks;
+
+use std::collections::VecDeque;
+
+use crate::bugs::{self, Bug};
+use crate::model::limits::{HASH_EVERY, HASHES_KEPT, RETIRE_MAX, TRIGGER_MAX};
+use crate::model::{
+    Batch, By, Change, Event, Fence, News, Outcome, Repair, Replace, RowKind, Seq, Shard, Ticket,
+    Time,
+};
+use crate::state::records::delay_stats::DelayStats;
+use crate::state::records::state_hash::StateHash;
+use crate::state::records::task_record::NewRow;
+use crate::state::records::{
+    CoreState, EntryContext, Memos, Ownership, RetentionClass, full_state_hash,
+};
+use crate::state::store::{Store, StoreFault};
+use crate::state::table::Table;
+
+/// The whole replicated state of one node.
+pub struct State {
+    pub(crate) core: CoreState,
+    pub(crate) memos: Memos,
+    pub(crate) table: Table,
+    /// Recent state hashes by log index, for comparison with other replicas.
+    pub(crate) hashes: VecDeque<(u64, StateHash)>,
+    /// Effects of the entry that is being applied.
+    pub(crate) changes: Vec<Change>,
+    /// Scheduling delay statistics. Not replicated.
+    pub(crate) delay_stats: DelayStats,
+}
+
+impl State {
+    /// Creates an empty state. `store` must be empty too.
+    pub fn new(store: Box<dyn Store>) -> State {
+        State {
+            core: CoreState::default(),
+            memos: Memos::new(),
+            table: Table::new(store),
+            hashes: VecDeque::new(),
+            changes: Vec::new(),
+            delay_stats: DelayStats::default(),
+        }
+    }
+
+    /// Loads every record that `batch` may touch, including the tasks that its triggers will take.
+    ///
+    /// # Errors
+    /// The store cannot be read. The state is unchanged, and the node must stop.
+    pub fn prepare(&mut self, batch: &Batch) -> Result<(), StoreFault> {
+        // An earlier event may consume records that were prefetched for a later one, so the limit
+        // accumulates over the batch.
+        let mut limit = batch.events.len() + 1;
+        for event in &batch.events {
+            match event {
+                Event::Submit(e) | Event::Replace(Replace { submit: e }) => {
+                    self.prefetch_task_by_key(&e.key)?;
+                    self.prefetch_chain(&e.key, &e.spec)?;
+                }
+                Event::Cancel(e) => self.prefetch_task_by_key(&e.key)?,
+                Event::Change(e) => {
+                    self.prefetch_task_by_key(&e.key)?;
+                    let spec = e.spec.as_deref().unwrap_or_default();
+                    self.prefetch_chain(&e.key, spec)?;
+                }
+                Event::Run(e) => self.prefetch_task_by_key(&e.key)?,
+                Event::Complete(e) => self.prefetch_task_by_key(&e.key)?,
+                Event::Pause(_) | Event::Resume(_) => {}
+                Event::Accepted(e) => self.prefetch_task_by_seq(e.seq)?,
+                Event::Done(e) => self.prefetch_task_by_seq(e.seq)?,
+                Event::Failed(e) => self.prefetch_task_by_seq(e.seq)?,
+                Event::Started(e) => {
+                    let mut seqs = e.attempts.iter().map(|(seq, ..)| *seq);
+                    seqs.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
+                }
+                Event::Lease(e) => {
+                    let mut seqs = e.attempts.iter().map(|(seq, _)| *seq);
+                    seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                }
+                Event::Progress(e) => self.table.prefetch_seq(e.seq)?,
+                Event::Trigger(e) => {
+                    limit += e.max.min(TRIGGER_MAX) as usize;
+                    self.table.prefetch_deadlines(batch.now, limit)?;
+                    let expired = self.table.expired_deadlines(batch.now, limit);
+                    expired
+                        .into_iter()
+                        .try_for_each(|seq| self.prefetch_chain_of(seq))?;
+                    self.table.prefetch_due(e.until, limit)?;
+                }
+                Event::Retire(e) => {
+                    limit += e.max.min(RETIRE_MAX) as usize;
+                    self.table.prefetch_finished(
+                        RetentionClass::Finished,
+                        e.finished_up_to,
+                        limit,
+                    )?;
+                    self.table
+                        .prefetch_finished(RetentionClass::Dead, e.dead_up_to, limit)?;
+                    self.table.prefetch_marks(e.marks_up_to, limit)?;
+                }
+                Event::Assign(e) => {
+                    let total = self.shard_total();
+                    self.table
+                        .prefetch_open(|hash| e.shards.contains(&Shard::of(hash, total)))?;
+                }
+                // These events touch only the core state, which is always in memory.
+                Event::MakeSet(_) | Event::FillSets(_) | Event::PopShard(_) | Event::Raise(_) => {}
+                Event::Again(e) => {
+                    let mut lost = e.attempts.iter();
+                    lost.try_for_each(|(seq, _)| self.table.prefetch_seq(*seq))?;
+                }
+                Event::Fire(e) => {
+                    let mut stretches = e.stretches.iter();
+                    stretches.try_for_each(|stretch| self.prefetch_stretch(stretch))?;
+                }
+                Event::FireObserved(e) => {
+                    let mut stretches = e.stretches.iter().map(|observed| &observed.stretch);
+                    stretches.try_for_each(|stretch| self.prefetch_stretch(stretch))?;
+                }
+                Event::RunSchedule(e) => self.prefetch_manual_run(e)?,
+                Event::Mend(e) => {
+                    let mut tasks = e.repairs.iter().filter_map(Repair::task);
+                    tasks.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                }
+                Event::DeleteSchedule(e) => self.prefetch_runs(&e.id)?,
+                // Schedules and memos are always in memory.
+                Event::PutSchedule(_)
+                | Event::PauseSchedule(_)
+                | Event::Rewind(_)
+                | Event::KeepMemo(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a prepared batch. This is deterministic and cannot fail, whatever the batch
+    /// contains.
+    ///
+    /// Returns one outcome per event, in order, and appends the effects to `changes`.
+    pub fn apply(&mut self, index: u64, batch: Batch, changes: &mut Vec<Change>) -> Vec<Outcome> {
+        self.core.stamp = self.core.stamp.max(batch.stamp);
+        let now = match bugs::on(Bug::OwnClock) {
+            true => Time(bugs::own_clock_ms(batch.now.0)),
+            false => batch.now,
+        };
+        let entry = EntryContext {
+            index,
+            stamp: self.core.stamp,
+            now,
+        };
+        self.delay_stats.mark_started(now);
+        let resumed = self.holds_ended_by(&batch);
+        let outcomes = batch
+            .events
+            .into_iter()
+            .map(|event| self.apply_event(entry, event))
+            .collect();
+        if std::mem::take(&mut self.table.queues.may_have_work) {
+            self.changes.push(Change::Fetchable);
+        }
+        changes.append(&mut self.changes);
+        self.release_holds(&resumed);
+        self.table.sweep();
+        self.advance(index);
+        outcomes
+    }
+
+    /// Enables or disables the recording of change-feed events for [`State::take_feed_events`].
+    pub fn record_feed_events(&mut self, enabled: bool) {
+        self.table.feed_events = enabled.then(Vec::new);
+    }
+
+    /// Returns the change-feed events recorded since the last call, in order.
+    pub fn take_feed_events(&mut self) -> Vec<News> {
+        self.table
+            .feed_events
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
+    }
+
+    /// Marks `index` as applied and periodically records the state hash. Called directly for
+    /// entries without events.
+    pub fn advance(&mut self, index: u64) {
+        self.core.applied = index;
+        if index.is_multiple_of(HASH_EVERY) {
+            self.hashes.push_back((index, self.hash()));
+            if self.hashes.len() > HASHES_KEPT {
+                self.hashes.pop_front();
+            }
+        }
+    }
+
+    fn apply_event(&mut self, entry: EntryContext, event: Event) -> Outcome {
+        match event {
+            Event::Submit(e) => self.submit(entry, e),
+            Event::Replace(e) => self.replace(entry, e.submit),
+            Event::Cancel(e) => self.cancel(entry, &e),
+            Event::Change(e) => self.change(entry, e),
+            Event::Run(e) => self.run(entry, &e),
+            Event::Complete(e) => self.complete(entry, e),
+            Event::Pause(e) => self.pause(entry, e),
+            Event::Resume(e) => self.resume(&e),
+            Event::Trigger(e) => self.trigger(entry, &e),
+            Event::Started(e) => self.started(entry, e),
+            Event::Accepted(e) => self.accepted(entry, e),
+            Event::Done(e) => self.done(entry, e),
+            Event::Failed(e) => self.failed(entry, e),
+            Event::Assign(e) => self.assign(entry, &e),
+            Event::Again(e) => self.redispatch_listed(entry, &e),
+            Event::Retire(e) => self.purge(&e),
+            Event::MakeSet(e) => self.put_set(e),
+            Event::FillSets(e) => self.fill_sets(entry, &e),
+            Event::PopShard(e) => self.pop_shard(&e),
+            Event::Raise(e) => {
+                self.core.level = self.core.level.max(e.level);
+                Outcome::Folded
+            }
+            Event::PutSchedule(e) => self.put_schedule(entry, e),
+            Event::PauseSchedule(e) => self.pause_schedule(entry, e),
+            Event::DeleteSchedule(e) => self.delete_schedule(entry, &e),
+            Event::RunSchedule(e) => self.run_schedule(entry, &e),
+            Event::Fire(e) => self.fire(entry, &e.into()),
+            Event::FireObserved(e) => self.fire(entry, &e),
+            Event::Mend(e) => self.apply_repairs(entry, &e.repairs),
+            Event::Rewind(e) => self.rewind(entry, &e),
+            Event::KeepMemo(e) => self.write_memo(entry, e),
+            Event::Lease(e) => self.lease(entry, &e),
+            Event::Progress(e) => self.record_progress(entry, e),
+        }
+    }
+
+    /// Creates a task's next attempt, with a new fencing token. This is the only transition to
+    /// `Triggered`.
+    fn trigger_attempt(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        kind: RowKind,
+        at: Time,
+        by: Option<By>,
+    ) {
+        let Some(task) = self.table.task(seq) else {
+            return;
+        };
+        let ticket = Ticket::of(&task.spec);
+        let is_queued = ticket.is_some();
+        let hash = ticket.map_or_else(|| task.key.hash(), |ticket| ticket.hash());
+        let ownership = self.ownership(Shard::of(hash, self.shard_total()));
+        let old = task.fence;
+        if task.stage.is_open() && !is_queued {
+            self.changes.push(Change::Closed { seq, fence: old });
+        }
+        if task.stage.is_final() {
+            self.track_unfinished(seq);
+        }
+        let reuse_attempt = bugs::on(Bug::SameAttempt) && kind == RowKind::Redispatched;
+        let fence = Fence {
+            // A task that is changed to a queue target moves to another shard, whose epoch may be
+            // lower.
+            epoch: ownership.epoch.max(old.epoch),
+            attempt: old.attempt.saturating_add(u32::from(!reuse_attempt)),
+        };
+        let row = NewRow {
+            node: ownership.node,
+            until: at,
+            by,
+            ..NewRow::of(kind)
+        };
+        self.table.edit(entry, seq, row, |task| {
+            if task.stage.is_final() {
+                // A rerun starts a new series of attempts: reset the age and the attempt count.
+                task.due = at;
+                task.tries = 0;
+                task.error = None;
+            }
+            task.stage = crate::model::Stage::Triggered;
+            task.fence = fence;
+            task.at = at;
+            task.owner = ownership.node;
+            task.finished = None;
+            task.outcome = None;
+        });
+        if !is_queued {
+            self.changes.push(Change::Triggered {
+                seq,
+                fence,
+                at,
+                owner: ownership.node,
+                hash,
+            });
+        }
+    }
+
+    fn ownership(&self, shard: Shard) -> Ownership {
+        self.core
+            .shards
+            .get(usize::from(shard.0))
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// Returns the hash of the whole state: records, marks, schedules, core state and memos.
+    pub fn hash(&self) -> StateHash {
+        full_state_hash(self.table.hash(), &self.core, &self.memos)
+    }
+
+    /// Returns the recent state hashes with their log indexes, oldest first.
+    pub fn hashes(&self) -> impl Iterator<Item = (u64, StateHash)> + '_ {
+        self.hashes.iter().copied()
+    }
+}

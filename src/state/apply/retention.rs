@@ -1,0 +1,71 @@
+//! Purges finished tasks and unused completion marks after their retention period.
+
+use crate::model::limits::RETIRE_MAX;
+use crate::model::{Outcome, Retire, Time};
+use crate::state::apply::State;
+use crate::state::records::RetentionClass;
+use crate::state::store::StoreFault;
+
+impl State {
+    /// Purges finished tasks, oldest first, and unused completion marks: at most `max` of each
+    /// kind. `purged_until` advances only when a class is purged completely, so every replica
+    /// reports the same `more`.
+    pub(super) fn purge(&mut self, event: &Retire) -> Outcome {
+        let max = event.max.min(RETIRE_MAX) as usize;
+        // Raise the history floor first, so that tasks whose history has also expired are not
+        // archived.
+        let floor = self.core.history_floor.max(event.history_up_to);
+        self.core.history_floor = floor;
+        let mut count = 0;
+        let mut more = false;
+        for (class, until) in [
+            (RetentionClass::Finished, event.finished_up_to),
+            (RetentionClass::Dead, event.dead_up_to),
+        ] {
+            let (seqs, remaining) = self.table.finished(class, until, max);
+            count += seqs.len();
+            more |= remaining;
+            for seq in seqs {
+                self.table.purge(seq, floor, self.core.stamp);
+            }
+            if !remaining {
+                let floor = &mut self.core.purged_until[class as usize];
+                *floor = (*floor).max(until);
+            }
+        }
+        let (dropped, remaining) = self.purge_marks(event.marks_up_to, max);
+        Outcome::Counted {
+            count: (count + dropped) as u32,
+            more: more || remaining,
+        }
+    }
+
+    fn purge_marks(&mut self, until: Time, max: usize) -> (usize, bool) {
+        let (keys, more) = self.table.old_marks(until, max);
+        for key in &keys {
+            self.table.take_mark(key);
+        }
+        (keys.len(), more)
+    }
+
+    /// Returns whether `event` would purge a task, a completion mark or archived history.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn has_purgeable(&self, event: &Retire) -> Result<bool, StoreFault> {
+        for (class, until) in [
+            (RetentionClass::Finished, event.finished_up_to),
+            (RetentionClass::Dead, event.dead_up_to),
+        ] {
+            if !self.table.finished(class, until, 1).0.is_empty()
+                || self.table.may_have_purgeable(class, until)?
+            {
+                return Ok(true);
+            }
+        }
+        let floor = self.core.history_floor;
+        let first = self.table.first_archived_after(floor)?;
+        Ok(first.is_some_and(|at| at <= event.history_up_to)
+            || self.table.may_have_old_marks(event.marks_up_to)?)
+    }
+}

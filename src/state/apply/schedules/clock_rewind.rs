@@ -1,0 +1,135 @@
+//! Rewinds schedules that were planned by a clock that ran ahead.
+//!
+//! This can happen because a single node trusts its own clock, and a machine may boot before it has
+//! synchronised its time. Runs that already happened keep their run history entry and are counted
+//! again when their real time comes. All other future occurrences are withdrawn and planned again.
+
+use super::{set_run_outcome, version_mut};
+use crate::model::{Ahead, Cause, Fate, Outcome, Rewind, Schedule, Time};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+
+/// The order in which totals are reduced for occurrences whose run history entries were evicted.
+/// Outcomes that occur in bulk come first.
+const UNCOUNT_ORDER: [Fate; 8] = [
+    Fate::Coalesced,
+    Fate::SkippedCatchUp,
+    Fate::SkippedPaused,
+    Fate::SkippedOverlap,
+    Fate::Missed,
+    Fate::Cancelled,
+    Fate::Late,
+    Fate::Fired,
+];
+
+impl State {
+    /// Rewinds the listed schedules, except those whose watermark has changed since the proposal.
+    pub(in crate::state) fn rewind(&mut self, entry: EntryContext, event: &Rewind) -> Outcome {
+        let mut count = 0;
+        for ahead in &event.schedules {
+            let is_unchanged = |s: &Schedule| {
+                let matches = (s.born, s.watermark) == (ahead.born, ahead.after);
+                matches && ahead.after > event.to && s.due_version().is_some()
+            };
+            if self
+                .table
+                .schedule(&ahead.id)
+                .is_some_and(|s| is_unchanged(s))
+            {
+                self.edit_schedule(&ahead.id, |state, s| {
+                    withdraw_future_occurrences(entry, s, ahead, event.to);
+                    clamp_times(s, event.to);
+                    state.table.schedules.track_early_runs(s);
+                });
+                count += 1;
+            }
+            self.request_replan(&ahead.id);
+        }
+        Outcome::Counted { count, more: false }
+    }
+
+    /// Returns the outcome of an occurrence that already ran while the clock was ahead.
+    pub(super) fn early_run_outcome(
+        &self,
+        s: &Schedule,
+        version: u32,
+        planned: Time,
+    ) -> Option<Fate> {
+        let last = self.table.schedules.ahead.get(&s.id)?;
+        if planned > *last {
+            return None;
+        }
+        let ran = s.fires.iter().rev().find(|fire| {
+            fire.cause == Cause::Planned
+                && (fire.version, fire.planned) == (version, planned)
+                && fire.fate.ran()
+        });
+        ran.map(|fire| fire.fate)
+    }
+}
+
+/// Removes occurrences after `to` from all counts, and cancels those that did not run.
+fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ahead, to: Time) {
+    let mut counted = 0u64;
+    for (number, count, proof) in &ahead.taken {
+        if let Some(version) = version_mut(s, *number) {
+            counted += (*count).min(version.taken);
+            version.taken = version.taken.saturating_sub(*count);
+            version.proof = version.proof.wrapping_sub(*proof);
+        }
+    }
+    let held = s.held.len();
+    s.held.retain(|(_, planned)| *planned <= to);
+    counted = counted.saturating_sub((held - s.held.len()) as u64);
+    for queued in std::mem::take(&mut s.queue) {
+        if queued.cause != Cause::Planned || queued.planned <= to {
+            s.queue.push_back(queued);
+            continue;
+        }
+        if let Some(version) = version_mut(s, queued.version) {
+            version.runs = version.runs.saturating_sub(1);
+        }
+        let waiting = &mut s.totals[Fate::Queued as usize];
+        *waiting = waiting.saturating_sub(1);
+        counted = counted.saturating_sub(1);
+        set_run_outcome(s, entry, queued.line, Fate::Cancelled, None);
+    }
+    for line in s.first..s.first + s.fires.len() as u64 {
+        let Some(fire) = s.line(line) else { continue };
+        let is_ahead = fire.planned > to && fire.planned <= ahead.after;
+        // Occurrences cancelled by an earlier rewind are no longer counted.
+        if fire.cause != Cause::Planned || !is_ahead || fire.fate == Fate::Cancelled {
+            continue;
+        }
+        let fate = fire.fate;
+        let total = &mut s.totals[fate as usize];
+        *total = total.saturating_sub(1);
+        counted = counted.saturating_sub(1);
+        if !fate.ran() {
+            set_run_outcome(s, entry, line, Fate::Cancelled, None);
+        }
+    }
+    for fate in UNCOUNT_ORDER {
+        let total = &mut s.totals[fate as usize];
+        let taken = counted.min(*total);
+        (*total, counted) = (*total - taken, counted - taken);
+    }
+}
+
+/// Clamps every start and end time in the schedule to `to`.
+fn clamp_times(s: &mut Schedule, to: Time) {
+    for version in &mut s.versions {
+        version.from = version.from.min(to);
+        version.until = version.until.map(|until| until.min(to));
+    }
+    if let Some(pause) = &mut s.paused {
+        pause.since = pause.since.min(to);
+    }
+    for (since, until) in &mut s.pauses {
+        (*since, *until) = ((*since).min(to), (*until).min(to));
+    }
+    s.watermark = to;
+    s.catch_until = s.catch_until.min(to);
+    s.lost = s.lost.min(to);
+    s.next = None;
+}

@@ -1,0 +1,282 @@
+//! Creates, updates, pauses and deletes schedules.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::{occurrences::Occurrence, prune_pauses, prune_versions, resolve_queued};
+use crate::model::limits::*;
+use crate::model::{
+    By, DeleteSchedule, Fate, Level, News, Notice, NoticeKind, Outcome, PauseSchedule, PutSchedule,
+    Refusal, Schedule, ScheduleBound, SchedulePause, Time, Version,
+};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+
+impl State {
+    pub(in crate::state) fn put_schedule(
+        &mut self,
+        entry: EntryContext,
+        event: PutSchedule,
+    ) -> Outcome {
+        let digest = event.definition.digest();
+        let found = self.table.schedule(&event.id);
+        let live = found.filter(|s| s.deleted.is_none());
+        let same = live
+            .and_then(|s| s.version())
+            .is_some_and(|v| v.digest == digest);
+        let number = found.and_then(|s| s.version()).map_or(0, |v| v.number);
+        let rejection = match (event.create, live) {
+            (true, Some(_)) if !same => Some(Refusal::ScheduleExists),
+            (false, None) => Some(Refusal::NoSchedule),
+            (false, _) if !same && event.if_version.is_some_and(|v| v != number) => {
+                Some(Refusal::ScheduleChanged { version: number })
+            }
+            (false, Some(s)) if !same && s.versions.len() >= VERSIONS_WAITING_MAX => {
+                Some(Refusal::ScheduleBusy)
+            }
+            _ => None,
+        };
+        if let Some(refusal) = rejection {
+            return Outcome::Refused(refusal);
+        }
+        if same {
+            return self.schedule_outcome(&event.id, false);
+        }
+        if let Some(refusal) = self.check_schedule_limits(live.is_none(), event.definition.bytes())
+        {
+            return Outcome::Refused(refusal);
+        }
+        let kind = match live {
+            Some(_) => NoticeKind::ScheduleChanged,
+            None => NoticeKind::ScheduleCreated,
+        };
+        let (by, reason) = (event.by.clone(), event.why.clone());
+        if found.is_none() {
+            self.table.insert_schedule(Arc::new(Schedule {
+                id: event.id.clone(),
+                created: entry.now,
+                born: entry.index,
+                index: entry.index,
+                versions: VecDeque::new(),
+                watermark: entry.now,
+                paused: None,
+                pauses: Vec::new(),
+                deleted: None,
+                totals: [0; 9],
+                next: None,
+                running: Vec::new(),
+                queue: VecDeque::new(),
+                catch_until: Time(0),
+                held: VecDeque::new(),
+                fires: VecDeque::new(),
+                first: 0,
+                lost: Time(0),
+                chain: 0,
+            }));
+        }
+        self.edit_schedule(&event.id, |_, s| {
+            // The previous version stays in force for unplanned occurrences up to now. If the
+            // schedule was deleted, that version has already ended.
+            let last = s.versions.back_mut();
+            let from = last.as_ref().map_or(entry.now, |last| last.from);
+            let from = from.max(entry.now).max(s.watermark);
+            if let Some(last) = last {
+                last.until = Some(last.until.unwrap_or(from));
+            }
+            s.versions.push_back(Version {
+                number: number + 1,
+                definition: event.definition,
+                digest,
+                from,
+                until: None,
+                at: entry.now,
+                index: entry.index,
+                by: event.by,
+                why: event.why,
+                taken: 0,
+                proof: 0,
+                runs: 0,
+            });
+            s.deleted = None;
+            s.index = entry.index;
+            s.next = None;
+            prune_versions(s);
+        });
+        self.request_replan(&event.id);
+        self.emit_schedule_notice(kind, &event.id, &by, Some(reason));
+        self.schedule_outcome(&event.id, true)
+    }
+
+    fn emit_schedule_notice(
+        &mut self,
+        kind: NoticeKind,
+        id: &Arc<str>,
+        by: &By,
+        reason: Option<Arc<str>>,
+    ) {
+        let version = self.table.schedule(id).and_then(|s| s.version());
+        let notice = Notice {
+            at: self.core.stamp,
+            kind,
+            name: id.clone(),
+            version: version.map(|version| version.number),
+            reason,
+            by: by.clone(),
+        };
+        self.table.emit(|| News::Notice(Arc::new(notice)));
+    }
+
+    pub(super) fn check_schedule_limits(&self, new: bool, bytes: usize) -> Option<Refusal> {
+        let all = &self.table.schedules;
+        let live = all.all.values().filter(|(_, s)| s.deleted.is_none());
+        let full = |most: usize, what| {
+            let most = most as u64;
+            Some(Refusal::SchedulesFull { most, what })
+        };
+        if new && live.count() >= SCHEDULES_MAX {
+            return full(SCHEDULES_MAX, ScheduleBound::Schedules);
+        }
+        if all.bytes + bytes > SCHEDULES_BYTES_MAX {
+            return full(SCHEDULES_BYTES_MAX, ScheduleBound::Bytes);
+        }
+        None
+    }
+
+    pub(in crate::state) fn pause_schedule(
+        &mut self,
+        entry: EntryContext,
+        event: PauseSchedule,
+    ) -> Outcome {
+        if let Err(refusal) = self.live_schedule(&event.id, None) {
+            return Outcome::Refused(refusal);
+        }
+        // `backup resume` lifts the pauses of a restore, so an operator's pause must replace one.
+        let replaces_restore =
+            self.core.level >= Level::SAFETY && *event.by != *State::RESTORE_ACTOR;
+        let new = self.edit_schedule(&event.id, |_, s| match (event.paused, s.paused.take()) {
+            (true, Some(pause)) if replaces_restore && *pause.by == *State::RESTORE_ACTOR => {
+                s.paused = Some(SchedulePause {
+                    reason: event.reason.clone(),
+                    by: event.by.clone(),
+                    ..pause
+                });
+                s.index = entry.index;
+                true
+            }
+            (true, None) => {
+                s.paused = Some(SchedulePause {
+                    since: entry.now,
+                    reason: event.reason.clone(),
+                    by: event.by.clone(),
+                });
+                s.index = entry.index;
+                true
+            }
+            (false, Some(pause)) => {
+                s.pauses.push((pause.since, entry.now));
+                s.index = entry.index;
+                prune_pauses(s);
+                true
+            }
+            (_, unchanged) => {
+                s.paused = unchanged;
+                false
+            }
+        });
+        if new == Some(true) {
+            let kind = match event.paused {
+                true => NoticeKind::SchedulePaused,
+                false => NoticeKind::ScheduleResumed,
+            };
+            self.emit_schedule_notice(kind, &event.id, &event.by, event.reason);
+        }
+        self.schedule_outcome(&event.id, new == Some(true))
+    }
+
+    /// Deletes a schedule. Queued, held and not yet started runs are cancelled; running ones
+    /// continue.
+    pub(in crate::state) fn delete_schedule(
+        &mut self,
+        entry: EntryContext,
+        event: &DeleteSchedule,
+    ) -> Outcome {
+        if let Err(refusal) = self.live_schedule(&event.id, event.if_version) {
+            return Outcome::Refused(refusal);
+        }
+        self.edit_schedule(&event.id, |state, s| {
+            let watermark = s.watermark;
+            // Also end the versions that the planner has not reached, so that nothing fires after
+            // the deletion.
+            s.versions
+                .retain(|v| v.from <= watermark || v.until.is_none());
+            for version in &mut s.versions {
+                let end = watermark.max(version.from);
+                version.until = Some(version.until.map_or(end, |until| until.min(end)));
+            }
+            state.withdraw_pending_runs(entry, s);
+            for queued in std::mem::take(&mut s.queue) {
+                resolve_queued(s, entry, queued.line, queued.cause, Fate::Cancelled, None);
+            }
+            for (version, planned) in std::mem::take(&mut s.held) {
+                let occurrence = Occurrence::of(version, planned, planned);
+                state.record_occurrence(entry, s, &occurrence, Fate::Cancelled, None);
+            }
+            s.paused = None;
+            s.pauses = Vec::new();
+            s.next = None;
+            s.index = entry.index;
+            s.deleted = Some((entry.now, event.by.clone()));
+        });
+        self.request_replan(&event.id);
+        self.emit_schedule_notice(NoticeKind::ScheduleDeleted, &event.id, &event.by, None);
+        let outcome = self.schedule_outcome(&event.id, true);
+        self.prune_deleted_schedules();
+        outcome
+    }
+
+    fn prune_deleted_schedules(&mut self) {
+        let deleted = |s: &Arc<Schedule>| s.deleted.as_ref().map(|(at, _)| (*at, s.id.clone()));
+        let mut tombstones: Vec<_> = self.table.all_schedules().filter_map(deleted).collect();
+        if let Some(surplus) = tombstones.len().checked_sub(SCHEDULES_DELETED_KEPT) {
+            tombstones.sort_unstable();
+            for (_, id) in tombstones.into_iter().take(surplus) {
+                self.table.drop_schedule(&id);
+            }
+        }
+    }
+
+    pub(super) fn live_schedule(
+        &self,
+        id: &str,
+        if_version: Option<u32>,
+    ) -> Result<&Arc<Schedule>, Refusal> {
+        let found = self.table.schedule(id).filter(|s| s.deleted.is_none());
+        let schedule = found.ok_or(Refusal::NoSchedule)?;
+        let version = schedule.version().map_or(0, |v| v.number);
+        match if_version.is_none_or(|expected| expected == version) {
+            true => Ok(schedule),
+            false => Err(Refusal::ScheduleChanged { version }),
+        }
+    }
+
+    pub(super) fn schedule_outcome(&self, id: &str, new: bool) -> Outcome {
+        match self.table.schedule(id) {
+            Some(schedule) => Outcome::Schedule {
+                new,
+                schedule: Box::new(schedule.head()),
+            },
+            None => Outcome::Refused(Refusal::NoSchedule),
+        }
+    }
+
+    pub(in crate::state) fn edit_schedule<T>(
+        &mut self,
+        id: &str,
+        f: impl FnOnce(&mut State, &mut Schedule) -> T,
+    ) -> Option<T> {
+        let mut schedule = self.table.take_schedule(id)?;
+        let result = f(self, Arc::make_mut(&mut schedule));
+        self.table.insert_schedule(schedule);
+        Some(result)
+    }
+}

@@ -1,0 +1,153 @@
+//! The stored record of a task, and the hashes that protect it and its history.
+
+use bincode::{Decode, Encode};
+use std::sync::Arc;
+
+use crate::model::limits::HISTORY_ROWS_MAX;
+use crate::model::{AttemptEnd, By, NodeId, Row, RowKind, Task, Time};
+use crate::state::records::EntryContext;
+use crate::state::records::state_hash::StateHash;
+
+/// A task with the length and hash of its history.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Record {
+    pub(crate) task: Task,
+    /// Number of history rows ever written, including evicted ones.
+    pub(crate) rows: u32,
+    /// A rolling hash of all history rows ever written, including evicted ones.
+    pub(crate) chain: u64,
+    /// The hash of the spec, cached so that rehashing the record does not read the spec.
+    pub(crate) spec_hash: u64,
+    /// This record's contribution to the state hash.
+    pub(crate) hash: StateHash,
+}
+
+/// The fields of a history row that a handler supplies. The table adds the log index, timestamp and
+/// fencing token.
+pub(crate) struct NewRow {
+    pub(crate) kind: RowKind,
+    pub(crate) node: NodeId,
+    pub(crate) until: Time,
+    pub(crate) error: Option<Arc<str>>,
+    pub(crate) by: Option<By>,
+    pub(crate) end: Option<Box<AttemptEnd>>,
+    /// Overrides the task's fencing token in this row.
+    pub(crate) fence: Option<crate::model::Fence>,
+}
+
+impl NewRow {
+    pub(crate) fn of(kind: RowKind) -> NewRow {
+        NewRow {
+            kind,
+            node: 0,
+            until: Time(0),
+            error: None,
+            by: None,
+            end: None,
+            fence: None,
+        }
+    }
+}
+
+impl Record {
+    pub(crate) fn new(task: Task) -> Record {
+        let spec_hash = xxhash_rust::xxh3::xxh3_64(&task.spec);
+        Record {
+            task,
+            rows: 0,
+            chain: 0,
+            spec_hash,
+            hash: StateHash::ZERO,
+        }
+    }
+
+    /// Builds the next history row and adds it to the row count and rolling hash.
+    pub(crate) fn append_row(&mut self, entry: EntryContext, new: NewRow) -> Row {
+        let row = Row {
+            index: entry.index,
+            at: entry.stamp,
+            kind: new.kind,
+            fence: new.fence.unwrap_or(self.task.fence),
+            node: new.node,
+            until: new.until,
+            error: new.error,
+            by: new.by,
+            end: new.end,
+        };
+        self.chain = extend_hash(self.chain, &row);
+        self.rows = self.rows.saturating_add(1);
+        row
+    }
+
+    /// Computes this record's contribution to the state hash.
+    pub(crate) fn content_hash(&self) -> StateHash {
+        let t = &self.task;
+        let mut bytes = Vec::with_capacity(256);
+        for number in [
+            t.seq.0,
+            t.due.0,
+            t.at.0,
+            t.fence.number(),
+            t.owner,
+            t.created.0,
+            t.finished.map_or(0, |f| f.0.saturating_add(1)),
+            t.submitted,
+            t.index,
+            self.chain,
+            self.spec_hash,
+            u64::from(t.version) << 32 | u64::from(t.tries),
+        ] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        bytes.extend_from_slice(&[t.stage as u8, u8::from(t.ended)]);
+        if let Some(group) = t.group {
+            for number in [group.tasks, group.done, group.dead, group.cancelled] {
+                bytes.extend_from_slice(&number.to_le_bytes());
+            }
+        }
+        bytes.extend_from_slice(&t.digest);
+        for text in [
+            Some(&t.key.app),
+            Some(&t.key.id),
+            t.outcome.as_ref(),
+            t.error.as_ref(),
+        ] {
+            let text = text.map_or("", |t| t);
+            bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
+            bytes.extend_from_slice(text.as_bytes());
+        }
+        StateHash::of(&bytes)
+    }
+
+    /// Verifies the record's hash and the cached spec and history hashes that
+    /// [`Record::content_hash`] relies on.
+    ///
+    /// A history with evicted rows cannot be verified. Only the disk and frame checksums protect
+    /// its rows.
+    pub(crate) fn is_intact(&self, rows: &[Row]) -> bool {
+        self.hash == self.content_hash()
+            && self.spec_hash == xxhash_rust::xxh3::xxh3_64(&self.task.spec)
+            && history_matches(self.rows, self.chain, rows)
+    }
+}
+
+/// Returns whether `rows` matches the row count and rolling hash. A history at the size limit may
+/// have evicted rows, and always passes.
+pub(crate) fn history_matches(written: u32, chain: u64, rows: &[Row]) -> bool {
+    rows.len() >= HISTORY_ROWS_MAX
+        || (written as usize == rows.len() && chain == rows.iter().fold(0, extend_hash))
+}
+
+/// Truncates a history to its limit. The first row and the newest rows are kept, because a task's
+/// start and end matter most.
+pub(crate) fn truncate_history(rows: &mut Vec<Row>) {
+    if rows.len() > HISTORY_ROWS_MAX {
+        let surplus = rows.len() - HISTORY_ROWS_MAX;
+        rows.drain(1..=surplus);
+    }
+}
+
+/// Extends a history's rolling hash by one row.
+fn extend_hash(chain: u64, row: &Row) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(&crate::model::encode(row), chain)
+}

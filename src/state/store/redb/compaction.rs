@@ -1,0 +1,77 @@
+//! Compacts a nearly empty store when the disk is nearly full.
+//!
+//! Deleting rows does not shrink the file. Free pages are reused, but redb may first write to
+//! sparse regions, which a nearly full disk cannot back. Compaction blocks the state machine, so it
+//! is done only when the store has few rows.
+
+use redb::{CompactionError, Database, ReadableTableMetadata, backends::InMemoryBackend};
+use std::sync::Arc;
+
+use super::RedbStore;
+use super::file::{create_tables, read_error};
+use super::read_view::ReadView;
+use crate::log::{BlockChecker, GuardedDatabase};
+use crate::state::store::StoreResult;
+
+/// Smaller files are never compacted.
+const MIN_FILE_BYTES: u64 = 8 << 20;
+/// Maximum number of rows to compact, which takes a few tens of milliseconds.
+const ROWS_MAX: u64 = 10_000;
+/// Compact only if at most 1/N of the file is in use.
+const MAX_USED_DIVISOR: u64 = 4;
+/// Compact only if at most 1/N of the disk is free.
+const LOW_SPACE_DIVISOR: u64 = 5;
+/// Free space that compaction may need before it releases any.
+const MIN_FREE_BYTES: u64 = 2 << 20;
+
+impl RedbStore {
+    /// Compacts the file if that is worthwhile and there is no other reader.
+    pub(super) fn compact_if_needed(&mut self) -> StoreResult<()> {
+        let worthwhile = match &self.blocks {
+            Some(blocks) => should_compact(&self.db, blocks)?,
+            None => false,
+        };
+        if !worthwhile || Arc::strong_count(&self.db) > 1 {
+            return Ok(());
+        }
+        // An open read transaction would block compaction. The caller opens a new one.
+        self.view = empty_view()?;
+        match Arc::get_mut(&mut self.db) {
+            Some(db) => compact(db),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns whether the disk is nearly full and the file is nearly empty.
+pub(super) fn should_compact(db: &Database, blocks: &BlockChecker) -> StoreResult<bool> {
+    let allocated = blocks.allocated_bytes();
+    // Do not compact if the free space cannot be determined.
+    let (free, total) = blocks.disk_space().unwrap_or((u64::MAX, 0));
+    if allocated < MIN_FILE_BYTES || free > total / LOW_SPACE_DIVISOR || free < MIN_FREE_BYTES {
+        return Ok(false);
+    }
+    let view = ReadView::new(db)?;
+    let rows = [view.tasks.len(), view.history.len(), view.archive.len()];
+    let rows: u64 = rows
+        .into_iter()
+        .sum::<Result<u64, _>>()
+        .map_err(read_error)?;
+    Ok(rows <= ROWS_MAX && view.bytes_used()? <= allocated / MAX_USED_DIVISOR)
+}
+
+pub(super) fn compact(db: &mut GuardedDatabase) -> StoreResult<()> {
+    match db.get_mut().compact() {
+        Err(CompactionError::Storage(e)) => Err(read_error(e)),
+        // A reader is active; a later checkpoint tries again.
+        _ => Ok(()),
+    }
+}
+
+/// Returns a view of an empty in-memory store.
+fn empty_view() -> StoreResult<ReadView> {
+    let db = Database::builder().create_with_backend(InMemoryBackend::new());
+    let db = db.map_err(read_error)?;
+    create_tables(&db).map_err(read_error)?;
+    ReadView::new(&db)
+}

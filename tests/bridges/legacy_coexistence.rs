@@ -1,0 +1,256 @@
+//! Runs horolog alongside the legacy platform on the same Kafka topics, and checks that each task
+//! is delivered once.
+//!
+//! The fake legacy services do only what the real ones are known to do. The gateway accepts
+//! submits, the watcher holds distant tasks until they are nearly due, and the producer holds those
+//! until they are due. The consumer checks Redis for a claim before it delivers.
+
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::message::Message as _;
+use redis::Commands as _;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::external_servers::{self, Server};
+use super::kafka::{Producer, config, consume, create_topics, produce};
+use super::redis::connect;
+use super::status::bridge;
+use crate::support::cluster::Cluster;
+use crate::support::receiver::Receiver;
+use crate::support::{now_ms, sleep_for, wait_for};
+
+const TRIGGER: &str = "course_mooncake_trigger";
+const PERSISTENT: &str = "course_mooncake_persistent";
+const TRIGGERED: &str = "course_mooncake_triggered_persistent";
+const EXECUTOR: &str = "executor";
+/// A task counts as nearly due within this many milliseconds.
+const NEAR_MS: u64 = 3_000;
+const MIN_DELAY_MS: u64 = 2_000;
+
+/// State shared by the fake legacy services.
+struct LegacyPlatform {
+    kafka: rdkafka::ClientConfig,
+    redis: String,
+    stop: AtomicBool,
+    /// The tasks that have reached the consumer.
+    consumed: Mutex<BTreeSet<String>>,
+}
+
+impl LegacyPlatform {
+    /// Calls `each` with every record of a topic, and with `None` after an empty poll.
+    fn serve(&self, topic: &str, mut each: impl FnMut(Option<(String, Value)>)) {
+        let consumer: BaseConsumer = self
+            .kafka
+            .clone()
+            .set("group.id", format!("old-{topic}"))
+            .set("auto.offset.reset", "earliest")
+            .create()
+            .unwrap();
+        consumer.subscribe(&[topic]).unwrap();
+        while !self.stop.load(Ordering::Relaxed) {
+            let record = consumer.poll(std::time::Duration::from_millis(10));
+            let record = record.and_then(Result::ok).map(|record| {
+                let key = String::from_utf8_lossy(record.key().unwrap()).into_owned();
+                (
+                    key,
+                    serde_json::from_slice(record.payload().unwrap()).unwrap(),
+                )
+            });
+            each(record);
+        }
+    }
+
+    fn producer(&self) -> Producer {
+        self.kafka.create().unwrap()
+    }
+
+    /// Forwards each record once it is due within `ahead_ms`.
+    fn hold(&self, from: &str, ahead_ms: u64, send: impl Fn(&Producer, &str, &str)) {
+        let (producer, mut held) = (self.producer(), BTreeMap::new());
+        self.serve(from, |record| {
+            if let Some((key, record)) = record {
+                held.insert((record["expireTime"].as_u64().unwrap(), key), record);
+            }
+            while let Some(first) = held.first_entry() {
+                if first.key().0 > now_ms() + ahead_ms {
+                    break;
+                }
+                let ((_, key), record) = first.remove_entry();
+                send(&producer, &key, &record.to_string());
+            }
+        });
+    }
+
+    fn gateway(producer: &Producer, id: &str, record: &Value) {
+        let near = record["expireTime"].as_u64().unwrap() < now_ms() + NEAR_MS;
+        let topics = if near {
+            &[TRIGGERED, TRIGGER][..]
+        } else {
+            &[PERSISTENT]
+        };
+        for topic in topics {
+            produce(producer, topic, id, Some(record.to_string().as_bytes()));
+        }
+    }
+
+    fn consumer(&self) {
+        let client = redis::Client::open(self.redis.clone()).unwrap();
+        let mut redis = client.get_connection().unwrap();
+        self.serve(EXECUTOR, |record| {
+            let Some((key, record)) = record else { return };
+            let stage = format!("task:{}:{key}", record["appId"].as_str().unwrap());
+            // The sink may lag, but the first value that it writes must be a claim.
+            let known = wait_for(&stage, || redis.get::<_, Option<i64>>(&stage).unwrap());
+            self.consumed.lock().unwrap().insert(key.clone());
+            if known > 0 {
+                return;
+            }
+            let _: () = redis.set(&stage, 1).unwrap();
+            let url = record["url"].as_str().unwrap();
+            let address = url.trim_start_matches("http://").trim_end_matches('/');
+            let mut client = crate::support::http::Client::new(address.parse().unwrap());
+            client.get(&format!("/by-the-old-one/{key}")).unwrap();
+            let _: () = redis.set(&stage, 2).unwrap();
+        });
+    }
+}
+
+#[test]
+fn shared_topics_deliver_each_task_once() {
+    run_side_by_side(150);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_legacy_coexistence() {
+    run_side_by_side(30_000);
+}
+
+fn run_side_by_side(tasks: u64) {
+    let Some((kafka, redis)) = external_servers::kafka().zip(external_servers::redis()) else {
+        return;
+    };
+    create_topics(
+        &kafka,
+        &[TRIGGER, PERSISTENT, TRIGGERED, EXECUTOR, "old.rejected"],
+    );
+    let legacy = Arc::new(LegacyPlatform {
+        kafka: config(&kafka),
+        redis: format!("redis://127.0.0.1:{}", redis.port),
+        stop: AtomicBool::new(false),
+        consumed: Mutex::default(),
+    });
+    let services: [fn(&LegacyPlatform); 3] = [
+        |legacy| {
+            legacy.hold(PERSISTENT, NEAR_MS, |kafka, key, record| {
+                produce(kafka, TRIGGER, key, Some(record.as_bytes()))
+            })
+        },
+        |legacy| {
+            legacy.hold(TRIGGER, 0, |kafka, key, record| {
+                produce(kafka, EXECUTOR, key, Some(record.as_bytes()))
+            })
+        },
+        LegacyPlatform::consumer,
+    ];
+    let services = services.map(|service| {
+        let legacy = legacy.clone();
+        std::thread::spawn(move || service(&legacy))
+    });
+    let cluster = bridged_cluster(&kafka, &redis);
+    let mut client = cluster.client(1);
+    let receiver = Receiver::start();
+    wait_for("the bridge to read", || {
+        (bridge(&mut client, "old")?["places"].as_object()?.len() == 9).then_some(())
+    });
+    // Wait until horolog writes claims. Before that, the legacy consumer would deliver its tasks
+    // too.
+    let first = json!({
+        "appId": "shop", "uuid": "first", "expireTime": now_ms() + 3_600_000, "url": receiver.url,
+    });
+    assert!(client.post("/submit", &first).unwrap().is_ok());
+    let mut claims = connect(&redis);
+    wait_for("a claim", || {
+        claims
+            .get::<_, Option<i64>>("task:shop:first")
+            .unwrap()
+            .map(|_| ())
+    });
+
+    let (producer, mut sent) = (legacy.producer(), BTreeSet::new());
+    for n in 0..tasks {
+        let id = format!("o-{n}");
+        let due = now_ms() + MIN_DELAY_MS + n * 37 % 4_000;
+        let record = json!({ "appId": "shop", "uuid": id, "expireTime": due, "url": receiver.url });
+        match n % 3 {
+            0 => assert!(client.post("/submit", &record).unwrap().is_ok()),
+            _ => LegacyPlatform::gateway(&producer, &id, &record),
+        }
+        sent.insert(id);
+        sleep_for(std::time::Duration::from_millis(10));
+    }
+    let done = wait_for("all tasks to be called", || {
+        let stats = client.get("/v1/stats").ok()?.json();
+        (stats["tasks"]["done"].as_u64()? >= sent.len() as u64).then_some(stats)
+    });
+    // The legacy consumer may still be about to deliver.
+    wait_for("the old consumer", || {
+        legacy
+            .consumed
+            .lock()
+            .unwrap()
+            .is_superset(&sent)
+            .then_some(())
+    });
+    legacy.stop.store(true, Ordering::Relaxed);
+    services
+        .into_iter()
+        .for_each(|service| service.join().unwrap());
+    let calls: Vec<String> = receiver
+        .arrivals()
+        .into_iter()
+        .map(|call| call.id)
+        .collect();
+    let each: BTreeSet<String> = calls.iter().cloned().collect();
+    let missed = sent.difference(&each).count();
+    assert_eq!(missed, 0, "{done}");
+    assert_eq!(
+        calls.len(),
+        sent.len(),
+        "each task is delivered by only one system"
+    );
+    // Records must not loop: each task is written once where it was submitted, and once more by the
+    // system that stores it.
+    for topic in [PERSISTENT, TRIGGER, TRIGGERED] {
+        let records = consume(&kafka, topic).len();
+        assert!(
+            records <= sent.len() + 10,
+            "{topic}: {records} of {}",
+            sent.len()
+        );
+    }
+}
+
+/// Starts a cluster that reads the legacy topics, writes legacy stages to Redis and publishes its
+/// own submits.
+fn bridged_cluster(kafka: &Server, redis: &Server) -> Cluster {
+    let brokers = format!("brokers = [\"127.0.0.1:{}\"]", kafka.port);
+    let source = format!(
+        r#"old = {{ type = "kafka", {brokers}, format = "old", apps = ["shop"],
+        topics = ["{PERSISTENT}", "{TRIGGERED}", "{TRIGGER}"], dead_letters = "old.rejected" }}"#
+    );
+    let sinks = format!(
+        r#"persistent = {{ type = "kafka", {brokers}, topic = "{PERSISTENT}", format = "old",
+        from = {{ app = "shop", kinds = ["submitted"] }} }}
+        stages = {{ type = "redis-stages", redis.servers = ["redis://127.0.0.1:{}"], prefix = "task",
+        claim = true }}"#,
+        redis.port
+    );
+    Cluster::new(1)
+        .set("HOROLOG_FEED_KEEP", "1d")
+        .set("HOROLOG_SOURCES", source.replace('\n', " "))
+        .set("HOROLOG_SINKS", sinks.replace(",\n", ", "))
+        .start()
+}

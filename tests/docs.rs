@@ -1,0 +1,341 @@
+//! Checks the documentation and packaging against the repository: commands agree, links and names
+//! resolve, and the reference tables are complete.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    let path = root().join(path);
+    fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+}
+
+/// Returns the Markdown files in the repository root and in `docs/`.
+fn pages() -> Vec<PathBuf> {
+    let mut pages: Vec<PathBuf> = [".", "docs"]
+        .iter()
+        .flat_map(|dir| fs::read_dir(root().join(dir)).unwrap())
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|ext| ext == "md"))
+        .collect();
+    pages.sort();
+    assert!(pages.len() >= 7, "the pages were found");
+    pages
+}
+
+/// Removes the fenced code blocks from a page.
+fn prose(page: &str) -> String {
+    let parts = page.split("```").step_by(2);
+    parts.collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the inline code spans of a page.
+fn code_spans(page: &str) -> impl Iterator<Item = &str> {
+    page.lines()
+        .flat_map(|line| line.split('`').skip(1).step_by(2))
+}
+
+/// Converts a heading to its link anchor.
+fn anchor(heading: &str) -> String {
+    let heading = heading.trim_start_matches('#').trim().to_lowercase();
+    let kept = heading
+        .chars()
+        .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
+#[test]
+fn readme_and_ci_use_same_test_command() {
+    let readme = read("README.md");
+    let blocks = readme.split("```sh\n").skip(1);
+    let commands: Vec<&str> = blocks
+        .filter_map(|block| block.split("```").next())
+        .flat_map(str::lines)
+        .filter(|line| line.starts_with("cargo test") || line.starts_with("tests/"))
+        .collect();
+    assert_eq!(commands.len(), 1, "one command: {commands:?}");
+    let ci = read(".ci/run");
+    let body = ci.split("\nstart tests ").nth(1).expect("the tests step");
+    let line = body.lines().next().unwrap().trim();
+    assert_eq!(line, commands[0], ".ci/run against README.md");
+}
+
+#[test]
+fn embedding_page_matches_example() {
+    let example = read("examples/embedded.rs");
+    let first = example.find("\nuse ").unwrap() + 1;
+    let code = &example[first..];
+    let page = read("docs/embedding.md");
+    assert!(
+        page.contains(&format!("```rust\n{code}```")),
+        "docs/embedding.md must contain examples/embedded.rs from its first `use` on"
+    );
+}
+
+/// `cargo install --git` searches every non-hidden directory and needs to find exactly one package.
+/// Its checkout has no `target` or `node_modules`, so they are skipped here.
+#[test]
+fn repository_has_one_package() {
+    let mut folders = vec![root().to_owned()];
+    let mut found = Vec::new();
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+            let (path, name) = (entry.path(), entry.file_name());
+            let own = ["target", "node_modules"]
+                .iter()
+                .all(|other| name != *other);
+            let skipped = name.to_str().unwrap().starts_with('.') || !own;
+            if name == "Cargo.toml" {
+                found.push(path);
+            } else if path.is_dir() && !skipped {
+                folders.push(path);
+            }
+        }
+    }
+    assert_eq!(found, [root().join("Cargo.toml")]);
+}
+
+/// Stray files in a checkout, such as keys, data or notes, must not be packaged.
+#[test]
+fn package_contains_only_build_inputs() {
+    let listed = Command::new(env!("CARGO"))
+        .args(["package", "--list", "--allow-dirty", "--offline"])
+        .current_dir(root())
+        .output()
+        .unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    let (files, err) = (text(listed.stdout), text(listed.stderr));
+    assert!(listed.status.success(), "{err}");
+    let tops: BTreeSet<&str> = files
+        .lines()
+        .filter_map(|file| file.split('/').next())
+        .collect();
+    let expected = [
+        ".cargo_vcs_info.json",
+        "Cargo.lock",
+        "Cargo.toml",
+        "Cargo.toml.orig",
+        "LICENSE-APACHE",
+        "LICENSE-MIT",
+        "README.md",
+        "build.rs",
+        "examples",
+        "src",
+    ];
+    // `.cargo_vcs_info.json` is present only if the working tree is clean.
+    assert!(
+        tops.iter().all(|top| expected.contains(top)) && tops.len() + 1 >= expected.len(),
+        "{tops:?}"
+    );
+}
+
+#[test]
+fn architecture_paths_exist() {
+    let page = read("ARCHITECTURE.md");
+    let named: BTreeSet<&str> = code_spans(&page)
+        .filter(|name| {
+            ["src/", "tests/", "benches/", "docs/"]
+                .iter()
+                .any(|p| name.starts_with(p))
+        })
+        .collect();
+    assert!(named.len() > 30, "the names were found");
+    let missing: Vec<_> = named.iter().filter(|n| !root().join(n).exists()).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
+/// Returns the first cell of every table row, including duplicates.
+fn first_cells(page: &str) -> Vec<&str> {
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| "));
+    rows.filter_map(|row| row.split(" | ").next()).collect()
+}
+
+fn assert_rows(path: &str, expected: impl Iterator<Item = String>) {
+    let page = read(path);
+    let cells = first_cells(&page);
+    for id in expected {
+        let count = cells.iter().filter(|cell| **cell == id).count();
+        assert_eq!(count, 1, "{path}: rows for {id}");
+    }
+}
+
+#[test]
+fn every_feature_links_to_its_documentation() {
+    let page = read("docs/features.md");
+    let features = &first_cells(&page)[1..];
+    assert!(features.len() > 15, "the features were found");
+    for feature in features {
+        assert!(feature.contains(".md"), "{feature} links to no page");
+    }
+}
+
+#[test]
+fn documented_limits_match_the_code() {
+    use horolog::model::limits::*;
+
+    let size = |bytes: usize| match bytes {
+        _ if bytes >= 1 << 20 => format!("{} MiB", bytes >> 20),
+        _ if bytes >= 1 << 10 => format!("{} KiB", bytes >> 10),
+        _ => format!("{bytes} bytes"),
+    };
+    let expected = [
+        ("application name", format!("{APP_BYTES_MAX} characters")),
+        ("task id", format!("{ID_BYTES_MAX} characters")),
+        ("task size", size(TASK_BYTES_MAX)),
+        ("batch request size", size(BATCH_BODY_BYTES_MAX)),
+        ("labels per task", LABELS_MAX.to_string()),
+        ("label key or value", size(LABEL_BYTES_MAX)),
+        ("URL", size(URL_BYTES_MAX)),
+        ("headers per webhook", HEADERS_MAX.to_string()),
+        ("header value", size(HEADER_BYTES_MAX)),
+        (
+            "webhook or handler `timeout`",
+            format!("{TIMEOUT_DEFAULT} | {TIMEOUT_MAX}"),
+        ),
+        (
+            "`retry.attempts`",
+            format!("{ATTEMPTS_NEW} | {ATTEMPTS_MAX}"),
+        ),
+        ("response body read", size(ANSWER_READ_BYTES)),
+        ("error text stored", size(ERROR_BYTES_MAX)),
+        ("history events per task", HISTORY_ROWS_MAX.to_string()),
+        ("tasks started by a chain", TEMPLATES_MAX.to_string()),
+        ("tasks in a group", GROUP_TASKS_MAX.to_string()),
+        ("page size", format!("{PAGE_DEFAULT} | {PAGE_MAX}")),
+        (
+            "queue task `timeout`",
+            format!("{WORK_TIMEOUT_DEFAULT} | {WORK_TIMEOUT_MAX}"),
+        ),
+        (
+            "queue task `priority`",
+            format!("{PRIORITY_DEFAULT} | {PRIORITY_MAX}"),
+        ),
+        ("tasks per poll", FETCH_MAX.to_string()),
+        ("`progress`", size(PROGRESS_BYTES_MAX)),
+        ("schedules", SCHEDULES_MAX.to_string()),
+        ("schedule name", size(SCHEDULE_NAME_BYTES_MAX)),
+        ("schedule definition", size(SCHEDULE_BYTES_MAX)),
+        ("all definitions, with history", size(SCHEDULES_BYTES_MAX)),
+        ("versions kept per schedule", VERSIONS_KEPT.to_string()),
+        ("`crons` per schedule", EXPRESSIONS_MAX.to_string()),
+        ("cron expression", size(EXPRESSION_BYTES_MAX)),
+        ("calendars", CALENDARS_MAX.to_string()),
+        ("calendar size", size(CALENDAR_BYTES_MAX)),
+        ("calendars per schedule", CALENDARS_OBSERVED_MAX.to_string()),
+        ("paused applications", PAUSED_APPS_MAX.to_string()),
+        ("handlers per node", HANDLERS_MAX.to_string()),
+        ("`invoke` target", size(INVOKE_BYTES_MAX)),
+        ("shards per set", SHARD_SET_TOTAL_MAX.to_string()),
+    ];
+    let page = read("docs/limits.md");
+    for (item, value) in expected {
+        let prefix = format!("| {item} |");
+        let row = page.lines().find(|line| line.starts_with(&prefix));
+        let row = row.expect(item).replace(',', "");
+        assert!(row.ends_with(&format!("| {value} |")), "{row}: {value}");
+    }
+}
+
+#[test]
+fn every_invariant_is_documented() {
+    assert_rows("docs/testing.md", (1..=42).map(|n| format!("I-{n}")));
+}
+
+#[test]
+fn every_test_binary_and_nodes_module_is_documented() {
+    let page = read("docs/testing.md");
+    let cells = first_cells(&page);
+    for (dir, main) in [("tests", "main.rs"), ("tests/nodes", "mod.rs")] {
+        for entry in fs::read_dir(root().join(dir)).unwrap() {
+            let path = entry.unwrap().path();
+            let is_file = path.extension().is_some_and(|ext| ext == "rs");
+            if path.ends_with("main.rs") || !is_file && !path.join(main).exists() {
+                continue;
+            }
+            let name = format!("`{}`", path.file_stem().unwrap().to_str().unwrap());
+            assert!(
+                cells.contains(&name.as_str()),
+                "docs/testing.md: no row for {name}"
+            );
+        }
+    }
+}
+
+/// Returns whether a prefix of the path `a::b::c` names a source file, and the rest names inline
+/// modules or functions in that file.
+fn resolves(name: &str) -> bool {
+    let parts: Vec<&str> = name.split("::").collect();
+    for taken in (1..=parts.len()).rev() {
+        let module = root().join("src").join(parts[..taken].join("/"));
+        let files = [module.with_extension("rs"), module.join("mod.rs")];
+        if let Some(file) = files.iter().find(|file| file.exists()) {
+            let text = fs::read_to_string(file).unwrap();
+            return parts[taken..].iter().all(|part| {
+                text.contains(&format!("fn {part}(")) || text.contains(&format!("mod {part} {{"))
+            });
+        }
+    }
+    false
+}
+
+#[test]
+fn documented_test_names_exist() {
+    let mut count = 0;
+    for page in ["ARCHITECTURE.md", "docs/testing.md"] {
+        let text = read(page);
+        let names = code_spans(&text).filter(|name| {
+            name.contains("::")
+                && !name.starts_with(char::is_uppercase)
+                && !name.contains([' ', '=', '('])
+                && !name.ends_with("::")
+        });
+        for name in names {
+            assert!(
+                resolves(name),
+                "{page}: `{name}` is neither a module nor a test"
+            );
+            count += 1;
+        }
+    }
+    assert!(count > 60, "the names were found");
+    assert!(!resolves("state::tests::nothing_like_it") && !resolves("nowhere::at_all"));
+}
+
+#[test]
+fn internal_links_resolve() {
+    let mut count = 0;
+    for path in pages() {
+        let text = prose(&fs::read_to_string(&path).unwrap());
+        for link in text
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split(')').next())
+        {
+            if link.starts_with("http") {
+                continue;
+            }
+            let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+            let target = match file {
+                "" => path.clone(),
+                file => path.parent().unwrap().join(file),
+            };
+            let location = format!("{}: {link}", path.display());
+            assert!(target.exists(), "{location}: no such file");
+            if !fragment.is_empty() {
+                let page = fs::read_to_string(&target).unwrap();
+                let mut headings = page.lines().filter(|line| line.starts_with('#'));
+                assert!(
+                    headings.any(|heading| anchor(heading) == fragment),
+                    "{location}: no such heading"
+                );
+            }
+            count += 1;
+        }
+    }
+    assert!(count > 15, "the links were found");
+}

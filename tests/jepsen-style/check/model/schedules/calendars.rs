@@ -1,0 +1,40 @@
+//! Reference model of calendars and their exclusions. A range that was planned with an outdated
+//! calendar version is ignored.
+
+use serde_json::Value;
+
+use super::super::{EntryInfo, Model};
+use crate::check::json_values::timestamp_ms;
+
+impl Model {
+    pub(super) fn apply_fire_observed(&mut self, at: EntryInfo, event: &Value) {
+        let now = timestamp_ms(&event["now"]).unwrap_or(at.now);
+        for observed in event["stretches"].as_array().into_iter().flatten() {
+            let mut memos = observed["memos"].as_array().into_iter().flatten();
+            let is_current = |memo: &Value| {
+                let known = self.memos.get(memo[0].as_str().unwrap_or_default());
+                memo[1].as_u64() == Some(known.copied().unwrap_or(0))
+            };
+            if memos.all(is_current) {
+                self.apply_range(at, now, &observed["stretch"], &observed["excluded"]);
+            }
+        }
+    }
+
+    /// Writes a metadata entry by compare-and-swap on its version.
+    pub(in super::super) fn write_memo(&mut self, at: EntryInfo, event: &Value) {
+        let name = event["name"].as_str().unwrap_or_default();
+        let known = self.memos.get(name).copied().unwrap_or(0);
+        if event["if_version"].as_u64() != Some(known) {
+            return;
+        }
+        match event["text"].is_null() {
+            true => self.memos.remove(name),
+            false => self.memos.insert(name.to_owned(), at.index),
+        };
+        if let Some(calendar) = name.strip_prefix("calendar.") {
+            let decided = (at.index, calendar.to_owned(), "keepmemo".to_owned());
+            self.schedule_events.insert(decided);
+        }
+    }
+}

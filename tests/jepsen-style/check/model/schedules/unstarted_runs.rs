@@ -1,0 +1,75 @@
+//! Reference model of withdrawing runs that are planned but not yet started when their schedule is
+//! paused or deleted.
+
+use super::super::{AttemptEnding, EntryInfo, Model};
+use super::Schedule;
+
+/// The feature level from which such runs are withdrawn. Below it, they still run.
+const WITHDRAWAL_LEVEL: u64 = 4;
+
+impl Model {
+    fn is_unstarted(&self, seq: u64) -> bool {
+        let task = self.tasks.get(&seq);
+        task.is_some_and(|task| task.stage == "scheduled" && task.attempt == 0)
+    }
+
+    /// Returns whether an occurrence that is processed late would run immediately, although it is
+    /// due during a pause.
+    pub(super) fn would_run_during_pause(&self, schedule: &Schedule, due: u64, now: u64) -> bool {
+        self.level >= WITHDRAWAL_LEVEL
+            && due <= now
+            && schedule.paused.is_some_and(|since| due > since)
+    }
+
+    /// Withdraws a planned run that falls due while its schedule is paused. Returns whether it did.
+    pub(in super::super) fn skip_if_paused(&mut self, at: EntryInfo, seq: u64, due: u64) -> bool {
+        let Some(id) = self.runs.get(&seq).cloned() else {
+            return false;
+        };
+        let Some(mut schedule) = self.schedules.remove(&id) else {
+            return false;
+        };
+        let planned =
+            |(run, line): &&(u64, usize)| *run == seq && schedule.history[*line].cause == "planned";
+        let paused = schedule.paused.is_some_and(|since| due > since);
+        let is_planned_run = schedule.running.iter().any(|run| planned(&run));
+        let should_skip =
+            self.level >= WITHDRAWAL_LEVEL && paused && is_planned_run && self.is_unstarted(seq);
+        if should_skip {
+            self.withdraw(at, &mut schedule, seq, "skipped/paused");
+        }
+        self.schedules.insert(id, schedule);
+        should_skip
+    }
+
+    /// Withdraws the unstarted runs of a deleted schedule.
+    pub(super) fn withdraw_all(&mut self, at: EntryInfo, schedule: &mut Schedule) {
+        for (seq, _) in schedule.running.clone() {
+            if self.level >= WITHDRAWAL_LEVEL && self.is_unstarted(seq) {
+                self.withdraw(at, schedule, seq, "cancelled");
+            }
+        }
+    }
+
+    fn withdraw(
+        &mut self,
+        at: EntryInfo,
+        schedule: &mut Schedule,
+        seq: u64,
+        outcome: &'static str,
+    ) {
+        self.runs.remove(&seq);
+        self.finish(at, seq, "cancelled", AttemptEnding::Withdrawn);
+        let Some(n) = schedule.running.iter().position(|(run, _)| *run == seq) else {
+            return;
+        };
+        let (_, line) = schedule.running.remove(n);
+        let line = &mut schedule.history[line];
+        (line.outcome, line.index, line.decided) = (outcome, at.index, at.now);
+        (line.waited, line.ended) = (true, Some((at.now, "cancelled")));
+        let (version, planned) = (line.version, line.cause == "planned");
+        if let Some(version) = schedule.version_mut(version).filter(|_| planned) {
+            version.runs -= 1;
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Checks recovery after the last fault (I-32): one leader, equal state hashes, new writes are
+//! served, and all due tasks finish.
+
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+use crate::fault::reported_hashes;
+use crate::support::http::Client;
+use crate::support::{deadline, now_ms};
+use crate::test_cluster::TestCluster;
+use crate::verdict::Verdict;
+
+/// Application of the probe tasks that show that the cluster serves writes.
+pub const APP: &str = "fresh";
+
+/// Removes all faults and checks that the cluster recovers. `quiesce` stops the sources of new work
+/// and returns whether all have stopped.
+pub fn heal(
+    cluster: &mut TestCluster,
+    mut quiesce: impl FnMut(&TestCluster) -> bool,
+) -> Vec<Verdict> {
+    cluster.proxies.clear();
+    cluster.sink.set_faults(Vec::new());
+    cluster.reap_exited(&cluster.ids());
+    for id in cluster.ids() {
+        if !cluster.node(id).is_started() {
+            cluster.node(id).start();
+        }
+    }
+    let mut verdicts = Vec::new();
+    let started = now_ms();
+    let ready = cluster.wait(|cluster| cluster.is_ready().then_some(()));
+    let leader = cluster.agreed_leader();
+    verdicts.push(wait_verdict("I-32 one leader", ready, || {
+        format!(
+            "leader is {leader:?}, all nodes ready after {} ms",
+            now_ms() - started
+        )
+    }));
+    let quiesced = cluster.wait(|cluster| quiesce(cluster).then_some(()));
+    verdicts.push(wait_verdict("schedules and pauses end", quiesced, || {
+        format!("after {} ms", now_ms() - started)
+    }));
+    let drained = cluster.wait(|cluster| is_drained(cluster).then_some(()));
+    verdicts.push(wait_verdict("I-32 due work ends", drained, || {
+        format!("after {} ms", now_ms() - started)
+    }));
+    let equal = cluster.wait(|cluster| compare_state_hashes(cluster).transpose());
+    verdicts.push(match equal {
+        Some(Ok(count)) => Verdict::from_violations(
+            "I-27 equal hashes",
+            count,
+            vec![],
+            format!("{count} indexes on all nodes"),
+        ),
+        Some(Err(error)) => {
+            Verdict::from_violations("I-27 equal hashes", 1, vec![error], String::new())
+        }
+        None => Verdict::from_violations(
+            "I-27 equal hashes",
+            1,
+            vec!["the nodes have no hashed index in common".into()],
+            String::new(),
+        ),
+    });
+    verdicts
+}
+
+/// Waits until the tasks `ids`, one submitted through each node, are done. The caller has already
+/// recorded the submits.
+pub fn check_serves(cluster: &mut TestCluster, ids: &[String]) -> Verdict {
+    let started = now_ms();
+    let served = cluster.wait(|cluster| {
+        let leader = cluster.leader()?;
+        let node = cluster.nodes.iter().find(|node| node.id == leader)?;
+        let mut client = Client::with_timeout(node.http, deadline());
+        let done = ids.iter().all(|id| {
+            let response = client.send("GET", &format!("/v1/tasks/{APP}/{id}"), "", b"");
+            response.is_ok_and(|response| response.json()["stage"] == "done")
+        });
+        (done && !ids.is_empty()).then_some(())
+    });
+    wait_verdict("I-32 serves", served, || {
+        format!(
+            "{} new tasks done after {} ms",
+            ids.len(),
+            now_ms() - started
+        )
+    })
+}
+
+fn wait_verdict(
+    name: &'static str,
+    outcome: Option<()>,
+    summary: impl FnOnce() -> String,
+) -> Verdict {
+    match outcome {
+        Some(()) => Verdict::from_violations(name, 1, vec![], summary()),
+        None => Verdict::from_violations(name, 1, vec!["timed out".into()], String::new()),
+    }
+}
+
+/// Returns whether every node reports no unfinished tasks, other than those due in the future.
+fn is_drained(cluster: &TestCluster) -> bool {
+    let open = ["triggered", "running", "accepted", "retrying"];
+    cluster.ids().into_iter().all(|id| {
+        let stats = cluster.get(id, "/v1/stats").map(|response| response.json());
+        let Some(counts) = stats.as_ref().and_then(|stats| stats["tasks"].as_object()) else {
+            return false;
+        };
+        let is_zero = |stage: &&str| counts.get(*stage).and_then(Value::as_u64).unwrap_or(0) == 0;
+        let path = format!("/v1/tasks?stage=scheduled&due_to={}&limit=1000", now_ms());
+        let due = cluster.get(id, &path).map(|response| response.json());
+        let none_due = due.is_some_and(|page| {
+            page["tasks"].as_array().is_some_and(Vec::is_empty) && page["next"].is_null()
+        });
+        open.iter().all(is_zero) && none_due
+    })
+}
+
+/// Compares the nodes' state hashes and returns how many indexes all nodes report. Returns `None`
+/// until they share an index and agree on the latest one.
+fn compare_state_hashes(cluster: &TestCluster) -> Result<Option<u64>, String> {
+    let mut by_index: BTreeMap<u64, BTreeMap<u64, String>> = BTreeMap::new();
+    let ids = cluster.ids();
+    for id in &ids {
+        let view = cluster
+            .get(*id, "/v1/cluster")
+            .map(|response| response.json());
+        let Some(hashes) = view.as_ref().and_then(|view| reported_hashes(view, *id)) else {
+            return Ok(None);
+        };
+        for (index, hash) in hashes {
+            by_index.entry(index).or_default().insert(*id, hash);
+        }
+    }
+    for (index, hashes) in &by_index {
+        let mut all = hashes.values();
+        let first = all.next();
+        if all.any(|hash| Some(hash) != first) {
+            return Err(format!("states differ at index {index}: {hashes:?}"));
+        }
+    }
+    let last = |id: &u64| {
+        by_index
+            .iter()
+            .rev()
+            .find(|(_, on)| on.contains_key(id))
+            .map(|(at, _)| *at)
+    };
+    let mut latest: Vec<Option<u64>> = ids.iter().map(last).collect();
+    latest.dedup();
+    let common = by_index.values().filter(|on| on.len() == ids.len()).count() as u64;
+    Ok((common > 0 && latest.len() == 1).then_some(common))
+}

@@ -1,0 +1,406 @@
+//! Enforces the layering of the crate: a module may use only modules in lower layers.
+//!
+//! The compiler cannot check this, so the test scans the source line by line. Every path counts, in
+//! a `use` or inline, but comments do not. The same scan keeps the state machine deterministic by
+//! banning clocks, randomness, I/O and hash maps from the lowest layers.
+//!
+//! The submodules of the largest layers are ordered and checked in the same way.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Each top-level module and its layer number.
+const LAYERS: [(&str, u8); 17] = [
+    ("bugs", 0),
+    ("supervisor", 0),
+    ("model", 1),
+    ("wheel", 2),
+    ("calendar", 2),
+    ("log", 2),
+    ("state", 3),
+    ("feed", 4),
+    ("raft", 5),
+    ("executor", 6),
+    ("queue", 6),
+    ("api", 7),
+    ("bridge", 8),
+    ("console", 8),
+    ("node", 9),
+    ("cli", 10),
+    ("fuzz", 11),
+];
+
+/// The submodules of each large layer, lowest first. Files outside these submodules may use all of
+/// them.
+const SUBMODULES: [(&str, &[&str]); 4] = [
+    (
+        "model",
+        &["base", "tasks", "content", "schedules", "events"],
+    ),
+    (
+        "state",
+        &["records", "store", "table", "apply", "read", "checkpoints"],
+    ),
+    (
+        "raft",
+        &[
+            "base",
+            "peer",
+            "consensus",
+            "proposal",
+            "nodes",
+            "disk",
+            "forward",
+            "shards",
+            "leader",
+            "members",
+        ],
+    ),
+    (
+        "api",
+        &[
+            "base",
+            "serve",
+            "request",
+            "tasks",
+            "queues",
+            "feed",
+            "schedules",
+            "admin",
+            "legacy",
+        ],
+    ),
+];
+
+/// (user, dependency) pairs that are forbidden although the dependency is in a lower layer. The
+/// wheel works in ticks and knows nothing of tasks. The state machine must not depend on time-zone
+/// rules, which change between releases.
+const FORBIDDEN_DEPENDENCIES: [(&str, &str); 2] = [("wheel", "model"), ("state", "calendar")];
+
+const IO: &[&str] = &[
+    "std::fs",
+    "tokio",
+    "std::net::Tcp",
+    "std::thread",
+    "std::env",
+];
+
+/// Banned identifiers, as (modules, identifiers, reason).
+const BANNED: [(&[&str], &[&str], &str); 3] = [
+    (
+        &["model", "wheel", "calendar", "state"],
+        &[
+            "SystemTime",
+            "Instant::now",
+            "Timestamp::now",
+            "Zoned::now",
+            "now_v7",
+            "rand::",
+            "thread_rng",
+            "getrandom",
+        ],
+        "the state machine must be deterministic: the leader puts times and random values into \
+         the event",
+    ),
+    (
+        &["model", "wheel", "calendar", "state"],
+        &[
+            "std::fs",
+            "tokio",
+            "std::net::Tcp",
+            "std::thread",
+            "std::env",
+        ],
+        "the lowest layers must not do I/O or use an async runtime",
+    ),
+    (
+        &["wheel", "calendar", "state"],
+        &["HashMap", "HashSet", "RandomState"],
+        "hash map order differs between nodes; use a BTreeMap or BTreeSet",
+    ),
+];
+
+fn layer_of(module: &str) -> Option<u8> {
+    let found = LAYERS.iter().find(|(name, _)| *name == module);
+    found.map(|(_, layer)| *layer)
+}
+
+/// Returns whether module `user` may depend on module `used`.
+fn may_use(user: &str, used: &str) -> bool {
+    match (layer_of(user), layer_of(used)) {
+        (Some(above), Some(below)) => {
+            user == used || (below < above && !FORBIDDEN_DEPENDENCIES.contains(&(user, used)))
+        }
+        // The crate root, the binary and names that are not modules have no layer.
+        _ => true,
+    }
+}
+
+/// Strips a trailing `//` comment. A `//` inside a string only hides more of the line.
+fn code(line: &str) -> &str {
+    line.split("//").next().unwrap_or("")
+}
+
+/// Returns the module names that directly follow one of `roots` in `line`. Handles a single-line
+/// `use crate::{a, b}`.
+fn referenced_modules(line: &str, roots: [&str; 2]) -> Vec<String> {
+    let mut modules = Vec::new();
+    for root in roots {
+        for (at, _) in line.match_indices(root) {
+            let before = line[..at].chars().next_back();
+            if before.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == '$') {
+                continue;
+            }
+            let rest = &line[at + root.len()..];
+            match rest.strip_prefix('{') {
+                Some(list) => modules.extend(list.split(',').map(first_word)),
+                None => modules.push(first_word(rest)),
+            }
+        }
+    }
+    modules
+}
+
+fn first_word(text: &str) -> String {
+    let word = |c: &char| c.is_alphanumeric() || *c == '_';
+    text.trim_start().chars().take_while(word).collect()
+}
+
+/// Returns every layering or determinism violation in one file. Test files may do I/O, to read
+/// fixtures and documentation.
+fn violations(module: &str, file: &str, source: &str, is_test: bool) -> Vec<String> {
+    let mut found = Vec::new();
+    for (n, line) in source.lines().enumerate() {
+        let line = code(line);
+        let location = format!("{file}:{}", n + 1);
+        if line.trim_end().ends_with("crate::{") {
+            found.push(format!(
+                "{location}: write one `use crate::module::…` per line, so that this test can \
+                 parse it"
+            ));
+        }
+        for used in referenced_modules(line, ["crate::", "horolog::"]) {
+            if !may_use(module, &used) {
+                found.push(format!(
+                    "{location}: `{module}` must not use `{used}`: only lower layers are \
+                     allowed, see LAYERS in tests/layers.rs"
+                ));
+            }
+        }
+        for (modules, words, reason) in BANNED {
+            // The store is the state's disk backend. It is behind a trait, and applying an entry
+            // never calls it.
+            let is_store = file.starts_with("src/state/store/");
+            if (is_test || is_store) && words == IO {
+                continue;
+            }
+            let hit = words.iter().find(|word| line.contains(**word));
+            if let Some(word) = hit.filter(|_| modules.contains(&module)) {
+                found.push(format!(
+                    "{location}: `{word}` is not allowed in `{module}`: {reason}"
+                ));
+            }
+        }
+    }
+    found
+}
+
+/// Returns every use of something that is not below the file's own submodule. Inline test modules
+/// are exempt, because they may start a whole node.
+fn submodule_violations(layer: &str, submodules: &[&str], file: &str, source: &str) -> Vec<String> {
+    let rank = |submodule: &str| submodules.iter().position(|name| *name == submodule);
+    let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    let submodule = module.split('/').next().unwrap();
+    let Some(own) = rank(submodule) else {
+        return Vec::new();
+    };
+    let (root, up) = (
+        format!("crate::{layer}::"),
+        "super::".repeat(module.split('/').count()),
+    );
+    let code_only = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let mut found = Vec::new();
+    for (n, line) in code_only.lines().enumerate() {
+        for used in referenced_modules(code(line), [&root, &up]) {
+            if used != submodule && rank(&used).is_none_or(|used| used >= own) {
+                let location = format!("src/{layer}/{file}:{}", n + 1);
+                found.push(format!(
+                    "{location}: `{submodule}` must not use `{used}`: only lower submodules are \
+                     allowed, by name and with one path per line; see SUBMODULES in \
+                     tests/layers.rs"
+                ));
+            }
+        }
+    }
+    found
+}
+
+fn collect_sources(dir: &Path, out: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            collect_sources(&path, out);
+        } else if path.extension().is_some_and(|ext| ext == "rs") {
+            out.push(path);
+        }
+    }
+}
+
+/// Returns the paths of the modules that `source` declares under `#[cfg(test)]`.
+fn test_files(path: &Path, source: &str) -> Vec<PathBuf> {
+    let stem = path.file_stem().unwrap();
+    let dir = match stem == "mod" || stem == "lib" {
+        true => path.parent().unwrap().to_path_buf(),
+        false => path.with_extension(""),
+    };
+    let lines: Vec<&str> = source.lines().collect();
+    let declared = lines
+        .windows(2)
+        .filter(|two| two[0].trim() == "#[cfg(test)]");
+    let names = declared.filter_map(|two| two[1].trim().strip_suffix(';')?.rsplit_once("mod "));
+    names.map(|(_, name)| dir.join(name)).collect()
+}
+
+#[test]
+fn modules_use_only_lower_layers() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut files = Vec::new();
+    collect_sources(&root.join("src"), &mut files);
+    files.sort();
+    let sources: Vec<String> = files
+        .iter()
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect();
+    let test_paths: Vec<PathBuf> = (files.iter().zip(&sources))
+        .flat_map(|(path, source)| test_files(path, source))
+        .collect();
+    let mut found = Vec::new();
+    for (path, source) in files.iter().zip(&sources) {
+        let is_test = test_paths
+            .iter()
+            .any(|test| path.with_extension("").starts_with(test));
+        let file = path.strip_prefix(root).unwrap();
+        let module = file.iter().nth(1).unwrap().to_str().unwrap();
+        let module = module.trim_end_matches(".rs");
+        found.extend(violations(module, file.to_str().unwrap(), source, is_test));
+        for (layer, submodules) in SUBMODULES {
+            if let Ok(file) = file.strip_prefix(format!("src/{layer}")) {
+                let file = file.to_str().unwrap();
+                found.extend(submodule_violations(layer, submodules, file, source));
+            }
+        }
+    }
+    assert!(files.len() > LAYERS.len(), "the sources were found");
+    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+}
+
+#[test]
+fn every_module_has_a_layer() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    for entry in fs::read_dir(root).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let module = name.trim_end_matches(".rs");
+        let known = layer_of(module).is_some() || ["lib", "main", "test_config"].contains(&module);
+        assert!(
+            known,
+            "src/{name} has no layer; add it to LAYERS in tests/layers.rs"
+        );
+    }
+}
+
+#[test]
+fn submodule_lists_match_directories() {
+    for (layer, submodules) in SUBMODULES {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("src")
+            .join(layer);
+        let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap());
+        // Tests and their fixtures have folders, too, but no `mod.rs` in them.
+        let folders = entries.filter(|entry| entry.path().join("mod.rs").exists());
+        let mut folders: Vec<String> = folders
+            .map(|entry| entry.file_name().into_string().unwrap())
+            .collect();
+        let mut submodules = submodules.to_vec();
+        folders.sort();
+        submodules.sort_unstable();
+        assert_eq!(folders, submodules, "src/{layer}");
+    }
+}
+
+#[test]
+fn detects_submodule_violations() {
+    let (layer, submodules) = SUBMODULES[2];
+    let one =
+        |file: &str, line: &str| submodule_violations(layer, submodules, file, line).join("\n");
+    for (file, line) in [
+        (
+            "nodes/lease.rs",
+            "use crate::raft::proposal::leader_term::Term;",
+        ),
+        ("nodes/lease.rs", "use super::report::Report;"),
+        ("nodes/mod.rs", "use super::base::timing::Timing;"),
+        ("nodes/lease.rs", "// as crate::raft::leader does"),
+        ("start.rs", "use super::members::Members;"),
+        (
+            "disk/stall.rs",
+            "#[cfg(test)]\nmod tests {\n    use crate::raft::test_node::TestNode;",
+        ),
+    ] {
+        assert_eq!(one(file, line), "", "{file}: {line}");
+    }
+    for (file, line) in [
+        ("nodes/lease.rs", "use crate::raft::leader::Leader;"),
+        ("nodes/mod.rs", "use super::disk::Disk;"),
+        ("nodes/lease.rs", "    let x: super::super::disk::Disk = y;"),
+        ("members/drain.rs", "use crate::raft::Cluster;"),
+        (
+            "base/retry.rs",
+            "use crate::raft::{base::timing::Timing, peer::Peers};",
+        ),
+        (
+            "peer/tls/mod.rs",
+            "use super::super::proposal::result::Busy;",
+        ),
+        ("leader/mod.rs", "use super::{"),
+    ] {
+        let (message, location) = (one(file, line), format!("src/raft/{file}:1: "));
+        assert!(
+            message.starts_with(&location),
+            "{file}: {line} → {message:?}"
+        );
+    }
+}
+
+/// Checks the checker: each kind of violation is reported with its location.
+#[test]
+fn detects_layer_violations() {
+    let one = |module: &str, line: &str| violations(module, "src/x.rs", line, false).join("\n");
+    assert_eq!(one("state", "use crate::model::Time;"), "");
+    assert_eq!(
+        one("state", "use crate::wheel::Wheel; // not crate::api"),
+        ""
+    );
+    assert_eq!(one("state", "//! as crate::raft::Cluster does"), "");
+    assert_eq!(one("lib", "pub use crate::cli::run;"), "");
+    for (module, line) in [
+        ("state", "use crate::raft::Cluster;"),
+        ("state", "    let x: crate::executor::Queue = y;"),
+        ("wheel", "use crate::log::Log;"),
+        ("log", "use crate::wheel::Wheel;"),
+        ("wheel", "use crate::model::Time;"),
+        ("state", "use crate::calendar::Plan;"),
+        ("model", "pub(crate) use crate::state::State;"),
+        ("state", "use crate::{model::Time, api::Router};"),
+        ("state", "use crate::{"),
+        ("state", "let now = SystemTime::now();"),
+        ("state", "use std::collections::HashMap;"),
+        ("model", "tokio::spawn(x);"),
+        ("wheel", "use std::fs::File;"),
+    ] {
+        let message = one(module, line);
+        assert!(
+            message.starts_with("src/x.rs:1: "),
+            "{module}: {line} → {message:?}"
+        );
+    }
+}

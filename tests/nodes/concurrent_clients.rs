@@ -1,0 +1,128 @@
+//! Races between concurrent clients on all nodes: duplicate submits, and cancels at the due time.
+
+use crate::support::cluster::Cluster;
+use crate::support::http::Client;
+use crate::support::receiver::Receiver;
+use crate::support::redelivery::assert_redeliveries_explained;
+use crate::support::tasks::{self, APP, event_kinds, task};
+use crate::support::{now_ms, sleep_until, wait_for};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Barrier;
+
+#[test]
+fn concurrent_duplicate_submits_create_one_task() {
+    let receiver = Receiver::start();
+    let cluster = Cluster::new(3).start();
+    let barrier = Barrier::new(100);
+    let body = json!({
+        "app": APP, "id": "same", "delay": "1s", "target": { "http": { "url": receiver.url } }
+    });
+    let statuses: Vec<u16> = std::thread::scope(|scope| {
+        let submits = (0..100).map(|n| {
+            let mut client = cluster.client(n % 3 + 1);
+            let (barrier, body) = (&barrier, &body);
+            scope.spawn(move || {
+                barrier.wait();
+                tasks::submit_until_acked(&mut client, body).status
+            })
+        });
+        let submits: Vec<_> = submits.collect();
+        submits.into_iter().map(|s| s.join().unwrap()).collect()
+    });
+    // An election can swallow the one 201.
+    let created = statuses.iter().filter(|status| **status == 201).count();
+    assert!(created <= 1, "I-3: {statuses:?}");
+    let events = event_kinds(&mut cluster.client(1), "same");
+    assert_eq!(events.iter().filter(|kind| *kind == "submitted").count(), 1);
+    receiver.wait_tasks(1);
+    tasks::wait_all_done(cluster.clients(), 1);
+    assert_redeliveries_explained(&cluster, &receiver).assert_graceful();
+    receiver.assert_timely_and_ordered();
+}
+
+/// Submits a task and cancels it `ahead` ms before it is due. Adapts `ahead` to the result, so that
+/// both outcomes occur on any machine.
+fn race(client: &mut Client, url: &str, id: &str, ahead: &mut u64) -> u16 {
+    let due = now_ms() + 100 + *ahead * 2;
+    tasks::submit_until_acked(client, &task(id, due, url));
+    sleep_until(due.saturating_sub(*ahead));
+    let status = cancel(client, id);
+    *ahead = match status {
+        200 => *ahead * 2 / 3,
+        _ => *ahead * 3 / 2 + 2,
+    };
+    status
+}
+
+fn cancel(client: &mut Client, id: &str) -> u16 {
+    wait_for("the outcome of a cancel", || {
+        let response = client.delete(&format!("/v1/tasks/{APP}/{id}")).ok()?;
+        response.is_definite().then_some(response.status)
+    })
+}
+
+#[test]
+fn cancel_at_due_time_wins_or_is_rejected() {
+    cancel_races(120, 6);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_cancel_races() {
+    cancel_races(1_000, 24);
+}
+
+fn cancel_races(count: u64, threads: u64) {
+    let receiver = Receiver::start();
+    let cluster = Cluster::new(3).start();
+    let id = |n: u64| format!("c-{n:04}");
+    let statuses: BTreeMap<u64, u16> = std::thread::scope(|scope| {
+        let workers = (0..threads).map(|worker| {
+            let (mut client, url) = (cluster.client(worker % 3 + 1), &receiver.url);
+            scope.spawn(move || {
+                let mut ahead = 16;
+                let own = (worker..count).step_by(threads as usize);
+                own.map(|n| (n, race(&mut client, url, &id(n), &mut ahead)))
+                    .collect::<Vec<_>>()
+            })
+        });
+        let workers: Vec<_> = workers.collect();
+        workers
+            .into_iter()
+            .flat_map(|w| w.join().unwrap())
+            .collect()
+    });
+    let cancelled = statuses.values().filter(|s| **s == 200).count();
+    let late = statuses.values().filter(|s| **s == 409).count();
+    println!("cancelled {cancelled}, too late {late}");
+    assert_eq!(cancelled + late, count as usize, "{statuses:?}");
+
+    let mut client = cluster.client(1);
+    // Both outcomes are covered however the races went.
+    tasks::submit_until_acked(
+        &mut client,
+        &task("far", now_ms() + 3_600_000, &receiver.url),
+    );
+    assert_eq!(cancel(&mut client, "far"), 200);
+    tasks::submit_until_acked(&mut client, &task("due", now_ms(), &receiver.url));
+    wait_for("a delivery", || receiver.delivery_counts().remove("due"));
+    assert_eq!(cancel(&mut client, "due"), 409);
+    wait_for("every task in a final stage", || {
+        let stages = tasks::stages(&mut client);
+        let is_final = |stage: &String| stage == "done" || stage == "cancelled";
+        stages.keys().all(is_final).then_some(())
+    });
+    assert_redeliveries_explained(&cluster, &receiver).assert_graceful();
+    let times = receiver.delivery_counts();
+    for (n, status) in statuses {
+        assert_eq!(
+            times.contains_key(&id(n)),
+            status == 409,
+            "I-18: the cancel of {} returned {status}: {:?}",
+            id(n),
+            event_kinds(&mut client, &id(n))
+        );
+    }
+    receiver.assert_timely_and_ordered();
+}

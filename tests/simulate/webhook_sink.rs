@@ -1,0 +1,181 @@
+//! The simulated receivers. Their record of deliveries is the ground truth for the checkers.
+//!
+//! The path of the target URL selects the response: `/ok`, `/slow/<ms>`, `/fail/<times>`, `/later`
+//! (202), `/gone` (410), `/hang`, `/break`.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use horolog::executor::{Delivery, DeliveryRequest, DeliveryResult, FailureKind};
+use horolog::log::sim_disk::SplitMix64;
+use serde_json::{Value, json};
+
+use crate::machine::{EPOCH_US, TrueTime};
+
+/// A delivery that a receiver got.
+#[derive(Clone, Debug)]
+pub struct ReceivedDelivery {
+    pub node: u64,
+    pub t_us: u64,
+    pub app: String,
+    pub id: String,
+    pub attempt: u32,
+    pub fence: u64,
+    pub due_ms: u64,
+    pub status: u16,
+    pub end_us: Option<u64>,
+}
+
+impl ReceivedDelivery {
+    pub fn to_json(&self) -> Value {
+        json!({
+            "t": EPOCH_US + self.t_us, "app": self.app, "id": self.id, "attempt": self.attempt,
+            "fence": self.fence, "due": self.due_ms, "answer": self.status,
+            "end": EPOCH_US + self.end_us.unwrap_or(self.t_us),
+        })
+    }
+}
+
+struct SinkState {
+    deliveries: Vec<ReceivedDelivery>,
+    /// Whether receivers that hang, break the connection or return 202 now return 200.
+    recovered: bool,
+    rng: SplitMix64,
+}
+
+/// A cloneable handle to all receivers of a run.
+#[derive(Clone)]
+pub struct Sink {
+    true_time: TrueTime,
+    state: Arc<Mutex<SinkState>>,
+}
+
+impl Sink {
+    pub fn new(true_time: TrueTime, seed: u64) -> Sink {
+        let state = SinkState {
+            deliveries: Vec::new(),
+            recovered: false,
+            rng: SplitMix64::new(seed),
+        };
+        Sink {
+            true_time,
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    /// Returns the delivery client for `node`.
+    pub fn client_for(&self, node: u64) -> SinkClient {
+        SinkClient(self.clone(), node)
+    }
+
+    /// Returns all deliveries so far.
+    pub fn deliveries(&self) -> Vec<ReceivedDelivery> {
+        self.state().deliveries.clone()
+    }
+
+    pub fn count(&self) -> usize {
+        self.state().deliveries.len()
+    }
+
+    /// Makes all receivers healthy. A receiver that is broken, or that accepts tasks and never
+    /// completes them, counts as a fault and must end with the others. Otherwise tasks behind its
+    /// circuit breaker, or queued behind such a run, would not finish within the simulation.
+    pub fn recover(&self) {
+        self.state().recovered = true;
+    }
+
+    /// Ends the in-flight deliveries of a node that has terminated.
+    pub fn node_terminated(&self, node: u64) {
+        let now_us = self.true_time.us();
+        let mut state = self.state();
+        let open = state
+            .deliveries
+            .iter_mut()
+            .filter(|delivery| delivery.node == node);
+        open.for_each(|delivery| delivery.end_us = delivery.end_us.or(Some(now_us)));
+    }
+
+    fn state(&self) -> MutexGuard<'_, SinkState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end(&self, at: usize, status: u16) {
+        let now_us = self.true_time.us();
+        let mut state = self.state();
+        state.deliveries[at].status = status;
+        state.deliveries[at].end_us = Some(now_us);
+    }
+}
+
+/// A node's simulated HTTP client, which delivers directly to the sink.
+pub struct SinkClient(Sink, u64);
+
+impl Delivery for SinkClient {
+    fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
+        let (sink, node) = (self.0.clone(), self.1);
+        Box::pin(async move {
+            let (at, latency_us, lost, recovered) = {
+                let mut state = sink.state();
+                let delivery = ReceivedDelivery {
+                    node,
+                    t_us: sink.true_time.us(),
+                    app: call.key.app.to_string(),
+                    id: call.key.id.to_string(),
+                    attempt: call.fence.attempt,
+                    fence: call.fence.number(),
+                    due_ms: call.due.0,
+                    status: 0,
+                    end_us: None,
+                };
+                state.deliveries.push(delivery);
+                let at = state.deliveries.len() - 1;
+                let latency_us = 500 + state.rng.below(4_000);
+                (at, latency_us, state.rng.below(100) == 0, state.recovered)
+            };
+            let (status, delay) = match scripted_response(&call.http.url, call.fence.attempt) {
+                (0 | 202, _) if recovered => (200, Some(Duration::ZERO)),
+                response => response,
+            };
+            let delay = delay.map(|delay| delay + Duration::from_micros(latency_us));
+            let timeout = call.timeout.std();
+            #[allow(clippy::disallowed_methods)] // Simulates the receiver's response time.
+            match delay.filter(|delay| *delay < timeout) {
+                Some(delay) => tokio::time::sleep(delay).await,
+                None => {
+                    tokio::time::sleep(timeout).await;
+                    sink.end(at, 0);
+                    return DeliveryResult::failed(FailureKind::Timeout, "timed out");
+                }
+            }
+            sink.end(at, status);
+            match status == 0 || lost {
+                true => DeliveryResult::failed(FailureKind::Broken, "the connection broke"),
+                false => DeliveryResult::status(status),
+            }
+        })
+    }
+}
+
+/// Returns the status (0 for a broken connection) and the delay that `url` selects. The delay is
+/// `None` if the receiver never responds.
+fn scripted_response(url: &str, attempt: u32) -> (u16, Option<Duration>) {
+    let mut path = url
+        .rsplit("//")
+        .next()
+        .unwrap_or_default()
+        .split('/')
+        .skip(1);
+    let (script, number) = (path.next().unwrap_or_default(), path.next());
+    let number: u64 = number.and_then(|text| text.parse().ok()).unwrap_or(0);
+    let immediately = Some(Duration::ZERO);
+    match script {
+        "slow" => (200, Some(Duration::from_millis(number))),
+        "fail" if u64::from(attempt) <= number => (500, immediately),
+        "later" => (202, immediately),
+        "gone" => (410, immediately),
+        "hang" => (0, None),
+        "break" => (0, immediately),
+        _ => (200, immediately),
+    }
+}

@@ -1,0 +1,52 @@
+//! Checks that all replicas hold the same state.
+
+use std::collections::BTreeMap;
+
+use super::cluster::Cluster;
+use super::node::Node;
+use super::wait_for;
+
+/// Waits until all running nodes report the same last index, and asserts that their state hashes
+/// match at every shared index (invariant I-27). Returns the number of indexes compared on all
+/// nodes.
+#[track_caller]
+pub fn assert_same_state(cluster: &Cluster) -> usize {
+    let running: Vec<&Node> = cluster
+        .nodes
+        .iter()
+        .filter(|node| node.is_started())
+        .collect();
+    let mut common = 0;
+    wait_for("the same index on every node", || {
+        let views = running.iter().map(|node| state_hashes(node));
+        let views: Vec<BTreeMap<u64, String>> = views.collect::<Option<_>>()?;
+        let mut seen: BTreeMap<u64, Vec<(u64, String)>> = BTreeMap::new();
+        for (node, hashes) in running.iter().zip(&views) {
+            for (index, hash) in hashes {
+                let others = seen.entry(*index).or_default();
+                others.push((node.id, hash.clone()));
+            }
+        }
+        for (index, hashes) in &seen {
+            let same = hashes.iter().all(|(_, hash)| *hash == hashes[0].1);
+            assert!(same, "I-27: states differ at index {index}: {hashes:?}");
+        }
+        let on_all = |hashes: &&Vec<(u64, String)>| hashes.len() == running.len();
+        common = seen.values().filter(on_all).count();
+        let last = views.iter().map(|hashes| hashes.keys().next_back());
+        let last: Vec<Option<&u64>> = last.collect();
+        (last.iter().all(|at| *at == last[0]) && common > 0).then_some(())
+    });
+    common
+}
+
+/// Returns the state hashes that a node reports for itself, by log index.
+fn state_hashes(node: &Node) -> Option<BTreeMap<u64, String>> {
+    let view = node.client().get("/v1/cluster").ok()?.json();
+    let nodes = view["nodes"].as_array()?;
+    let own = nodes.iter().find(|n| n["id"].as_u64() == Some(node.id))?;
+    let hashes = own["state_hashes"].as_array()?.iter();
+    hashes
+        .map(|h| Some((h["index"].as_u64()?, h["hash"].as_str()?.to_owned())))
+        .collect()
+}
