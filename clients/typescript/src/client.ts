@@ -1,27 +1,27 @@
-/** Submits, reads and changes tasks. */
+/** Submits, reads and updates tasks. */
 
 import { randomBytes } from "node:crypto";
 
 import { errorOf, type HorologError, type Problem, Unknown } from "./errors.js";
 import { stringify } from "./json.js";
 import type { Patch, Submission, Task } from "./models.js";
-import { type Answer, backoff, mayPass, pause, type Request, Transport } from "./transport.js";
+import { type Answer, backoff, isRetryable, pause, type Request, Transport } from "./transport.js";
 
-/** A request to `/v1/tasks/batch` carries at most so many tasks, and begins a new one after so many characters. */
+/** A `/v1/tasks/batch` request is sent once it reaches either of these limits. */
 const BATCH_TASKS = 500;
 const BATCH_CHARACTERS = 1 << 20;
-/** One try of it, in milliseconds. */
+/** Timeout for one try of a batch request, in milliseconds. */
 const BATCH_TIMEOUT = 10_000;
-/** How often `wait` asks: first after so many milliseconds, then less and less often. */
-const WAIT_FIRST = 50;
-const WAIT_MAX = 2000;
+/** The polling interval of `wait` grows from the first value to the second, in milliseconds. */
+const POLL_INTERVAL_MIN = 50;
+const POLL_INTERVAL_MAX = 2000;
 
-const FINAL = new Set(["done", "dead", "cancelled"]);
+const FINAL_STAGES = new Set(["done", "dead", "cancelled"]);
 
-/** Of any call: a deadline for all tries together in milliseconds, and a way to give up. */
+/** Options of every call: a total timeout in milliseconds, including retries, and an abort signal. */
 export type CallOptions = Pick<Request, "timeout" | "signal">;
 
-/** What became of one task of `submitMany`. */
+/** The result for one task of `submitMany`. */
 export interface Submitted {
   app: string;
   id: string;
@@ -29,29 +29,29 @@ export interface Submitted {
   error?: HorologError;
 }
 
-/** A task with what `change` takes as `ifMatch`. */
+/** A task with its ETag, which `change` accepts as `ifMatch`. */
 export type TaskRead = Task & { etag: string };
 
 export class Client extends Transport {
   /**
-   * Submits a task. The same app, id and content are the same task: so tries are repeated safely, and a call
-   * that failed can be as well, if it names the id.
+   * Submits a task. Idempotent for the same app, id and content, so automatic retries are safe. A failed call can be
+   * repeated safely too if the caller supplies the id.
    */
   async submit(task: Submission, options: CallOptions = {}): Promise<TaskRead> {
     const body = { ...task, id: task.id ?? uuid() };
     return taskOf(await this.request("POST", "/v1/tasks", { ...options, body }));
   }
 
-  /** Submits any number of tasks in batches, and says of each, in order, whether it was accepted. */
+  /** Submits any number of tasks in batches and yields one result per task, in input order. */
   async *submitMany(
     tasks: Iterable<Submission> | AsyncIterable<Submission>,
     options: CallOptions = {},
   ): AsyncGenerator<Submitted, void, undefined> {
-    let batch: Line[] = [];
+    let batch: BatchLine[] = [];
     let size = 0;
     for await (const task of tasks) {
-      const named = { ...task, id: task.id ?? uuid() };
-      const line = { app: named.app, id: named.id, text: stringify(named) };
+      const withId = { ...task, id: task.id ?? uuid() };
+      const line = { app: withId.app, id: withId.id, text: stringify(withId) };
       batch.push(line);
       size += line.text.length;
       if (batch.length === BATCH_TASKS || size > BATCH_CHARACTERS) {
@@ -62,30 +62,30 @@ export class Client extends Transport {
     if (batch.length) yield* await this.#submitBatch(batch, options);
   }
 
-  async #submitBatch(lines: Line[], options: CallOptions): Promise<Submitted[]> {
+  async #submitBatch(lines: BatchLine[], options: CallOptions): Promise<Submitted[]> {
     const results = new Map(lines.map((line) => [line, undefined as HorologError | undefined]));
-    const end = performance.now() + (options.timeout ?? this.timeout);
-    for (let tries = 0, open = lines; ; tries++) {
-      const timeout = Math.max(1, end - performance.now());
-      let answers: (Problem | { status: number })[] = [];
-      let lost: HorologError = new Unknown("the answer ended before it came to this task");
+    const deadline = performance.now() + (options.timeout ?? this.timeout);
+    for (let tries = 0, pending = lines; ; tries++) {
+      const timeout = Math.max(1, deadline - performance.now());
+      let responses: (Problem | { status: number })[] = [];
+      let fallbackError: HorologError = new Unknown("the response ended before this task's result");
       try {
-        const text = open.map((line) => line.text).join("\n");
+        const text = pending.map((line) => line.text).join("\n");
         const request = { ...options, timeout, tryTimeout: BATCH_TIMEOUT, lines: text };
-        const answer = await this.request("POST", "/v1/tasks/batch", request);
-        answers = answer.body as typeof answers;
+        const response = await this.request("POST", "/v1/tasks/batch", request);
+        responses = response.body as typeof responses;
       } catch (error) {
         if (options.signal?.aborted) throw error;
-        lost = error as HorologError;
+        fallbackError = error as HorologError;
       }
-      open.forEach((line, at) => {
-        const answer = answers[at];
-        results.set(line, answer ? ("type" in answer ? errorOf(answer) : undefined) : lost);
+      pending.forEach((line, index) => {
+        const response = responses[index];
+        results.set(line, response ? ("type" in response ? errorOf(response) : undefined) : fallbackError);
       });
-      open = open.filter((line) => mayPass(results.get(line)));
-      const rest = Math.max(backoff(tries), ...open.map((line) => results.get(line)?.retryAfter ?? 0));
-      if (!open.length || performance.now() + rest >= end) break;
-      await pause(rest, options.signal);
+      pending = pending.filter((line) => isRetryable(results.get(line)));
+      const delay = Math.max(backoff(tries), ...pending.map((line) => results.get(line)?.retryAfter ?? 0));
+      if (!pending.length || performance.now() + delay >= deadline) break;
+      await pause(delay, options.signal);
     }
     return lines.map((line) => {
       const error = results.get(line);
@@ -97,12 +97,12 @@ export class Client extends Transport {
     return taskOf(await this.request("GET", pathOf(app, id), options));
   }
 
-  /** Cancels a task that has not begun: after this no call begins. */
+  /** Cancels a task that has not started. No delivery starts after a successful cancellation. */
   async cancel(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
     return taskOf(await this.request("DELETE", pathOf(app, id), options));
   }
 
-  /** Changes a task that has not begun; with the `etag` of a read as `ifMatch`, only if it is still the same. */
+  /** Updates a task that has not started. With `ifMatch`, fails unless the task still has that `etag`. */
   async change(
     app: string,
     id: string,
@@ -110,12 +110,12 @@ export class Client extends Transport {
     { ifMatch, ...options }: CallOptions & { ifMatch?: string } = {},
   ): Promise<TaskRead> {
     const headers: Record<string, string> = ifMatch ? { "if-match": ifMatch } : {};
-    // After a change that may have happened, the same condition would fail.
+    // If the first try took effect, a retry would fail the precondition.
     const request = { ...options, headers, body: patch, repeatable: !ifMatch };
     return taskOf(await this.request("PATCH", pathOf(app, id), request));
   }
 
-  /** Completes a task from outside, such as after `later`. `fence` names the attempt that is meant. */
+  /** Completes a task externally, for example after a handler returned `LATER`. `fence` selects the attempt. */
   async done(
     app: string,
     id: string,
@@ -127,19 +127,19 @@ export class Client extends Transport {
   }
 
   /**
-   * Waits until a task is done, dead or cancelled. To wait no longer than a minute, pass
+   * Waits until a task is done, dead or cancelled. To time out after a minute, pass
    * `{ signal: AbortSignal.timeout(60_000) }`.
    */
   async wait(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
-    for (let rest = WAIT_FIRST; ; rest = Math.min(rest * 1.5, WAIT_MAX)) {
+    for (let delay = POLL_INTERVAL_MIN; ; delay = Math.min(delay * 1.5, POLL_INTERVAL_MAX)) {
       const task = await this.get(app, id, options);
-      if (FINAL.has(task.stage)) return task;
-      await pause(rest, options.signal);
+      if (FINAL_STAGES.has(task.stage)) return task;
+      await pause(delay, options.signal);
     }
   }
 }
 
-interface Line {
+interface BatchLine {
   app: string;
   id: string;
   text: string;
@@ -149,19 +149,19 @@ function pathOf(app: string, id: string): string {
   return `/v1/tasks/${encodeURIComponent(app)}/${encodeURIComponent(id)}`;
 }
 
-function taskOf(answer: Answer): TaskRead {
-  const task = answer.body as TaskRead;
+function taskOf(response: Answer): TaskRead {
+  const task = response.body as TaskRead;
   return {
     ...task,
     due_at: new Date(task.due_at),
     created_at: new Date(task.created_at),
     finished_at: task.finished_at && new Date(task.finished_at),
     index: String(task.index),
-    etag: answer.headers.get("etag") ?? "",
+    etag: response.headers.get("etag") ?? "",
   };
 }
 
-/** A UUIDv7: new ids are next to each other in the server's store. */
+/** Returns a UUIDv7. Time-ordered ids keep new tasks adjacent in the server's store. */
 export function uuid(): string {
   const time = Date.now().toString(16).padStart(12, "0");
   const random = randomBytes(10);

@@ -1,6 +1,6 @@
-/** What can go wrong, as types. */
+/** Error types. */
 
-/** What the server says about an error (RFC 9457). */
+/** An error response from the server (RFC 9457 problem details). */
 export interface Problem {
   /** Such as `/problems/unknown-task`. */
   type: string;
@@ -13,9 +13,9 @@ export interface Problem {
   id?: string | null;
 }
 
-/** Any error of the server, or on the way to it. */
+/** Base class for server and network errors. */
 export class HorologError extends Error {
-  /** The last part of the problem's `type`, such as `unknown-task`; `""` if the server did not answer. */
+  /** The last segment of the problem's `type`, such as `unknown-task`; `""` if the server did not respond. */
   readonly type: string;
   /** Milliseconds after which the same request may succeed. */
   readonly retryAfter: number | undefined;
@@ -32,20 +32,20 @@ export class HorologError extends Error {
   }
 }
 
-/** The request is not acceptable; the message says what to change. */
+/** The request is invalid; the message says how to fix it. */
 export class Invalid extends HorologError {}
-/** The token is missing or wrong, or its role does not allow this. */
+/** The token is missing or invalid, or its role lacks permission. */
 export class Denied extends HorologError {}
 export class NotFound extends HorologError {}
-/** What is there already, or has changed meanwhile, does not allow this. */
+/** The request conflicts with an existing resource or a concurrent update. */
 export class Conflict extends HorologError {}
-/** Nothing has happened: too much at once. */
+/** Rate-limited or overloaded. The request had no effect. */
 export class TooFast extends HorologError {}
-/** Nothing has happened: no node could take the request. */
+/** No node could accept the request. It had no effect. */
 export class Unavailable extends HorologError {}
-/** The same, and no retry helps: the certificate is not trusted, or there is no such address. */
+/** Like `Unavailable`, but not retryable: the certificate is untrusted or the address is invalid. */
 export class Unreachable extends Unavailable {}
-/** It may have happened: read the task, or send the same again. */
+/** The request may have taken effect. Read the task, or resend the same request. */
 export class Unknown extends HorologError {}
 
 const KINDS: Record<number, typeof HorologError> = {
@@ -67,21 +67,21 @@ const KINDS: Record<number, typeof HorologError> = {
   504: Unknown,
 };
 
-/** The error that a problem means. */
+/** Converts a problem response to the matching error type. */
 export function errorOf(problem: Problem): HorologError {
   const Kind = KINDS[problem.status] ?? HorologError;
   return new Kind(problem.detail || problem.title, problem);
 }
 
-/** The call is not from the cluster, or was signed with another secret, or minutes ago. */
+/** The webhook is not from the cluster, was signed with a different secret, or has an expired timestamp. */
 export class NotVerified extends HorologError {}
 
-/** Thrown by a handler: the task has failed, and no retry will help. */
+/** Thrown by a handler to fail the task permanently, without retries. */
 export class Final extends Error {
   override readonly name = "Final";
 }
 
-/** Thrown by a handler: the attempt has failed, and the next one should wait for `after` milliseconds. */
+/** Thrown by a handler to fail the attempt and delay the next one by `after` milliseconds. */
 export class Retry extends Error {
   override readonly name = "Retry";
 

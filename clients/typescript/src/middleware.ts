@@ -1,10 +1,11 @@
-/** The receiver in the usual frameworks. Each must hand over the bytes that came, or no signature fits. */
+/** Webhook adapters for common frameworks. Each must pass on the raw body, or signature verification fails. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 
 import { BODY_MAX, type CallHandler, type ReceiverOptions, receiver } from "./receive.js";
 
-const PARSED = "horolog: the body was parsed before. Put this route before `express.json()`, or keep `req.rawBody`";
+const ALREADY_PARSED =
+  "horolog: the body was parsed before. Put this route before `express.json()`, or keep `req.rawBody`";
 
 /** For Express and `node:http`: `app.post("/hook", express(options, handler))`, before any `express.json()`. */
 export function express(options: ReceiverOptions, handler: CallHandler) {
@@ -16,13 +17,13 @@ export function express(options: ReceiverOptions, handler: CallHandler) {
   };
 }
 
-/** The body as it came, or why there is none. */
+/** Returns the raw request body, or an error message if it is unavailable. */
 async function rawBody(request: IncomingMessage): Promise<Uint8Array | string> {
   const { rawBody, body } = request as { rawBody?: unknown; body?: unknown };
   for (const bytes of [rawBody, body]) if (bytes instanceof Uint8Array) return bytes;
   if (request.readableEnded) {
-    console.error(PARSED);
-    return PARSED;
+    console.error(ALREADY_PARSED);
+    return ALREADY_PARSED;
   }
   const chunks: Buffer[] = [];
   let size = 0;
@@ -34,14 +35,14 @@ async function rawBody(request: IncomingMessage): Promise<Uint8Array | string> {
   return Buffer.concat(chunks);
 }
 
-/** What is needed of a Fastify server. */
+/** The subset of a Fastify server that the adapter uses. */
 interface Fastify {
   removeAllContentTypeParsers(): void;
   addContentTypeParser(type: string, options: { parseAs: "buffer" }, parser: (...of: any[]) => void): unknown;
   post(path: string, options: { bodyLimit: number }, handler: (request: any, reply: any) => unknown): unknown;
 }
 
-/** For Fastify: `app.register(fastify("/hook", options, handler))`. Other routes go on parsing their bodies. */
+/** For Fastify: `app.register(fastify("/hook", options, handler))`. Body parsing on other routes is unaffected. */
 export function fastify(path: string, options: ReceiverOptions, handler: CallHandler) {
   const receive = receiver(options, handler);
   return async (app: Fastify): Promise<void> => {
@@ -54,7 +55,7 @@ export function fastify(path: string, options: ReceiverOptions, handler: CallHan
   };
 }
 
-/** What is needed of a Hono context. */
+/** The subset of a Hono context that the adapter uses. */
 interface Hono {
   req: { raw: Request; arrayBuffer(): Promise<ArrayBuffer> };
 }

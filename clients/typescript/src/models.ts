@@ -1,11 +1,11 @@
-/** What the API takes and answers. Members have the names of the API; docs/api.md describes them. */
+/** Request and response types. Field names match the HTTP API; see docs/api.md. */
 
-/** A `Date`, text with an offset (`2030-01-01T09:00:00+01:00`), or epoch milliseconds. */
+/** A `Date`, a string with an offset (`2030-01-01T09:00:00+01:00`), or epoch milliseconds. */
 export type Instant = Date | string | number;
 /** `250ms`, `10s`, `1h30m`, `1d`, `PT5M`, or milliseconds. */
 export type Duration = string | number;
 
-/** How a task is done, whatever starts it. */
+/** Execution options shared by tasks, successors and schedules. */
 export interface TaskOptions {
   accept_timeout?: Duration;
   retry?: RetryPolicy;
@@ -15,10 +15,10 @@ export interface TaskOptions {
   on_failure?: NextTask;
 }
 
-/** A task to be done later. Without `due_at` and `delay` it is due now. */
+/** A task to submit. Without `due_at` or `delay` it is due immediately. */
 export interface Submission extends TaskOptions {
   app: string;
-  /** A new UUID when missing. */
+  /** Defaults to a new UUID. */
   id?: string;
   target: Target;
   due_at?: Instant;
@@ -26,30 +26,30 @@ export interface Submission extends TaskOptions {
   expires_at?: Instant;
   /** The group that waits for this task. */
   part_of?: string;
-  /** Makes the task a group: it is due when so many parts have ended. */
+  /** Makes the task a group, which becomes due once this many child tasks have finished. */
   waits_for?: number;
-  /** `final` replaces a task with this id that has ended. */
+  /** `final` replaces a finished task with the same id. */
   replace?: "final";
 }
 
-/** Who does a task: a URL, a handler in a program that embeds a node, or a worker that asks a queue. */
+/** Where a task runs: a URL, a handler in a program that embeds a node, or a queue that workers poll. */
 export interface Receiver {
   http?: Http;
-  /** `bean.method("a", true, 2L, 3D, 4)`: of the handler, or the worker. */
+  /** The method that the handler or worker calls: `bean.method("a", true, 2L, 3D, 4)`. */
   invoke?: string;
   timeout?: Duration;
   queue?: string;
-  /** For a worker, in place of `invoke`. */
+  /** Data for a worker, as an alternative to `invoke`. */
   payload?: unknown;
-  /** Whom the task is for; keys take turns, and can have limits. */
+  /** Fairness key, such as a tenant. Keys are served round-robin and can have limits. */
   key?: string;
-  /** 0 to 9, 5 by default; higher goes first. */
+  /** 0 to 9, 5 by default; higher runs first. */
   priority?: number;
 }
 
-/** What a task is for. */
+/** The target of a task. */
 export interface Target extends Receiver {
-  /** An object that goes with `invoke`. */
+  /** Parameters passed along with `invoke`. */
   params?: object;
 }
 
@@ -58,14 +58,14 @@ export interface Http {
   /** `POST` by default. */
   method?: string;
   headers?: Record<string, string>;
-  /** Text is sent as it is, anything else as JSON. */
+  /** A string is sent verbatim, anything else as JSON. */
   body?: unknown;
   body_base64?: string;
   timeout?: Duration;
 }
 
 export interface RetryPolicy {
-  /** 10 by default, the first one included. */
+  /** Maximum number of attempts, including the first; 10 by default. */
   attempts?: number;
   backoff?: Backoff;
   jitter?: number;
@@ -80,7 +80,7 @@ export type Backoff =
 
 export type Placement = "owner" | "round_robin" | "random" | "hash" | "leader" | "broadcast" | { label: string };
 
-/** A task that begins when another one ends. */
+/** A successor task, started when another task finishes. */
 export interface NextTask extends TaskOptions {
   target: Target;
   app?: string;
@@ -90,7 +90,7 @@ export interface NextTask extends TaskOptions {
   waits_for?: number;
 }
 
-/** What to change in a task that has not begun. */
+/** A partial update of a task that has not started. */
 export interface Patch {
   due_at?: Instant;
   delay?: Duration;
@@ -106,7 +106,7 @@ export interface Patch {
 
 export type Stage = "scheduled" | "triggered" | "running" | "accepted" | "retrying" | "done" | "dead" | "cancelled";
 
-/** A task as it is now. */
+/** The current state of a task. */
 export interface Task {
   app: string;
   id: string;
@@ -114,13 +114,13 @@ export interface Task {
   due_at: Date;
   created_at: Date;
   finished_at: Date | null;
-  /** Attempts begun so far. */
+  /** Number of attempts started so far. */
   attempt: number;
   outcome: string | null;
   error: string | null;
   shard: number;
   owner: number | null;
-  /** The log position of the last change: 64 bits, so it is text. */
+  /** Log index of the last change, as a string because it has 64 bits. */
   index: string;
   labels: Record<string, string>;
   target: Target;
@@ -132,7 +132,7 @@ export interface Task {
   group?: Group | null;
 }
 
-/** How the parts of a group ended. */
+/** Outcome counts of a group's child tasks. */
 export interface Group {
   tasks: number;
   done: number;
@@ -140,14 +140,14 @@ export interface Group {
   cancelled: number;
 }
 
-/** When a schedule runs, and how; docs/schedules.md describes it. */
+/** The timing and options of a schedule; see docs/schedules.md. */
 export interface ScheduleDefinition extends TaskOptions {
   /** `group.name` */
   id: string;
   target?: ScheduleTarget;
-  /** Handed to what runs. */
+  /** Passed to the target of each run. */
   params?: object;
-  /** Further expressions. */
+  /** Additional cron expressions. */
   crons?: string[];
   every?: string;
   at?: Instant;
@@ -157,7 +157,7 @@ export interface ScheduleDefinition extends TaskOptions {
   day_rule?: "cron" | "either";
   dst?: { gap?: "skip" | "after"; overlap?: "once" | "twice" };
   exclude?: { dates?: string[]; weekdays?: string[] };
-  /** Those on whose days and hours it does not run. */
+  /** Calendars whose days and hours are excluded. */
   calendars?: { except: string[]; then?: "skip" | "next_day" };
   start?: Instant;
   end?: Instant;
@@ -169,7 +169,7 @@ export interface ScheduleDefinition extends TaskOptions {
   misfire?: Duration;
 }
 
-/** With `url` beside `invoke`, that URL gets the invocation. */
+/** If both `url` and `invoke` are set, the invocation is sent to that URL. */
 export interface ScheduleTarget extends Receiver {
   url?: string;
   headers?: Record<string, string>;

@@ -1,50 +1,50 @@
-/** Takes the calls of the cluster: checks who sent them, and answers as the handler says. */
+/** Receives webhooks from the cluster: verifies the sender and maps the handler's outcome to a response. */
 
 import type { IncomingHttpHeaders } from "node:http";
 import { Webhook, WebhookVerificationError } from "standardwebhooks";
 
 import { Final, NotVerified, Retry } from "./errors.js";
-import { parse, told } from "./json.js";
+import { formatResult, parse } from "./json.js";
 
-/** A larger body is not from the cluster. */
+/** The cluster never sends a larger body. */
 export const BODY_MAX = 2 << 20;
-/** Of so many tasks the newest fence is remembered. */
+/** Maximum number of tasks whose highest fencing token is remembered. */
 const FENCES_MAX = 100_000;
 
-/** Returned by a handler that is not done yet: the result follows with `client.done`. */
+/** Returned by a handler that will report its result later with `client.done`. */
 export const LATER = Symbol("later");
 
 export interface ReceiverOptions {
-  /** The secret that the application's calls are signed with, or several while it changes; `null` takes unsigned calls. */
+  /** The application's signing secret, or several during rotation. `null` accepts unsigned webhooks. */
   secrets: string | string[] | null;
   /**
-   * Refuses a call that was overtaken by a later attempt. `true` remembers the newest fences in this process; a
-   * function that keeps them elsewhere answers whether the call's fence is at least the highest one so far.
+   * Rejects deliveries superseded by a later attempt. `true` tracks fencing tokens in this process. To store them
+   * elsewhere, pass a function that returns whether the call's token is at least the highest seen so far.
    */
   fence?: true | ((call: Call) => boolean | Promise<boolean>);
 }
 
-/** What to do with a call. What it returns is kept with the task, up to 1 KiB. */
+/** Handles a webhook. Up to 1 KiB of the return value is stored with the task. */
 export type CallHandler = (call: Call) => unknown;
 
-/** A call that is from the cluster. */
+/** A webhook delivery from the cluster. */
 export class Call {
   readonly app: string;
   /** The id of the task. */
   readonly id: string;
   readonly attempt: number;
-  /** Rises with every attempt: 64 bits, so it is text. Compare it as `BigInt(fence)`. */
+  /** Fencing token, which increases with every attempt. A 64-bit integer as a string: compare `BigInt(fence)`. */
   readonly fence: string;
   readonly due_at: Date;
-  /** The node that calls. */
+  /** The node that sent the webhook. */
   readonly node: number;
-  /** Of a schedule's run. */
+  /** The schedule id, if the task is a run of a schedule. */
   readonly schedule: string | undefined;
   readonly planned_at: Date | undefined;
 
   constructor(
     readonly headers: Readonly<Record<string, string>>,
-    /** As it was sent. */
+    /** The raw request body. */
     readonly body: Uint8Array,
   ) {
     const { "horolog-planned-at": planned } = headers;
@@ -71,42 +71,43 @@ export class Call {
 type AnyHeaders = Headers | IncomingHttpHeaders | Record<string, string>;
 
 /**
- * The call that these headers and this body are, if one of the secrets signed it; otherwise throws `NotVerified`.
- * The body must be the bytes that came, not JSON made again. The `Horolog-*` headers are not signed: use HTTPS.
+ * Verifies a webhook and returns it as a `Call`. Throws `NotVerified` unless one of the secrets signed it. Pass the raw
+ * body, not re-serialized JSON. The `Horolog-*` headers are not signed, so use HTTPS.
  */
 export function verify(headers: AnyHeaders, body: Uint8Array | string, secrets: string | string[]): Call {
-  const [lower, bytes] = [lowered(headers), Buffer.from(body)];
-  let why: unknown = new TypeError("`secrets` needs at least one secret");
+  const [lower, bytes] = [lowercaseHeaders(headers), Buffer.from(body)];
+  let reason: unknown = new TypeError("`secrets` needs at least one secret");
   for (const secret of [secrets].flat()) {
     try {
       new Webhook(secret).verify(bytes, lower, { jsonParse: false });
       return new Call(lower, bytes);
     } catch (error) {
-      why = error;
+      reason = error;
       if (!(error instanceof WebhookVerificationError)) throw error;
     }
   }
-  if (!(why instanceof WebhookVerificationError)) throw why;
-  throw new NotVerified(why.message, undefined, { cause: why });
+  if (!(reason instanceof WebhookVerificationError)) throw reason;
+  throw new NotVerified(reason.message, undefined, { cause: reason });
 }
 
-/** What a framework is to answer. */
+/** The HTTP response for a framework adapter to send. */
 export interface Reply {
   status: number;
   headers: Record<string, string>;
   body: string;
 }
 
-/** Answers calls; the middleware of each framework gives it the headers and the raw body. */
+/** Builds the framework-independent webhook handler. Adapters call it with the headers and the raw body. */
 export function receiver(
   options: ReceiverOptions,
   handler: CallHandler,
 ): (headers: AnyHeaders, body: Uint8Array) => Promise<Reply> {
-  const newest = options.fence === true ? newestFences() : options.fence;
+  const isCurrent = options.fence === true ? fenceTracker() : options.fence;
   return async (headers, body) => {
     try {
-      const call = options.secrets === null ? new Call(lowered(headers), body) : verify(headers, body, options.secrets);
-      if (newest && !(await newest(call))) return reply(409, "a later attempt has begun");
+      const call =
+        options.secrets === null ? new Call(lowercaseHeaders(headers), body) : verify(headers, body, options.secrets);
+      if (isCurrent && !(await isCurrent(call))) return reply(409, "a later attempt has begun");
       const result = await handler(call);
       return result === LATER ? reply(202) : reply(200, result);
     } catch (error) {
@@ -125,24 +126,24 @@ export function receiver(
 function reply(status: number, result?: unknown, headers: Record<string, string> = {}): Reply {
   if (result === undefined) return { status, headers, body: "" };
   const type = typeof result === "string" ? "text/plain" : "application/json";
-  return { status, headers: { ...headers, "content-type": `${type}; charset=utf-8` }, body: told(result) };
+  return { status, headers: { ...headers, "content-type": `${type}; charset=utf-8` }, body: formatResult(result) };
 }
 
-function lowered(headers: AnyHeaders): Record<string, string> {
+function lowercaseHeaders(headers: AnyHeaders): Record<string, string> {
   const entries = headers instanceof Headers ? [...headers] : Object.entries(headers);
   return Object.fromEntries(entries.map(([name, value]) => [name.toLowerCase(), String(value)]));
 }
 
-/** Whether a call's fence is the highest of its task so far; of those calls that came to this process. */
-function newestFences(): (call: Call) => boolean {
-  const newest = new Map<string, bigint>();
+/** Returns a check that a call's fencing token is the highest that this process has seen for its task. */
+function fenceTracker(): (call: Call) => boolean {
+  const highest = new Map<string, bigint>();
   return (call) => {
     const [key, fence] = [`${call.app}/${call.id}`, BigInt(call.fence)];
-    if (fence < (newest.get(key) ?? 0n)) return false;
-    // The last one that was called is the last one to be forgotten.
-    newest.delete(key);
-    newest.set(key, fence);
-    if (newest.size > FENCES_MAX) newest.delete(newest.keys().next().value as string);
+    if (fence < (highest.get(key) ?? 0n)) return false;
+    // Reinsert the key so that the least recently used entry is evicted first.
+    highest.delete(key);
+    highest.set(key, fence);
+    if (highest.size > FENCES_MAX) highest.delete(highest.keys().next().value as string);
     return true;
   };
 }

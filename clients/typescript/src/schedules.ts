@@ -1,14 +1,14 @@
-/** Schedules that are declared beside what they run, and applied when it is deployed. */
+/** Declarative schedules: defined next to their handlers and applied at deployment. */
 
 import type { Client } from "./client.js";
 import { Conflict, NotFound } from "./errors.js";
 import type { ScheduleDefinition, ScheduleTarget } from "./models.js";
 import type { JobHandler } from "./worker.js";
 
-/** The label by which `apply` knows whose a schedule is. */
+/** The label that records which program owns a schedule. */
 const OWNER = "owner";
 
-/** What `apply` does, or would do, to a schedule. */
+/** The action that `apply` takes on a schedule, or would take in a dry run. */
 export interface Change {
   id: string;
   change: "create" | "change" | "remove" | "none";
@@ -16,7 +16,7 @@ export interface Change {
   next: string[];
 }
 
-interface Shown {
+interface ScheduleResponse {
   id: string;
   labels: Record<string, string>;
   next_local: string | string[] | null;
@@ -25,16 +25,16 @@ interface Shown {
 type Definition = Omit<ScheduleDefinition, "crons">;
 
 export class Schedules {
-  /** What workers do for them: `worker.serve`. */
+  /** The handlers that `worker.serve` registers for these schedules. */
   readonly functions: { queue: string; method: string; handler: JobHandler }[] = [];
   readonly #declared = new Map<string, ScheduleDefinition>();
 
-  /** `owner` names this program: `apply` changes and removes only what bears this name, or none. */
+  /** `owner` identifies this program. `apply` only modifies schedules with this owner or no owner. */
   constructor(readonly owner: string) {}
 
   /**
-   * Declares what runs whenever one of these expressions says so: `0 9 * * 1-5`, `@every 90s`. That is the target,
-   * or this function, in a worker that asks the queue.
+   * Declares a schedule with one or more expressions, such as `0 9 * * 1-5` or `@every 90s`. Each occurrence runs
+   * either the target, or `run` in a worker that polls the queue.
    */
   every<F extends JobHandler>(crons: string | string[], definition: Definition & { queue: string }, run: F): F;
   every(crons: string | string[], definition: Definition & { target: ScheduleTarget }): void;
@@ -55,18 +55,18 @@ export class Schedules {
     return run;
   }
 
-  /** Makes the cluster's schedules those that are declared; with `dryRun`, only says what would change. */
+  /** Reconciles the cluster's schedules with the declared ones. With `dryRun`, only reports the changes. */
   async apply(client: Client, { dryRun = false } = {}): Promise<Change[]> {
-    const known = new Set<string>();
-    for await (const { id } of owned(client, this.owner)) known.add(id);
+    const existing = new Set<string>();
+    for await (const { id } of listOwned(client, this.owner)) existing.add(id);
     for (const id of this.#declared.keys()) {
-      if (!known.has(id) && (await this.#adopts(client, id))) known.add(id);
+      if (!existing.has(id) && (await this.#canAdopt(client, id))) existing.add(id);
     }
     const changes: Change[] = [];
     for (const definition of this.#declared.values()) {
-      changes.push(await put(client, definition, known.has(definition.id), dryRun));
+      changes.push(await upsert(client, definition, existing.has(definition.id), dryRun));
     }
-    for (const id of known) {
+    for (const id of existing) {
       if (this.#declared.has(id)) continue;
       if (!dryRun) await client.request("DELETE", pathOf(id));
       changes.push({ id, change: "remove", next: [] });
@@ -74,10 +74,10 @@ export class Schedules {
     return changes;
   }
 
-  /** Whether there is such a schedule that nobody owns. */
-  async #adopts(client: Client, id: string): Promise<boolean> {
+  /** Returns whether the schedule exists without an owner. Throws `Conflict` if it has one. */
+  async #canAdopt(client: Client, id: string): Promise<boolean> {
     try {
-      const owner = ((await client.request("GET", pathOf(id))).body as Shown).labels[OWNER];
+      const owner = ((await client.request("GET", pathOf(id))).body as ScheduleResponse).labels[OWNER];
       if (owner) throw new Conflict(`the schedule ${id} belongs to ${owner}`);
       return true;
     } catch (error) {
@@ -87,29 +87,29 @@ export class Schedules {
   }
 }
 
-async function put(client: Client, body: ScheduleDefinition, exists: boolean, dryRun: boolean): Promise<Change> {
+async function upsert(client: Client, body: ScheduleDefinition, exists: boolean, dryRun: boolean): Promise<Change> {
   const { id } = body;
   if (!exists && dryRun) return { id, change: "create", next: [] };
   try {
-    // For one that exists, this only compares.
-    const { status, body: shown } = await client.request("POST", "/v1/schedules", { body });
-    return { id, change: status === 201 ? "create" : "none", next: nextOf(shown as Shown) };
+    // If the schedule exists, POST only compares the definitions.
+    const { status, body: schedule } = await client.request("POST", "/v1/schedules", { body });
+    return { id, change: status === 201 ? "create" : "none", next: nextOf(schedule as ScheduleResponse) };
   } catch (error) {
     if (!(error instanceof Conflict) || error.type !== "schedule-differs") throw error;
   }
-  const { body: answer } = await client.request("PUT", `${pathOf(id)}${dryRun ? "?dry_run=true" : ""}`, { body });
-  return { id, change: "change", next: nextOf(answer as Shown) };
+  const { body: updated } = await client.request("PUT", `${pathOf(id)}${dryRun ? "?dry_run=true" : ""}`, { body });
+  return { id, change: "change", next: nextOf(updated as ScheduleResponse) };
 }
 
-function nextOf({ next_local: next }: Shown): string[] {
+function nextOf({ next_local: next }: ScheduleResponse): string[] {
   return [next ?? []].flat();
 }
 
-async function* owned(client: Client, owner: string): AsyncGenerator<Shown, void, undefined> {
+async function* listOwned(client: Client, owner: string): AsyncGenerator<ScheduleResponse, void, undefined> {
   const query = new URLSearchParams({ [`label.${OWNER}`]: owner, limit: "1000" });
   for (;;) {
     const { body } = await client.request("GET", `/v1/schedules?${query}`);
-    const page = body as { schedules: Shown[]; next?: string | null };
+    const page = body as { schedules: ScheduleResponse[]; next?: string | null };
     yield* page.schedules;
     if (!page.next) return;
     query.set("cursor", page.next);

@@ -5,54 +5,54 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Client, uuid } from "./client.js";
 import { Final, HorologError, Retry } from "./errors.js";
-import { stringify, told } from "./json.js";
+import { formatResult, stringify } from "./json.js";
 import type { Schedules } from "./schedules.js";
-import { mayPass, type Request } from "./transport.js";
+import { isRetryable, type Request } from "./transport.js";
 
-const SLOTS = 10;
-const GRACE = 30_000;
-/** How long a request for tasks waits at the server. */
-const WAIT = 20_000;
-/** How often leases are looked at. */
-const TICK = 250;
-/** Progress is sent at most this often for each task. */
-const PROGRESS_PAUSE = 1000;
-/** Results that end while a request waits are gathered for so long. */
-const GATHER = 5;
-/** The server keeps no more of a result or an error. */
-const KEPT = 1024;
+const DEFAULT_SLOTS = 10;
+const DEFAULT_GRACE = 30_000;
+/** Long-poll timeout of a request for tasks. */
+const LONG_POLL_WAIT = 20_000;
+/** Interval between checks for leases that need extending. */
+const LEASE_CHECK_INTERVAL = 250;
+/** Minimum interval between progress reports for one task. */
+const PROGRESS_INTERVAL = 1000;
+/** How long results are batched while a long poll is pending. */
+const FLUSH_DELAY = 5;
+/** The server truncates results and errors to this length. */
+const RESULT_MAX = 1024;
 const PROGRESS_MAX = 4096;
-/** What a request may take besides its wait; and the goodbye. */
-const TRY = 5_000;
-/** In one request. */
+/** Timeout of a request on top of its long-poll wait. Also bounds deregistration. */
+const REQUEST_TIMEOUT = 5_000;
+/** Maximum number of leases in one request. */
 const LEASES_MAX = 1000;
 
 export interface WorkerOptions {
-  /** How many tasks run at once; 10 by default. */
+  /** Maximum number of concurrent tasks; 10 by default. */
   slots?: number;
-  /** Queues to ask besides those of `on`: for tasks that name a method. */
+  /** Queues to poll in addition to those passed to `on`, for tasks that invoke a method. */
   queues?: string[];
-  /** How long running tasks may go on after `stop`, in milliseconds; 30 s by default. */
+  /** How long running tasks may continue after `stop`, in milliseconds; 30 s by default. */
   grace?: number;
-  /** These stop the worker; SIGTERM and SIGINT by default. */
+  /** Signals that stop the worker; SIGTERM and SIGINT by default. */
   signals?: NodeJS.Signals[];
-  /** Told of handlers that throw, results that came too late, and servers that cannot be reached. */
+  /** Called for handler exceptions, results that arrived too late, and unreachable servers. */
   onError?: (error: unknown, task?: Job) => void;
 }
 
-/** Does a task. What it returns is kept with the task, up to 1 KiB; what it throws is a failed attempt. */
+/** Runs a task. Up to 1 KiB of the return value is stored with the task; throwing fails the attempt. */
 export type JobHandler = (job: Job) => unknown;
-/** The same of a task that names a method; a 64-bit argument (`2L`) is a `bigint`. */
+/** Runs a task that invokes a method. A 64-bit argument (`2L`) is passed as a `bigint`. */
 export type InvokeHandler = (job: Job, ...args: any[]) => unknown;
 
-/** What a task calls: `bean.method(…)`. A `long` is text. */
+/** A method invocation, `bean.method(…)`. A `long` is encoded as a string. */
 interface Invocation {
   name: string;
   arguments: { type: "text" | "bool" | "int" | "long" | "double"; value: any }[];
 }
 
-/** A task as the server hands it out. */
-interface Leased {
+/** A leased task as the server returns it. */
+interface LeasedTask {
   lease: string;
   app: string;
   id: string;
@@ -68,7 +68,7 @@ interface Leased {
   run_of?: { schedule: string; planned: string };
 }
 
-/** How a lease ended. */
+/** The outcome of a lease, as reported to the server. */
 interface Settlement {
   lease: string;
   ok?: false;
@@ -80,30 +80,30 @@ interface Settlement {
   progress?: unknown;
 }
 
-/** A task that this worker has. */
+/** A task leased by this worker. */
 export class Job {
   readonly app: string;
   readonly id: string;
   readonly queue: string;
   readonly key: string | null;
   readonly attempt: number;
-  /** Rises with every attempt: 64 bits, so it is text. Compare it as `BigInt(fence)`. */
+  /** Fencing token, which increases with every attempt. A 64-bit integer as a string: compare `BigInt(fence)`. */
   readonly fence: string;
   readonly due_at: Date;
-  /** Of a task that names a method: its `params`. */
+  /** The task's payload, or its `params` if it invokes a method. */
   readonly payload: any;
-  /** What the attempt before said last. */
+  /** The last progress reported by the previous attempt. */
   readonly progress: any;
-  /** Of a schedule's run. */
+  /** The schedule id, if the task is a run of a schedule. */
   readonly schedule: string | undefined;
   readonly planned_at: Date | undefined;
-  /** Aborted when the task is no longer this worker's: it was cancelled, took too long, or the worker stops. */
+  /** Aborted when the worker loses the task: it was cancelled, it timed out, or the worker is stopping. */
   readonly signal: AbortSignal;
   /** @internal */
   unsent: { value: unknown } | undefined;
 
   /** @internal */
-  constructor(task: Leased, signal: AbortSignal) {
+  constructor(task: LeasedTask, signal: AbortSignal) {
     this.app = task.app;
     this.id = task.id;
     this.queue = task.queue;
@@ -118,16 +118,16 @@ export class Job {
     this.signal = signal;
   }
 
-  /** Tells people and the next attempt how far this one is: any JSON up to 4 KiB, sent within a second. */
+  /** Reports progress to operators and the next attempt: any JSON up to 4 KiB, sent within a second. */
   report(progress: unknown): void {
     const size = Buffer.byteLength(stringify(progress));
-    if (size > PROGRESS_MAX) throw new RangeError(`the progress has ${size} bytes, at most ${PROGRESS_MAX}`);
+    if (size > PROGRESS_MAX) throw new RangeError(`progress is ${size} bytes; at most ${PROGRESS_MAX} are allowed`);
     this.unsent = { value: progress };
   }
 }
 
-/** A task that is being done, on the monotonic clock. */
-interface Held {
+/** The lease of a running task. Times are on the monotonic clock. */
+interface ActiveLease {
   job: Job;
   controller: AbortController;
   until: number;
@@ -136,20 +136,20 @@ interface Held {
 }
 
 export class Worker {
-  /** Named anew in every process, so that nobody gets its leases. */
+  /** Unique per process, so that no other worker inherits its leases. */
   readonly id = uuid();
   readonly #handlers = new Map<string, JobHandler>();
   readonly #methods = new Map<string, InvokeHandler>();
   readonly #queues: Set<string>;
-  readonly #held = new Map<string, Held>();
-  /** Aborted when no more tasks are to be fetched; and when the goodbye was said. */
+  readonly #active = new Map<string, ActiveLease>();
+  /** `#stop` is aborted to stop fetching tasks, `#deregistered` after deregistration. */
   readonly #stop = new AbortController();
-  readonly #gone = new AbortController();
+  readonly #deregistered = new AbortController();
   readonly #options: Required<Omit<WorkerOptions, "queues">>;
-  #ended: Settlement[] = [];
+  #settlements: Settlement[] = [];
   #flushing: Promise<void> | undefined;
-  /** Set while all slots are taken; called when one is free. */
-  #freed: (() => void) | undefined;
+  /** Set while all slots are busy; called when one becomes free. */
+  #onSlotFree: (() => void) | undefined;
 
   constructor(
     readonly client: Client,
@@ -157,23 +157,23 @@ export class Worker {
   ) {
     this.#queues = new Set(queues);
     const onError = (error: unknown, job?: Job) => console.error(job ? `${job.app}/${job.id}:` : "horolog:", error);
-    this.#options = { slots: SLOTS, grace: GRACE, signals: ["SIGTERM", "SIGINT"], onError, ...options };
+    this.#options = { slots: DEFAULT_SLOTS, grace: DEFAULT_GRACE, signals: ["SIGTERM", "SIGINT"], onError, ...options };
   }
 
-  /** Does the tasks of a queue. */
+  /** Registers the handler for a queue. */
   on(queue: string, handler: JobHandler): this {
     this.#queues.add(queue);
     this.#handlers.set(queue, handler);
     return this;
   }
 
-  /** Does the tasks whose `invoke` names this method, such as `stock.take`, whatever queue they come from. */
+  /** Registers the handler for tasks that invoke `method`, such as `stock.take`, from any queue. */
   onInvoke(method: string, handler: InvokeHandler): this {
     this.#methods.set(method, handler);
     return this;
   }
 
-  /** Does what these schedules run. */
+  /** Registers the handlers of these schedules. */
   serve(schedules: Schedules): this {
     for (const { queue, method, handler } of schedules.functions) {
       this.#queues.add(queue);
@@ -182,89 +182,92 @@ export class Worker {
     return this;
   }
 
-  /** Fetches no more tasks; `run` returns when the running ones have ended or are given back. */
+  /** Stops fetching tasks. `run` returns once the running tasks have finished or been released. */
   stop(): void {
     this.#stop.abort();
-    this.#free();
+    this.#notifySlotFree();
   }
 
-  /** Works until `stop`, SIGTERM or SIGINT. Throws if the server refuses the worker, such as for a wrong token. */
+  /** Runs until `stop`, SIGTERM or SIGINT. Throws if the server rejects the worker, as for an invalid token. */
   async run(): Promise<void> {
     if (!this.#queues.size) throw new TypeError("the worker has no queue: use `on`, or the option `queues`");
     const stop = () => this.stop();
     for (const signal of this.#options.signals) process.on(signal, stop);
-    const ticks = setInterval(() => void this.#extend(), TICK);
+    const ticks = setInterval(() => void this.#extend(), LEASE_CHECK_INTERVAL);
     try {
-      let refused: unknown;
+      let rejection: unknown;
       const fetching = this.#fetch().catch((error) => {
-        refused = error;
+        rejection = error;
         this.stop();
       });
       if (!this.#stop.signal.aborted) await once(this.#stop.signal, "abort");
-      await this.#finish();
+      await this.#shutdown();
       await fetching;
-      if (refused) throw refused;
+      if (rejection) throw rejection;
     } finally {
       clearInterval(ticks);
       for (const signal of this.#options.signals) process.off(signal, stop);
     }
   }
 
-  /** Asks for as many tasks as there are free slots, again and again. */
+  /** Polls in a loop, requesting one task per free slot. */
   async #fetch(): Promise<void> {
     let request = uuid();
     while (!this.#stop.signal.aborted) {
-      const free = Math.min(LEASES_MAX, this.#options.slots - this.#held.size);
+      const free = Math.min(LEASES_MAX, this.#options.slots - this.#active.size);
       if (free <= 0) {
-        await new Promise<void>((freed) => {
-          this.#freed = freed;
+        await new Promise<void>((resolve) => {
+          this.#onSlotFree = resolve;
         });
         continue;
       }
-      const settle = this.#ended.splice(0, LEASES_MAX);
-      // What has ended is to be confirmed at once, so only a request without it waits.
-      const wait = settle.length ? 0 : WAIT;
+      const settle = this.#settlements.splice(0, LEASES_MAX);
+      // Results need prompt confirmation, so only a request without results long-polls.
+      const wait = settle.length ? 0 : LONG_POLL_WAIT;
       const body = { worker: this.id, queues: [...this.#queues], max: free, wait, request, settle };
       try {
-        const answer = await this.#ask("/v1/leases", body, { timeout: 2 * wait || undefined, tryTimeout: wait + TRY });
+        const response = await this.#post("/v1/leases", body, {
+          timeout: 2 * wait || undefined,
+          tryTimeout: wait + REQUEST_TIMEOUT,
+        });
         request = uuid();
-        this.#settled(answer.settled);
-        for (const task of answer.tasks as Leased[]) this.#begin(task, answer.now);
+        this.#reportLateResults(response.settled);
+        for (const task of response.tasks as LeasedTask[]) this.#start(task, response.now);
       } catch (error) {
-        for (const settlement of settle) this.#end(settlement);
+        for (const settlement of settle) this.#queueSettlement(settlement);
         if (this.#stop.signal.aborted) return;
-        if (!(error instanceof HorologError && mayPass(error))) throw error;
-        // The same `request` again brings the same tasks, if the server had handed out any.
-        this.#tell(error);
+        if (!(error instanceof HorologError && isRetryable(error))) throw error;
+        // Keep the `request` id: the retry then returns any tasks that the server already leased.
+        this.#reportError(error);
       }
     }
   }
 
-  #begin(task: Leased, now: number): void {
+  #start(task: LeasedTask, now: number): void {
     if (this.#stop.signal.aborted) {
-      this.#end({ lease: task.lease, release: true });
+      this.#queueSettlement({ lease: task.lease, release: true });
       return;
     }
     const controller = new AbortController();
     const job = new Job(task, controller.signal);
-    const held = { job, controller, until: 0, extendAt: 0, reportAt: 0 };
-    extended(held, task.until, now);
-    this.#held.set(task.lease, held);
-    void this.#do(task, job).then((settlement) => {
-      // If it was taken away meanwhile, its result does not count.
-      if (this.#held.delete(task.lease)) this.#end(settlement);
+    const active = { job, controller, until: 0, extendAt: 0, reportAt: 0 };
+    updateExpiry(active, task.until, now);
+    this.#active.set(task.lease, active);
+    void this.#execute(task, job).then((settlement) => {
+      // Discard the result if the lease was lost in the meantime.
+      if (this.#active.delete(task.lease)) this.#queueSettlement(settlement);
     });
   }
 
-  async #do(task: Leased, job: Job): Promise<Settlement> {
+  async #execute(task: LeasedTask, job: Job): Promise<Settlement> {
     const { lease, invoke } = task;
     try {
       const result = await (invoke ? this.#invoke(invoke, job) : this.#handler(task.queue)(job));
-      return result === undefined ? { lease } : { lease, result: kept(told(result)) };
+      return result === undefined ? { lease } : { lease, result: sanitize(formatResult(result)) };
     } catch (error) {
-      if (!job.signal.aborted) this.#tell(error, job);
-      const message = kept(error instanceof Error ? error.message : String(error));
-      // The next attempt is to know how far this one came.
+      if (!job.signal.aborted) this.#reportError(error, job);
+      const message = sanitize(error instanceof Error ? error.message : String(error));
+      // Pass unsent progress on to the next attempt.
       const progress = job.unsent && { progress: job.unsent.value };
       const failed: Settlement = { lease, ok: false, error: message, ...progress };
       if (error instanceof Final) return { ...failed, final: true };
@@ -284,116 +287,121 @@ export class Worker {
     return handler(job, ...invoke.arguments.map(({ type, value }) => (type === "long" ? BigInt(value) : value)));
   }
 
-  /** Reports an end: with the next request for tasks if that comes soon, otherwise by itself. */
-  #end(settlement: Settlement): void {
-    this.#ended.push(settlement);
-    this.#free();
+  /** Queues a result. It goes with the next poll if that comes soon, otherwise in a separate request. */
+  #queueSettlement(settlement: Settlement): void {
+    this.#settlements.push(settlement);
+    this.#notifySlotFree();
     this.#flushing ??= this.#flush();
   }
 
   async #flush(): Promise<void> {
-    await sleep(GATHER);
-    while (this.#ended.length && !this.#gone.signal.aborted) {
-      const leases = this.#ended.splice(0, LEASES_MAX);
+    await sleep(FLUSH_DELAY);
+    while (this.#settlements.length && !this.#deregistered.signal.aborted) {
+      const leases = this.#settlements.splice(0, LEASES_MAX);
       try {
-        this.#settled((await this.#ask("/v1/leases/settle", { leases })).leases);
+        this.#reportLateResults((await this.#post("/v1/leases/settle", { leases })).leases);
       } catch (error) {
-        this.#tell(error);
-        if (error instanceof HorologError && mayPass(error)) this.#ended.push(...leases);
+        this.#reportError(error);
+        if (error instanceof HorologError && isRetryable(error)) this.#settlements.push(...leases);
       }
     }
     this.#flushing = undefined;
   }
 
-  #settled(leases: { lease: string; lost?: string }[]): void {
+  #reportLateResults(leases: { lease: string; lost?: string }[]): void {
     for (const { lease, lost } of leases) {
-      if (lost) this.#tell(new Error(`the result of lease ${lease} came too late: ${lost}`));
+      if (lost) this.#reportError(new Error(`the result of lease ${lease} arrived too late: ${lost}`));
     }
   }
 
-  /** Extends what has used a third of its lease, or has progress to report; and gives up what is lost. */
+  /** Extends leases that are a third elapsed or have progress to report, and abandons lost ones. */
   async #extend(): Promise<void> {
     const now = performance.now();
-    const due = [...this.#held].filter(([, held]) => held.extendAt <= now || (held.job.unsent && held.reportAt <= now));
+    const due = [...this.#active].filter(
+      ([, active]) => active.extendAt <= now || (active.job.unsent && active.reportAt <= now),
+    );
     if (!due.length) return;
-    const leases = due.map(([lease, held]) => {
-      const { unsent } = held.job;
-      held.job.unsent = undefined;
-      held.extendAt = Number.POSITIVE_INFINITY;
-      held.reportAt = now + PROGRESS_PAUSE;
+    const leases = due.map(([lease, active]) => {
+      const { unsent } = active.job;
+      active.job.unsent = undefined;
+      active.extendAt = Number.POSITIVE_INFINITY;
+      active.reportAt = now + PROGRESS_INTERVAL;
       return { lease, ...(unsent && { progress: unsent.value }) };
     });
-    const timeout = Math.max(TICK, Math.min(...due.map(([, held]) => held.until)) - now);
+    const timeout = Math.max(LEASE_CHECK_INTERVAL, Math.min(...due.map(([, active]) => active.until)) - now);
     try {
-      const answer = await this.#ask("/v1/leases/extend", { worker: this.id, leases }, { timeout });
-      for (const { lease, until, lost } of answer.leases as { lease: string; until?: string; lost?: string }[]) {
-        const held = this.#held.get(lease);
-        if (held && until) extended(held, until, answer.now);
-        else if (held) this.#lose(lease, lost ?? "the lease is lost");
+      const response = await this.#post("/v1/leases/extend", { worker: this.id, leases }, { timeout });
+      for (const { lease, until, lost } of response.leases as { lease: string; until?: string; lost?: string }[]) {
+        const active = this.#active.get(lease);
+        if (active && until) updateExpiry(active, until, response.now);
+        else if (active) this.#abandon(lease, lost ?? "the lease is lost");
       }
     } catch (error) {
-      this.#tell(error);
-      for (const [lease, held] of due) {
-        if (held.until <= performance.now()) this.#lose(lease, "the lease could not be extended");
-        else held.extendAt = 0;
+      this.#reportError(error);
+      for (const [lease, active] of due) {
+        if (active.until <= performance.now()) this.#abandon(lease, "the lease could not be extended");
+        else active.extendAt = 0;
       }
     }
   }
 
-  /** Somebody else may do the task now. */
-  #lose(lease: string, why: string): void {
-    this.#held.get(lease)?.controller.abort(new Error(why));
-    this.#held.delete(lease);
-    this.#free();
+  /** Aborts a task and drops its lease. Another worker may now run the task. */
+  #abandon(lease: string, reason: string): void {
+    this.#active.get(lease)?.controller.abort(new Error(reason));
+    this.#active.delete(lease);
+    this.#notifySlotFree();
   }
 
-  #tell(error: unknown, job?: Job): void {
-    // After the goodbye, what was under way is given up on purpose.
-    if (!this.#gone.signal.aborted) this.#options.onError(error, job);
+  #reportError(error: unknown, job?: Job): void {
+    // Requests in flight are aborted on purpose after deregistration.
+    if (!this.#deregistered.signal.aborted) this.#options.onError(error, job);
   }
 
-  #free(): void {
-    this.#freed?.();
-    this.#freed = undefined;
+  #notifySlotFree(): void {
+    this.#onSlotFree?.();
+    this.#onSlotFree = undefined;
   }
 
-  /** Waits for what runs, gives back what takes too long, and says goodbye. */
-  async #finish(): Promise<void> {
-    const end = performance.now() + this.#options.grace;
-    while (this.#held.size && performance.now() < end) await sleep(GATHER);
-    for (const lease of [...this.#held.keys()]) {
-      this.#lose(lease, "the worker stops");
-      this.#end({ lease, release: true });
+  /** Waits for running tasks, releases those that exceed the grace period, and deregisters. */
+  async #shutdown(): Promise<void> {
+    const deadline = performance.now() + this.#options.grace;
+    while (this.#active.size && performance.now() < deadline) await sleep(FLUSH_DELAY);
+    for (const lease of [...this.#active.keys()]) {
+      this.#abandon(lease, "the worker is stopping");
+      this.#queueSettlement({ lease, release: true });
     }
-    const left = Math.max(TRY, end - performance.now());
-    const late = sleep(left, "late", { ref: false });
-    if (this.#flushing && (await Promise.race([this.#flushing, late])) === "late") {
-      this.#tell(new Error("the server did not take the last results in time, so their tasks will be done again"));
+    const remaining = Math.max(REQUEST_TIMEOUT, deadline - performance.now());
+    const timedOut = sleep(remaining, "late", { ref: false });
+    if (this.#flushing && (await Promise.race([this.#flushing, timedOut])) === "late") {
+      this.#reportError(new Error("timed out reporting the last results; their tasks will run again"));
     }
     try {
-      // Gives back what a waiting request has brought meanwhile, too.
-      await this.client.request("DELETE", `/v1/workers/${this.id}`, { timeout: TRY });
+      // Deregistering also releases any tasks that a pending long poll has leased in the meantime.
+      await this.client.request("DELETE", `/v1/workers/${this.id}`, { timeout: REQUEST_TIMEOUT });
     } catch (error) {
-      this.#tell(error);
+      this.#reportError(error);
     }
-    this.#gone.abort();
+    this.#deregistered.abort();
   }
 
-  /** A request to the server, and its clock at the answer. */
-  async #ask(path: string, body: unknown, limits: Pick<Request, "timeout" | "tryTimeout"> = {}): Promise<any> {
-    const answer = await this.client.request("POST", path, { body, signal: this.#gone.signal, ...limits });
-    return { ...(answer.body as object), now: Date.parse(answer.headers.get("date") ?? "") || Date.now() };
+  /** Sends a POST and returns the response body, with the server's time as `now`. */
+  async #post(path: string, body: unknown, limits: Pick<Request, "timeout" | "tryTimeout"> = {}): Promise<any> {
+    const response = await this.client.request("POST", path, { body, signal: this.#deregistered.signal, ...limits });
+    return { ...(response.body as object), now: Date.parse(response.headers.get("date") ?? "") || Date.now() };
   }
 }
 
-/** `until` is of the server's clock, as `now` is; that one has whole seconds, so one less is left for sure. */
-function extended(held: Held, until: string, now: number): void {
-  const left = Math.max(0, Date.parse(until) - now - 1000);
-  held.until = performance.now() + left;
-  held.extendAt = performance.now() + left / 3;
+/**
+ * Sets the expiry and renewal times. `until` and `now` are server times; `now` is truncated to whole seconds, so one
+ * second is subtracted to be safe.
+ */
+function updateExpiry(active: ActiveLease, until: string, now: number): void {
+  const remaining = Math.max(0, Date.parse(until) - now - 1000);
+  active.until = performance.now() + remaining;
+  active.extendAt = performance.now() + remaining / 3;
 }
 
-/** As text that any server takes: a bad one would fail all results that are sent with it. */
-function kept(text: string): string {
-  return text.slice(0, KEPT).toWellFormed();
+/** Truncates and repairs text. One malformed string would make the server reject the whole batch of results. */
+function sanitize(text: string): string {
+  return text.slice(0, RESULT_MAX).toWellFormed();
 }

@@ -2,24 +2,24 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, Conflict, Invalid, NotFound, TooFast, Unavailable, Unknown } from "horolog";
 
-import { refuse, serve, textOf } from "./support.js";
+import { sendProblem, serve, textOf } from "./support.js";
 
 const TASK = { app: "shop", target: { http: { url: "http://127.0.0.1:1/" } } };
-const SHOWN = { app: "shop", id: "a", stage: "done", due_at: "2030-01-01T00:00:00.000Z", index: 1 };
+const TASK_RESPONSE = { app: "shop", id: "a", stage: "done", due_at: "2030-01-01T00:00:00.000Z", index: 1 };
 
 /** @param {import("node:http").ServerResponse} response */
-const accept = (response, body = SHOWN) => {
+const accept = (response, body = TASK_RESPONSE) => {
   response.writeHead(201, { "content-type": "application/json", etag: '"1-1"' }).end(JSON.stringify(body));
 };
 
-test("a submit is repeated with the same id until it is answered", async (t) => {
+test("retries a submit with the same id", async (t) => {
   /** @type {string[]} */
   const ids = [];
   const url = await serve(t, async (request, response) => {
     ids.push(JSON.parse(await textOf(request)).id);
     if (ids.length === 1) request.socket.destroy();
-    else if (ids.length === 2) refuse(response, 504, "outcome-unknown");
-    else if (ids.length === 3) refuse(response, 503, "no-leader");
+    else if (ids.length === 2) sendProblem(response, 504, "outcome-unknown");
+    else if (ids.length === 3) sendProblem(response, 503, "no-leader");
     else accept(response);
   });
   const task = await new Client({ servers: url }).submit(TASK);
@@ -29,95 +29,95 @@ test("a submit is repeated with the same id until it is answered", async (t) => 
   assert.equal(new Set(ids).size, 1);
 });
 
-test("the next node is asked at once, and the one that failed is left alone", async (t) => {
-  let asked = 0;
+test("fails over immediately and avoids the failed node", async (t) => {
+  let requests = 0;
   const broken = await serve(t, (_, response) => {
-    asked++;
-    refuse(response, 503, "starting", { retry_after: 60 });
+    requests++;
+    sendProblem(response, 503, "starting", { retry_after: 60 });
   });
-  const well = await serve(t, (_, response) => accept(response));
-  const client = new Client({ servers: [broken, well], timeout: 30_000 });
+  const healthy = await serve(t, (_, response) => accept(response));
+  const client = new Client({ servers: [broken, healthy], timeout: 30_000 });
   for (let n = 0; n < 3; n++) await client.get("shop", "a");
-  assert.equal(asked, 1);
+  assert.equal(requests, 1);
 });
 
-test("a node asks for a pause, and gets it", async (t) => {
+test("honours retry_after", async (t) => {
   /** @type {number[]} */
   const times = [];
   const url = await serve(t, (_, response) => {
     times.push(performance.now());
-    if (times.length === 1) refuse(response, 429, "too-fast", { retry_after: 1 });
+    if (times.length === 1) sendProblem(response, 429, "too-fast", { retry_after: 1 });
     else accept(response);
   });
   await new Client({ servers: [url, url] }).submit(TASK);
   assert.ok(times[1] - times[0] >= 1000, `${times[1] - times[0]} ms`);
 });
 
-test("a deadline ends all tries, and the error says what is known", async (t) => {
+test("the timeout stops retries and the error type reflects the outcome", async (t) => {
   const timeout = 300;
   const dead = new Client({ servers: "http://127.0.0.1:1", timeout });
   await assert.rejects(dead.submit(TASK), Unavailable);
   const silent = await serve(t, () => {});
   await assert.rejects(new Client({ servers: silent, timeout }).submit(TASK), Unknown);
-  const busy = await serve(t, (_, response) => refuse(response, 429, "too-fast", { retry_after: 30 }));
-  // The requested pause exceeds this timeout, so the client gives up at once.
+  const busy = await serve(t, (_, response) => sendProblem(response, 429, "too-fast", { retry_after: 30 }));
+  // The requested delay exceeds this timeout, so the client gives up immediately.
   await assert.rejects(new Client({ servers: busy, timeout: 20_000 }).submit(TASK), (/** @type {any} */ error) => {
     return error instanceof TooFast && error.type === "too-fast" && error.retryAfter === 30_000;
   });
-  // The last try was refused, but the first one may have arrived.
+  // The last try was rejected, but the first one may have arrived.
   let tries = 0;
-  const torn = await serve(t, (request, response) => {
-    if (tries++) refuse(response, 503, "no-leader", { retry_after: 30 });
+  const interrupted = await serve(t, (request, response) => {
+    if (tries++) sendProblem(response, 503, "no-leader", { retry_after: 30 });
     else request.socket.destroy();
   });
-  await assert.rejects(new Client({ servers: torn, timeout: 20_000 }).submit(TASK), Unknown);
+  await assert.rejects(new Client({ servers: interrupted, timeout: 20_000 }).submit(TASK), Unknown);
 });
 
-test("what no retry mends is told at once", async (t) => {
+test("does not retry permanent errors", async (t) => {
   let tries = 0;
   /** @type {[number, string]} */
-  let answer = [409, "content-differs"];
+  let reply = [409, "content-differs"];
   const url = await serve(t, (_, response) => {
     tries++;
-    refuse(response, ...answer);
+    sendProblem(response, ...reply);
   });
   const client = new Client({ servers: url });
   await assert.rejects(client.submit(TASK), Conflict);
-  answer = [422, "invalid"];
+  reply = [422, "invalid"];
   await assert.rejects(client.submit(TASK), Invalid);
-  answer = [404, "unknown-task"];
+  reply = [404, "unknown-task"];
   await assert.rejects(client.get("shop", "a"), NotFound);
-  answer = [503, "feature-level"];
+  reply = [503, "feature-level"];
   await assert.rejects(client.submit(TASK), Unavailable);
   assert.equal(tries, 4);
-  // With a condition, a change that may have happened cannot be sent again.
-  answer = [504, "outcome-unknown"];
+  // A conditional update with an unknown outcome must not be retried.
+  reply = [504, "outcome-unknown"];
   await assert.rejects(client.change("shop", "a", { delay: "1s" }, { ifMatch: '"1-1"' }), Unknown);
   assert.equal(tries, 5);
   assert.throws(() => new Client({ servers: "127.0.0.1:7400" }), /is not a URL/);
 });
 
-test("a signal ends a call with its reason", async (t) => {
-  const url = await serve(t, (_, response) => refuse(response, 503, "no-leader"));
+test("an abort signal rejects the call with its reason", async (t) => {
+  const url = await serve(t, (_, response) => sendProblem(response, 503, "no-leader"));
   const call = new Client({ servers: url }).get("shop", "a", { signal: AbortSignal.timeout(100) });
   await assert.rejects(call, { name: "TimeoutError" });
 });
 
-test("of a batch, only the refused tasks are sent again", async (t) => {
+test("resends only the retryable tasks of a batch", async (t) => {
   /** @type {string[][]} */
   const batches = [];
   const url = await serve(t, async (request, response) => {
     const ids = (await textOf(request)).split("\n").map((line) => JSON.parse(line).id);
     batches.push(ids);
     const problem = (/** @type {number} */ status) => ({ type: "/problems/x", title: "x", status, detail: "x" });
-    const answers = ids.map((id, at) => {
+    const replies = ids.map((id, at) => {
       if (id === "b") return problem(422);
       return batches.length === 1 && id === "c" ? problem(429) : { status: 201, id, index: at };
     });
-    // The connection ends before the last answer.
-    if (batches.length === 1) answers.pop();
+    // The connection closes before the last result.
+    if (batches.length === 1) replies.pop();
     response.writeHead(200, { "content-type": "application/x-ndjson" });
-    response.end(answers.map((answer) => `${JSON.stringify(answer)}\n`).join(""));
+    response.end(replies.map((reply) => `${JSON.stringify(reply)}\n`).join(""));
   });
   const results = [];
   for await (const result of new Client({ servers: url }).submitMany(
@@ -132,7 +132,7 @@ test("of a batch, only the refused tasks are sent again", async (t) => {
   ]);
 });
 
-test("long integers stay whole on both ways", async (t) => {
+test("preserves 64-bit integers in both directions", async (t) => {
   let sent = "";
   const long =
     '{"app":"shop","id":"a","index":9007199254740993,"target":{"http":{"body":{"n":9007199254740993,"t":"9007199254740993","f":0.1234567890123456789}}}}';

@@ -7,7 +7,7 @@ import { Conflict, express, Final, Invalid, LATER, NotFound, Retry, Schedules, W
 
 import { horolog, serve } from "./support.js";
 
-/** The names that the API's description has for our models. */
+/** The OpenAPI schema name of each model. */
 const SCHEMAS = {
   Submission: "Submission",
   Target: "TargetDto",
@@ -20,30 +20,30 @@ const SCHEMAS = {
   ScheduleDefinition: "ScheduleDto",
   ScheduleTarget: "ScheduleTarget",
 };
-/** Sent otherwise, as `If-Match`. */
-const LEFT_OUT = new Set(["ScheduleDto.version"]);
+/** Sent as the `If-Match` header instead. */
+const OMITTED = new Set(["ScheduleDto.version"]);
 
 const { client, receiver } = await horolog();
 
-test("the models have the members that the API describes", async () => {
+test("models match the OpenAPI schemas", async () => {
   const { body } = await client.request("GET", "/openapi.json");
   const { schemas } = /** @type {any} */ (body).components;
   const source = await readFile(new URL("../src/models.ts", import.meta.url), "utf8");
   /** @type {Record<string, string[]>} */
   const models = {};
-  for (const [, name, base, members] of source.matchAll(/^export interface (\w+)(?: extends (\w+))? {\n(.*?)^}/gms)) {
-    const own = [...members.matchAll(/^ {2}(\w+)\??:/gm)].map((member) => member[1]);
+  for (const [, name, base, fields] of source.matchAll(/^export interface (\w+)(?: extends (\w+))? {\n(.*?)^}/gms)) {
+    const own = [...fields.matchAll(/^ {2}(\w+)\??:/gm)].map((field) => field[1]);
     models[name] = [...own, ...(models[base] ?? [])].sort();
   }
   for (const [name, schema] of Object.entries(SCHEMAS)) {
     const parts = [schemas[schema], ...(schemas[schema].allOf ?? [])];
-    const members = parts.flatMap((part) => Object.keys(part.properties ?? {}));
-    const compared = (/** @type {string[]} */ of) => of.filter((member) => !LEFT_OUT.has(`${schema}.${member}`)).sort();
-    assert.deepEqual(compared(models[name]), compared(members), name);
+    const fields = parts.flatMap((part) => Object.keys(part.properties ?? {}));
+    const compared = (/** @type {string[]} */ of) => of.filter((field) => !OMITTED.has(`${schema}.${field}`)).sort();
+    assert.deepEqual(compared(models[name]), compared(fields), name);
   }
 });
 
-test("a task is submitted, changed, cancelled and done", async () => {
+test("submits, updates, cancels and awaits tasks", async () => {
   const target = { http: { url: receiver, body: { order: 17 } } };
   const due_at = new Date(Date.now() + 3_600_000);
   const task = await client.submit({ app: "shop", id: "order:17", due_at, target });
@@ -63,7 +63,7 @@ test("a task is submitted, changed, cancelled and done", async () => {
   await assert.rejects(client.submit({ app: "a b", target }), Invalid);
 });
 
-test("thousands of tasks are submitted at once, and one of them is refused", async () => {
+test("a bulk submit reports the one rejected task", async () => {
   const tasks = (function* () {
     for (let n = 0; n < 2500; n++) {
       yield { app: n === 1700 ? "" : "bulk", id: `${n}`, delay: "1d", target: { http: { url: receiver } } };
@@ -81,7 +81,7 @@ test("thousands of tasks are submitted at once, and one of them is refused", asy
   );
 });
 
-test("a signed call is answered with `later`, and completed from outside", async (t) => {
+test("a signed webhook returns LATER and is completed externally", async (t) => {
   const { body: key } = await client.request("POST", "/v1/apps/signed/keys", { body: {}, repeatable: false });
   const calls = new EventEmitter();
   const url = await serve(
@@ -100,7 +100,7 @@ test("a signed call is answered with `later`, and completed from outside", async
   assert.equal((await client.wait("signed", id)).stage, "done");
 });
 
-test("declared schedules are applied, changed and removed", async () => {
+test("apply creates, updates and removes schedules", async () => {
   const target = { http: { url: receiver } };
   const declare = (/** @type {Record<string, string>} */ crons, owner = "backend") => {
     const schedules = new Schedules(owner);
@@ -123,14 +123,14 @@ test("declared schedules are applied, changed and removed", async () => {
   assert.throws(() => second.every("@daily", { id: "shop.report", target }), /declared twice/);
 });
 
-test("a worker does the tasks of its queues, and what schedules run", async () => {
+test("a worker runs queued and scheduled tasks", async () => {
   /** @type {any[]} */
-  const [told, ticks] = [[], []];
+  const [seen, ticks] = [[], []];
   const schedules = new Schedules("worker");
   schedules.every("@every 1s", { id: "ticks.each-second", queue: "jobs" }, (job) => void ticks.push(job.schedule));
   const worker = new Worker(client, { slots: 5, onError: () => {} }).serve(schedules);
   worker.on("mail", (job) => {
-    told.push([job.id, job.attempt, job.payload, job.progress]);
+    seen.push([job.id, job.attempt, job.payload, job.progress]);
     if (job.id === "m7" && job.attempt === 1) {
       job.report({ row: 400 });
       throw new Retry("once more", 10);
@@ -154,8 +154,8 @@ test("a worker does the tasks of its queues, and what schedules run", async () =
   for (const { id } of [...tasks, invoked]) {
     assert.equal((await client.wait("work", id, { signal })).stage, id === "m8" ? "dead" : "done", id);
   }
-  assert.equal(told.length, 21);
-  assert.deepEqual(told.find((/** @type {any} */ [id, attempt]) => id === "m7" && attempt === 2)?.slice(2), [
+  assert.equal(seen.length, 21);
+  assert.deepEqual(seen.find((/** @type {any} */ [id, attempt]) => id === "m7" && attempt === 2)?.slice(2), [
     { n: 7 },
     { row: 400 },
   ]);
@@ -167,11 +167,11 @@ test("a worker does the tasks of its queues, and what schedules run", async () =
   assert.equal(ticks[0], "ticks.each-second");
   await new Schedules("worker").apply(client);
 
-  // Completed from outside, so the worker is told to stop.
+  // Completing the task externally aborts its handler.
   while ((await client.get("work", "s")).stage !== "running") await pause(50, undefined, { signal });
   await client.done("work", "s");
   worker.stop();
   await running;
-  const { body: left } = await client.request("GET", "/v1/queues/slow");
-  assert.equal(/** @type {any} */ (left).leased, 0);
+  const { body: queue } = await client.request("GET", "/v1/queues/slow");
+  assert.equal(/** @type {any} */ (queue).leased, 0);
 });

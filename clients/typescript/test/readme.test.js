@@ -34,17 +34,17 @@ test("the examples work in an empty project", async () => {
   assert.match(stdout, /^[0-9a-f-]{36} is done\n$/);
 });
 
-test("the worker of the examples does a task, and stops when it is told", async () => {
+test("the example worker runs a task and stops on SIGTERM", async () => {
   await writeFile(join(project, "worker.mjs"), work);
   const worker = spawn("node", ["worker.mjs"], { cwd: project, env, stdio: ["ignore", "pipe", "inherit"] });
-  let told = "";
+  let output = "";
   worker.stdout.setEncoding("utf8").on("data", (text) => {
-    told += text;
+    output += text;
   });
   const { id } = await client.submit({ app: "shop", target: { queue: "mail", payload: { to: "a@example.org" } } });
   assert.equal((await client.wait("shop", id, { signal: AbortSignal.timeout(60_000) })).stage, "done");
   worker.kill("SIGTERM");
   assert.deepEqual(await once(worker, "close"), [0, null]);
-  assert.match(told, /shop.report.*create/);
-  assert.match(told, /to a@example.org/);
+  assert.match(output, /shop.report.*create/);
+  assert.match(output, /to a@example.org/);
 });

@@ -25,7 +25,7 @@ for (const [secret, id, time, body, signature] of /** @type {const} */ ([
   [SPEC, "task_00112233445566ff_1", 1767225600, '{"order":20}', "v1,wePBLRZB79+TcHDvbyShphhsVgzQ/utefGkQvwGxPRs="],
   [OTHER, "task_00112233445566ff_1", 1767225600, '{"order":20}', "v1,7Iftp7p8ksMMIJqVmovtfCrMEXpkbrGxXaQVtjg3Zlw="],
 ])) {
-  test(`the signature ${signature} fits`, (t) => {
+  test(`verifies signature ${signature}`, (t) => {
     t.mock.timers.enable({ apis: ["Date"], now: time * 1000 });
     const headers = {
       "Webhook-Id": id,
@@ -33,7 +33,7 @@ for (const [secret, id, time, body, signature] of /** @type {const} */ ([
       "webhook-signature": `v1,AAAA ${signature}`,
     };
     assert.equal(verify(headers, body, secret).text(), body);
-    // While the secret changes.
+    // Secret rotation.
     assert.equal(verify(new Headers(headers), Buffer.from(body), ["whsec_AAAA", secret]).text(), body);
     assert.throws(() => verify(headers, `${body} `, secret), NotVerified);
     assert.throws(() => verify(headers, body, "whsec_AAAA"), NotVerified);
@@ -43,7 +43,7 @@ for (const [secret, id, time, body, signature] of /** @type {const} */ ([
   });
 }
 
-/** What the cluster sends, of the attempt with this fence. */
+/** Returns the headers that the cluster sends for an attempt with this fencing token. */
 function signed(body = "", fence = "1", secret = SPEC) {
   const now = new Date();
   const id = "task_00112233445566ff_1";
@@ -100,17 +100,17 @@ const frameworks = {
 };
 
 for (const [name, start] of Object.entries(frameworks)) {
-  test(`${name} takes signed calls only, and answers as the handler says`, async (t) => {
+  test(`${name} accepts only signed webhooks and maps handler outcomes to responses`, async (t) => {
     const url = await start(t);
     const post = async (/** @type {string} */ body, /** @type {Record<string, string>} */ headers, path = "/hook") => {
       const response = await fetch(url + path, { method: "POST", headers, body });
       return { status: response.status, headers: response.headers, text: await response.text() };
     };
-    // Spaces that JSON made again would not have.
+    // Whitespace that re-serialized JSON would not have.
     const body = '{ "order" :  "ö" }';
-    const well = await post(body, signed(body, "5"));
-    assert.equal(well.status, 200);
-    assert.deepEqual(JSON.parse(well.text), {
+    const accepted = await post(body, signed(body, "5"));
+    assert.equal(accepted.status, 200);
+    assert.deepEqual(JSON.parse(accepted.text), {
       id: "order-20",
       attempt: 2,
       due: "2030-01-01T00:00:00.000Z",
@@ -122,16 +122,16 @@ for (const [name, start] of Object.entries(frameworks)) {
     assert.equal((await post(body, signed(body, "5"))).status, 200);
     for (const [order, status] of Object.entries({ later: 202, final: 410, retry: 503 })) {
       const body = JSON.stringify({ order });
-      const answer = await post(body, signed(body, "7"));
-      assert.equal(answer.status, status);
-      assert.equal(answer.headers.get("retry-after"), order === "retry" ? "2" : null);
+      const response = await post(body, signed(body, "7"));
+      assert.equal(response.status, status);
+      assert.equal(response.headers.get("retry-after"), order === "retry" ? "2" : null);
     }
-    // Other routes have their bodies parsed as ever.
+    // Other routes still get parsed bodies.
     assert.equal((await post(body, { "content-type": "application/json" }, "/other")).text, "ö");
   });
 }
 
-test("a body that was parsed before is a mistake that is told", async (t) => {
+test("reports a body that was already parsed", async (t) => {
   const app = expressServer();
   app.use(expressServer.json());
   app.post("/hook", express(options, handler));

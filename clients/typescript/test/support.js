@@ -8,31 +8,31 @@ import { fileURLToPath } from "node:url";
 import { Client } from "horolog";
 
 const BINARY = process.env.HOROLOG_BIN ?? fileURLToPath(new URL("../../../target/debug/horolog", import.meta.url));
-/** `horolog dev` listens here too, counted from its port: its receiver, and the port between nodes. */
+/** Offsets of the other ports that `horolog dev` uses: its demo receiver and its peer port. */
 const OTHER_PORTS = [50, 100];
 
-/** A node of its own, until all tests of the file have ended. */
+/** Starts a dedicated node that runs until all tests in the file have finished. */
 export async function horolog() {
   for (;;) {
     const port = 20_000 + Math.floor(Math.random() * 10_000);
     const free = await Promise.all([0, ...OTHER_PORTS].map((more) => isFree(port + more)));
     if (!free.every(Boolean)) continue;
-    // A server takes all HOROLOG_* for its settings.
+    // The server would read every HOROLOG_* variable as a setting.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("HOROLOG_")));
     const child = spawn(BINARY, ["dev", "--nodes", "1", "--port", String(port)], {
       env,
       stdio: ["ignore", "pipe", "inherit"],
     });
     process.once("exit", () => child.kill());
-    const ended = once(child, "exit");
+    const exited = once(child, "exit");
     after(async () => {
       child.kill("SIGINT");
-      await ended;
+      await exited;
     });
     const lines = createInterface({ input: child.stdout });
     await Promise.race([
       new Promise((ready) => lines.on("line", (line) => line === "ready" && ready(undefined))),
-      ended.then(([status]) => Promise.reject(new Error(`${BINARY} ended with ${status}`))),
+      exited.then(([status]) => Promise.reject(new Error(`${BINARY} exited with ${status}`))),
     ]);
     const url = `http://127.0.0.1:${port}`;
     return { url, client: new Client({ servers: url }), receiver: `http://127.0.0.1:${port + OTHER_PORTS[0]}/` };
@@ -49,7 +49,7 @@ async function isFree(port) {
 }
 
 /**
- * An HTTP server until the test ends.
+ * Starts an HTTP server that runs until the test ends.
  * @param {import("node:test").TestContext} test
  * @param {import("node:http").RequestListener} listener
  */
@@ -65,13 +65,13 @@ export async function serve(test, listener) {
 }
 
 /**
- * Answers as a node that refuses.
+ * Sends a problem response, as a node does when it rejects a request.
  * @param {import("node:http").ServerResponse} response
  * @param {number} status
  * @param {string} type
  * @param {object} [more]
  */
-export function refuse(response, status, type, more) {
+export function sendProblem(response, status, type, more) {
   const problem = { type: `/problems/${type}`, title: type, status, detail: `it is ${type}`, ...more };
   response.writeHead(status, { "content-type": "application/problem+json" }).end(JSON.stringify(problem));
 }

@@ -6,40 +6,40 @@ import { Client, Final, Retry, Worker } from "horolog";
 
 import { serve, textOf } from "./support.js";
 
-/** A lease that has six seconds left, of which the client does not trust the last. */
+/** Lease duration. The client subtracts one second as a safety margin. */
 const LEASE = 6000;
 
 /**
- * A server with these tasks, that answers once it has been told `until`; and what it was asked.
+ * Starts a mock queue server with these tasks and records its requests. `override` can replace a response.
  * @param {import("node:test").TestContext} t
  * @param {object[]} tasks
- * @param {(path: string, body: any, socket: import("node:net").Socket) => object | undefined} [answer]
+ * @param {(path: string, body: any, socket: import("node:net").Socket) => object | undefined} [override]
  */
-async function queue(t, tasks, answer = () => undefined) {
+async function queue(t, tasks, override = () => undefined) {
   /** @type {{ path: string, body: any }[]} */
-  const asked = [];
+  const requests = [];
   const waiting = [...tasks];
   const url = await serve(t, async (request, response) => {
     const path = `${request.method} ${request.url}`;
     const body = JSON.parse((await textOf(request)) || "{}");
-    asked.push({ path, body });
+    requests.push({ path, body });
     const until = new Date(Date.now() + LEASE).toISOString();
-    const ended = (body.settle ?? body.leases ?? []).map((/** @type {any} */ { lease }) => ({
+    const states = (body.settle ?? body.leases ?? []).map((/** @type {any} */ { lease }) => ({
       lease,
       until,
       stage: "x",
     }));
-    let given = answer(path, body, request.socket);
+    let reply = override(path, body, request.socket);
     if (path === "POST /v1/leases") {
       const tasks = waiting.splice(0, body.max).map((task, n) => ({
-        ...{ lease: `${asked.length}.${n}`, app: "shop", id: "a", queue: "mail", attempt: 1, fence: "1", until },
+        ...{ lease: `${requests.length}.${n}`, app: "shop", id: "a", queue: "mail", attempt: 1, fence: "1", until },
         ...{ due_at: until, payload: {}, progress: null },
         ...task,
       }));
       if (!tasks.length) await sleep(Math.min(body.wait, 50));
-      given ??= { settled: ended, tasks };
+      reply ??= { settled: states, tasks };
     }
-    response.setHeader("content-type", "application/json").end(JSON.stringify(given ?? { leases: ended }));
+    response.setHeader("content-type", "application/json").end(JSON.stringify(reply ?? { leases: states }));
   });
   /** @type {(Error & { job?: string })[]} */
   const errors = [];
@@ -47,11 +47,11 @@ async function queue(t, tasks, answer = () => undefined) {
     errors.push(Object.assign(error, { job: job?.id }));
   const worker = new Worker(new Client({ servers: url }), { slots: 2, grace: 3000, onError });
   const settled = () =>
-    asked.flatMap(({ path, body }) => (path.endsWith("extend") ? [] : (body.settle ?? body.leases ?? [])));
-  return { worker, asked, errors, settled };
+    requests.flatMap(({ path, body }) => (path.endsWith("extend") ? [] : (body.settle ?? body.leases ?? [])));
+  return { worker, requests, errors, settled };
 }
 
-test("each task ends as its handler says, and is settled once", async (t) => {
+test("settles each task once with its handler's outcome", async (t) => {
   const invoke = {
     name: "stock.take",
     arguments: [
@@ -59,7 +59,7 @@ test("each task ends as its handler says, and is settled once", async (t) => {
       { type: "long", value: "3" },
     ],
   };
-  const { worker, settled, asked, errors } = await queue(t, [
+  const { worker, settled, requests, errors } = await queue(t, [
     { lease: "done", payload: { n: 1 } },
     { lease: "large", payload: { n: 2 } },
     { lease: "circular", payload: { n: 6 } },
@@ -72,7 +72,7 @@ test("each task ends as its handler says, and is settled once", async (t) => {
   worker.onInvoke("stock.take", (_, article, count) => `${count} ${article} ${typeof count}`);
   worker.on("mail", async (job) => {
     const { n } = job.payload;
-    // Cut in the middle of a letter.
+    // Truncation splits a surrogate pair.
     if (n === 2) return `x${"😀".repeat(5000)}`;
     if (n === 6) return Object.assign(job, { job });
     if (n === 3) {
@@ -103,17 +103,17 @@ test("each task ends as its handler says, and is settled once", async (t) => {
   );
   assert.equal(errors.length, 4);
   // A poll that was in flight when the worker stopped may arrive after the DELETE.
-  const withoutPolls = asked.filter(({ path, body }) => path !== "POST /v1/leases" || body.settle?.length);
+  const withoutPolls = requests.filter(({ path, body }) => path !== "POST /v1/leases" || body.settle?.length);
   assert.equal(withoutPolls.at(-1)?.path, `DELETE /v1/workers/${worker.id}`);
 });
 
-test("a lease is extended at a third, with progress, until it is lost", async (t) => {
+test("extends a lease and sends progress until the lease is lost", async (t) => {
   let extended = 0;
-  const { worker, asked, settled, errors } = await queue(t, [{ lease: "a", id: "long" }], (path, { leases }) => {
+  const { worker, requests, settled, errors } = await queue(t, [{ lease: "a", id: "long" }], (path, { leases }) => {
     if (!path.endsWith("extend") || ++extended < 3) return undefined;
     return { leases: leases.map((/** @type {any} */ { lease }) => ({ lease, lost: "it was cancelled" })) };
   });
-  const began = performance.now();
+  const start = performance.now();
   /** @type {Promise<string>} */
   const reason = new Promise((resolve) => {
     worker.on("mail", async (job) => {
@@ -127,15 +127,15 @@ test("a lease is extended at a third, with progress, until it is lost", async (t
   assert.equal(await reason, "it was cancelled");
   worker.stop();
   await running;
-  assert.ok(performance.now() - began < 2 * LEASE);
-  const extensions = asked.filter(({ path }) => path.endsWith("extend")).map(({ body }) => body.leases);
+  assert.ok(performance.now() - start < 2 * LEASE);
+  const extensions = requests.filter(({ path }) => path.endsWith("extend")).map(({ body }) => body.leases);
   assert.deepEqual(extensions, [[{ lease: "a", progress: { row: 400 } }], [{ lease: "a" }], [{ lease: "a" }]]);
   assert.deepEqual([settled(), errors], [[], []]);
 });
 
-test("a lost answer is asked for again, as the same request", async (t) => {
+test("reuses the request id after a lost response", async (t) => {
   let fetches = 0;
-  const { worker, asked, settled } = await queue(t, [{ lease: "a" }, { lease: "b" }], (path, _, socket) => {
+  const { worker, requests, settled } = await queue(t, [{ lease: "a" }, { lease: "b" }], (path, _, socket) => {
     if (path === "POST /v1/leases" && ++fetches === 1) socket.destroy();
     return undefined;
   });
@@ -144,21 +144,21 @@ test("a lost answer is asked for again, as the same request", async (t) => {
   while (fetches < 3) await sleep(5);
   worker.stop();
   await running;
-  const ids = asked.filter(({ path }) => path === "POST /v1/leases").map(({ body }) => body.request);
+  const ids = requests.filter(({ path }) => path === "POST /v1/leases").map(({ body }) => body.request);
   assert.equal(ids[0], ids[1]);
   assert.notEqual(ids[1], ids[2]);
   assert.equal(settled().length, 0);
 });
 
-test("a worker that stops gives back what takes too long", async (t) => {
+test("releases tasks that exceed the grace period on shutdown", async (t) => {
   const { worker, settled, errors } = await queue(t, [{ lease: "quick" }, { lease: "slow", payload: { slow: true } }]);
-  let begun = 0;
+  let started = 0;
   worker.on("mail", async ({ payload, signal }) => {
-    begun++;
+    started++;
     await sleep(payload.slow ? 60_000 : 100, undefined, { signal });
   });
   const running = worker.run();
-  while (begun < 2) await sleep(5);
+  while (started < 2) await sleep(5);
   process.emit("SIGTERM");
   await running;
   assert.deepEqual(settled(), [{ lease: "quick" }, { lease: "slow", release: true }]);
@@ -166,7 +166,7 @@ test("a worker that stops gives back what takes too long", async (t) => {
   assert.equal(process.listenerCount("SIGTERM"), 0);
 });
 
-test("a worker that is refused says so", async (t) => {
+test("run throws if the worker is rejected or has no queue", async (t) => {
   const url = await serve(t, (_, response) => response.writeHead(401).end());
   const worker = new Worker(new Client({ servers: url }), { onError: () => {} }).on("mail", () => {});
   await assert.rejects(worker.run(), { name: "Denied" });
