@@ -1,4 +1,4 @@
-"""Client, worker and receiver for horolog, a scheduler for delayed tasks and cron."""
+"""Client, worker and webhook receiver for horolog, a scheduler for delayed tasks and cron."""
 
 from ._async import AsyncClient
 from ._client import Client, Submitted

@@ -1,4 +1,4 @@
-"""The client for asyncio."""
+"""The asyncio client."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 from typing import Any
 
-from ._client import FINAL, Client, Submitted, batches, waits
+from ._client import FINAL_STAGES, Client, Submitted, batches, poll_delays
 from ._models import Patch, Submission, Task
 from ._threads import in_thread
 from ._transport import Answer
 
 
 class AsyncClient:
-    """As `Client`, which it takes the arguments of; each call waits in a thread."""
+    """Asyncio version of `Client`, with the same arguments. Each call runs in its own thread."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._client = Client(*args, **kwargs)
@@ -43,12 +43,12 @@ class AsyncClient:
         return await in_thread(self._client.done, app, id, **end)
 
     async def wait(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        for rest in waits(timeout):
+        for delay in poll_delays(timeout):
             task = await self.get(app, id)
-            if task.stage in FINAL:
+            if task.stage in FINAL_STAGES:
                 return task
-            await asyncio.sleep(rest)
-        raise TimeoutError(f"{app}/{id} has not ended yet")
+            await asyncio.sleep(delay)
+        raise TimeoutError(f"{app}/{id} has not finished yet")
 
     async def request(self, method: str, path: str, body: Any = None, **options: Any) -> Answer:
         return await in_thread(self._client.request, method, path, body, **options)

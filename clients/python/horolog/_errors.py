@@ -1,4 +1,4 @@
-"""What can go wrong, as types."""
+"""Exception types."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from typing import Any
 
 
 class HorologError(Exception):
-    """Any error of the server, or on the way to it."""
+    """Base class for server and network errors."""
 
     def __init__(self, message: str, problem: dict[str, Any] | None = None) -> None:
         super().__init__(message)
-        #: What the server says (RFC 9457); empty if it did not answer.
+        #: The server's problem details (RFC 9457); empty if it did not respond.
         self.problem = problem or {}
-        #: The last part of the problem's type, such as `unknown-task`.
+        #: The last segment of the problem's type, such as `unknown-task`.
         self.type: str = self.problem.get("type", "").rpartition("/")[2]
         #: Seconds after which the same request may succeed.
         self.retry_after: float = self.problem.get("retry_after") or 0
 
 
 class Invalid(HorologError):
-    """The request is not acceptable; the message says what to change."""
+    """The request is invalid; the message says how to fix it."""
 
 
 class Denied(HorologError):
-    """The token is missing or wrong, or its role does not allow this."""
+    """The token is missing or invalid, or its role lacks permission."""
 
 
 class NotFound(HorologError):
@@ -32,35 +32,35 @@ class NotFound(HorologError):
 
 
 class Conflict(HorologError):
-    """What is there already, or has changed meanwhile, does not allow this."""
+    """The request conflicts with an existing resource or a concurrent update."""
 
 
 class TooFast(HorologError):
-    """Nothing has happened: too much at once."""
+    """Rate-limited or overloaded. The request had no effect."""
 
 
 class Unavailable(HorologError):
-    """Nothing has happened: no node could take the request."""
+    """No node could accept the request. It had no effect."""
 
 
 class Unreachable(Unavailable):
-    """The same, and no retry helps: the certificate is not trusted."""
+    """Like `Unavailable`, but not retryable: the certificate is untrusted."""
 
 
 class Unknown(HorologError):
-    """It may have happened: read the task, or send the same again."""
+    """The request may have taken effect. Read the task, or resend the same request."""
 
 
 class NotVerified(HorologError):
-    """The call is not from the cluster, or was signed with another secret, or minutes ago."""
+    """The webhook is not from the cluster, was signed with a different secret, or has an expired timestamp."""
 
 
 class Final(Exception):
-    """Raised by a handler: the task has failed, and no retry will help."""
+    """Raised by a handler to fail the task permanently, without retries."""
 
 
 class Retry(Exception):
-    """Raised by a handler: the attempt has failed, and the next one should wait so long."""
+    """Raised by a handler to fail the attempt and delay the next one by `after`."""
 
     def __init__(self, message: str, after: timedelta) -> None:
         super().__init__(message)
@@ -88,14 +88,14 @@ _KINDS: dict[int, type[HorologError]] = {
 
 
 def error_of(problem: dict[str, Any]) -> HorologError:
-    """The error that a problem means."""
+    """Converts a problem response to the matching exception type."""
     kind = _KINDS.get(problem["status"], HorologError)
     return kind(problem.get("detail") or problem["title"], problem)
 
 
-def may_pass(error: Exception | None) -> bool:
-    """Whether the same request may succeed later."""
+def is_retryable(error: Exception | None) -> bool:
+    """Returns whether the same request may succeed later."""
     if not isinstance(error, (TooFast, Unavailable, Unknown)):
         return False
-    # Until the last node is upgraded; and for what no retry mends.
+    # `feature-level` lasts until every node is upgraded; `Unreachable` is permanent.
     return error.type != "feature-level" and not isinstance(error, Unreachable)

@@ -1,4 +1,4 @@
-"""What the API takes and answers. Members have the names of the API; docs/api.md describes them."""
+"""Request and response types. Field names match the HTTP API; see docs/api.md."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from ._transport import Answer, to_datetime
 if TYPE_CHECKING:
     from typing_extensions import Required
 
-#: With a time zone; or text with an offset, or epoch milliseconds.
+#: A timezone-aware `datetime`, a string with an offset, or epoch milliseconds.
 Instant: TypeAlias = datetime | str | int
-#: Or `250ms`, `10s`, `1h30m`, `1d`, `PT5M`, or milliseconds.
+#: A `timedelta`, a string (`250ms`, `10s`, `1h30m`, `1d`, `PT5M`), or milliseconds.
 Duration: TypeAlias = timedelta | str | int
 Stage = Literal["scheduled", "triggered", "running", "accepted", "retrying", "done", "dead", "cancelled"]
-#: Or the label of a node: `{"label": "gpu=yes"}`.
+#: A placement strategy, or a node label: `{"label": "gpu=yes"}`.
 Placement: TypeAlias = Literal["owner", "round_robin", "random", "hash", "leader", "broadcast"] | dict[str, str]
 
 
 class TaskOptions(TypedDict, total=False):
-    """How a task is done, whatever starts it."""
+    """Execution options shared by tasks, successors and schedules."""
 
     accept_timeout: Duration
     retry: RetryPolicy
@@ -33,10 +33,10 @@ class TaskOptions(TypedDict, total=False):
 
 
 class Submission(TaskOptions, total=False):
-    """A task to be done later. Without `due_at` and `delay` it is due now."""
+    """A task to submit. Without `due_at` or `delay` it is due immediately."""
 
     app: Required[str]
-    #: A new UUID when missing.
+    #: Defaults to a new UUID.
     id: str
     target: Required[Target]
     due_at: Instant
@@ -44,14 +44,14 @@ class Submission(TaskOptions, total=False):
     expires_at: Instant
     #: The group that waits for this task.
     part_of: str
-    #: Makes the task a group: it is due when so many parts have ended.
+    #: Makes the task a group, which becomes due once this many child tasks have finished.
     waits_for: int
-    #: Replaces a task with this id that has ended.
+    #: Replaces a finished task with the same id.
     replace: Literal["final"]
 
 
 class Target(TypedDict, total=False):
-    """What a task calls: a URL, a handler in a program that embeds a node, or a queue that workers ask."""
+    """Where a task runs: a URL, a handler in a program that embeds a node, or a queue that workers poll."""
 
     http: Http
     #: `bean.method("a", true, 2L, 3D, 4)`
@@ -59,11 +59,11 @@ class Target(TypedDict, total=False):
     params: dict[str, Any]
     timeout: Duration
     queue: str
-    #: For a worker, in place of `invoke`.
+    #: Data for a worker, as an alternative to `invoke`.
     payload: Any
-    #: Whom the task is for; keys take turns, and can have limits.
+    #: Fairness key, such as a tenant. Keys are served round-robin and can have limits.
     key: str
-    #: 0 to 9, 5 by default; higher goes first.
+    #: 0 to 9, 5 by default; higher runs first.
     priority: int
 
 
@@ -72,14 +72,14 @@ class Http(TypedDict, total=False):
     #: `POST` by default.
     method: str
     headers: dict[str, str]
-    #: Text is sent as it is, anything else as JSON.
+    #: A string is sent verbatim, anything else as JSON.
     body: Any
     body_base64: str
     timeout: Duration
 
 
 class RetryPolicy(TypedDict, total=False):
-    #: 10 by default, the first one included.
+    #: Maximum number of attempts, including the first; 10 by default.
     attempts: int
     #: `{"fixed": "5s"}`, or `linear`, `exponential`, `list`.
     backoff: dict[str, Any]
@@ -88,7 +88,7 @@ class RetryPolicy(TypedDict, total=False):
 
 
 class NextTask(TaskOptions, total=False):
-    """A task that begins when another one ends."""
+    """A successor task, started when another task finishes."""
 
     target: Required[Target]
     app: str
@@ -99,7 +99,7 @@ class NextTask(TaskOptions, total=False):
 
 
 class Patch(TypedDict, total=False):
-    """What to change in a task that has not begun."""
+    """A partial update of a task that has not started."""
 
     due_at: Instant
     delay: Duration
@@ -114,13 +114,13 @@ class Patch(TypedDict, total=False):
 
 
 class ScheduleDefinition(TaskOptions, total=False):
-    """When a schedule runs, and how; docs/schedules.md describes it."""
+    """The timing and options of a schedule; see docs/schedules.md."""
 
     #: `group.name`
     id: Required[str]
-    #: As of a task; with `url` beside `invoke`, that URL gets the invocation.
+    #: Same as a task's target. If both `url` and `invoke` are set, the invocation is sent to that URL.
     target: dict[str, Any]
-    #: Handed to what runs.
+    #: Passed to the target of each run.
     params: dict[str, Any]
     every: str
     at: Instant
@@ -130,7 +130,7 @@ class ScheduleDefinition(TaskOptions, total=False):
     day_rule: Literal["cron", "either"]
     dst: dict[str, str]
     exclude: dict[str, Sequence[str]]
-    #: Those on whose days and hours it does not run: `{"except": ["holidays"], "then": "next_day"}`.
+    #: Calendars whose days and hours are excluded: `{"except": ["holidays"], "then": "next_day"}`.
     calendars: dict[str, Any]
     start: Instant
     end: Instant
@@ -144,7 +144,7 @@ class ScheduleDefinition(TaskOptions, total=False):
 
 @dataclass(frozen=True)
 class Task:
-    """A task as it is now."""
+    """The current state of a task."""
 
     app: str
     id: str
@@ -152,13 +152,13 @@ class Task:
     due_at: datetime
     created_at: datetime
     finished_at: datetime | None
-    #: Attempts begun so far.
+    #: Number of attempts started so far.
     attempt: int
     outcome: str | None
     error: str | None
     shard: int
     owner: int | None
-    #: The log position of the last change.
+    #: Log index of the last change.
     index: int
     labels: dict[str, str]
     target: dict[str, Any]
@@ -167,17 +167,17 @@ class Task:
     on_success: dict[str, Any] | None
     on_failure: dict[str, Any] | None
     part_of: str | None
-    #: How the parts of a group ended.
+    #: Outcome counts of a group's child tasks.
     group: dict[str, int] | None
-    #: What `change` takes as `if_match`.
+    #: Pass this to `change` as `if_match` for a conditional update.
     etag: str
 
 
-def task_of(answer: Answer) -> Task:
-    known: dict[str, Any] = {**answer.body, "etag": answer.headers.get("etag", "")}
+def task_of(response: Answer) -> Task:
+    data: dict[str, Any] = {**response.body, "etag": response.headers.get("etag", "")}
     for name in ("due_at", "created_at", "finished_at"):
-        if known.get(name):
-            known[name] = to_datetime(known[name])
-    # Members that are missing are None; and a later server may have more of them.
-    members: dict[str, Any] = {field.name: known.get(field.name) for field in fields(Task)}
-    return Task(**members)
+        if data.get(name):
+            data[name] = to_datetime(data[name])
+    # Missing fields become None. Unknown fields, as from a newer server, are ignored.
+    values: dict[str, Any] = {field.name: data.get(field.name) for field in fields(Task)}
+    return Task(**values)

@@ -1,4 +1,4 @@
-"""Takes the calls of the cluster: checks who sent them, and answers as the handler says."""
+"""Receives webhooks from the cluster: verifies the sender and maps the handler's outcome to a response."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from typing import Any, Literal, NamedTuple
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from ._errors import Final, NotVerified, Retry
-from ._transport import to_datetime, told
+from ._transport import format_result, to_datetime
 
-#: Of so many tasks the newest fence is remembered.
+#: Maximum number of tasks whose highest fencing token is remembered.
 FENCES_MAX = 100_000
 
-#: Returned by a handler that is not done yet: the result follows with `client.done`.
+#: Returned by a handler that will report its result later with `client.done`.
 LATER = object()
 
 log = logging.getLogger("horolog")
@@ -28,22 +28,22 @@ log = logging.getLogger("horolog")
 
 @dataclass(frozen=True)
 class Call:
-    """A call that is from the cluster."""
+    """A webhook delivery from the cluster."""
 
-    #: With lower-case names.
+    #: Header names are lower case.
     headers: Mapping[str, str]
-    #: As it was sent.
+    #: The raw request body.
     body: bytes
     app: str
     #: The id of the task.
     id: str
     attempt: int
-    #: Rises with every attempt.
+    #: Fencing token, which increases with every attempt.
     fence: int
     due_at: datetime | None
-    #: The node that calls.
+    #: The node that sent the webhook.
     node: int
-    #: Of a schedule's run.
+    #: The schedule id, if the task is a run of a schedule.
     schedule: str | None
     planned_at: datetime | None
 
@@ -51,15 +51,15 @@ class Call:
         return json.loads(self.body)
 
 
-#: Refuses a call that was overtaken by a later attempt. `True` remembers the newest fences in this process; a function
-#: that keeps them elsewhere answers whether the call's fence is at least the highest one so far.
+#: Rejects deliveries superseded by a later attempt. `True` tracks fencing tokens in this process. To store them
+#: elsewhere, pass a function that returns whether the call's token is at least the highest seen so far.
 Fence = Literal[True] | Callable[[Call], bool] | None
 
 
 def verify(headers: Mapping[str, str], body: bytes, secrets: str | Sequence[str]) -> Call:
-    """The call that these headers and this body are, if one of the secrets signed it; otherwise raises `NotVerified`.
+    """Verifies a webhook and returns it as a `Call`. Raises `NotVerified` unless one of the secrets signed it.
 
-    The body must be the bytes that came, not JSON made again. The `Horolog-*` headers are not signed: use HTTPS."""
+    Pass the raw body, not re-serialized JSON. The `Horolog-*` headers are not signed, so use HTTPS."""
     if not secrets:
         raise ValueError("`secrets` needs at least one secret")
     for secret in [secrets] if isinstance(secrets, str) else secrets:
@@ -67,14 +67,14 @@ def verify(headers: Mapping[str, str], body: bytes, secrets: str | Sequence[str]
             Webhook(secret).verify(body, dict(headers), json_parse=False)
             return _call_of(headers, body)
         except WebhookVerificationError as error:
-            why = error
-    raise NotVerified(str(why)) from why
+            reason = error
+    raise NotVerified(str(reason)) from reason
 
 
 def _call_of(headers: Mapping[str, str], body: bytes) -> Call:
     lower = {name.lower(): value for name, value in headers.items()}
 
-    def instant(name: str) -> datetime | None:
+    def timestamp(name: str) -> datetime | None:
         return to_datetime(lower[name]) if name in lower else None
 
     return Call(
@@ -84,46 +84,46 @@ def _call_of(headers: Mapping[str, str], body: bytes) -> Call:
         id=lower.get("horolog-task", ""),
         attempt=int(lower.get("horolog-attempt", 1)),
         fence=int(lower.get("horolog-fence", 0)),
-        due_at=instant("horolog-due"),
+        due_at=timestamp("horolog-due"),
         node=int(lower.get("horolog-node", 0)),
         schedule=lower.get("horolog-schedule"),
-        planned_at=instant("horolog-planned-at"),
+        planned_at=timestamp("horolog-planned-at"),
     )
 
 
 class Reply(NamedTuple):
-    """What a framework is to answer."""
+    """The HTTP response for a framework adapter to send."""
 
     body: str
     status: int
     headers: dict[str, str]
 
 
-class _Late(Exception):
+class _StaleAttempt(Exception):
     pass
 
 
 class Receiver:
-    """What the middleware of each framework needs."""
+    """Framework-independent webhook handling, shared by the adapters."""
 
     def __init__(self, secrets: str | Sequence[str] | None, fence: Fence) -> None:
         self._secrets = secrets
-        self._newest = _NewestFences() if fence is True else fence
+        self._is_current = _FenceTracker() if fence is True else fence
 
     def check(self, headers: Mapping[str, str], body: bytes) -> Call:
-        """The call, if the handler is to have it."""
+        """Checks the signature and fencing token, and returns the call to pass to the handler."""
         call = _call_of(headers, body) if self._secrets is None else verify(headers, body, self._secrets)
-        if self._newest and not self._newest(call):
-            raise _Late("a later attempt has begun")
+        if self._is_current and not self._is_current(call):
+            raise _StaleAttempt("a later attempt has begun")
         return call
 
-    def ended(self, result: Any) -> Reply:
+    def on_result(self, result: Any) -> Reply:
         return Reply("", 202, {}) if result is LATER else _reply(200, result)
 
-    def failed(self, error: Exception) -> Reply:
+    def on_error(self, error: Exception) -> Reply:
         if isinstance(error, NotVerified):
             return _reply(401, str(error))
-        if isinstance(error, _Late):
+        if isinstance(error, _StaleAttempt):
             return _reply(409, str(error))
         if isinstance(error, Final):
             return _reply(410, str(error))
@@ -139,24 +139,24 @@ def _reply(status: int, result: Any) -> Reply:
     if result is None:
         return Reply("", status, {})
     kind = "text/plain" if isinstance(result, str) else "application/json"
-    return Reply(told(result), status, {"content-type": f"{kind}; charset=utf-8"})
+    return Reply(format_result(result), status, {"content-type": f"{kind}; charset=utf-8"})
 
 
-class _NewestFences:
-    """Says whether a call's fence is the highest of its task so far; of those calls that came to this process."""
+class _FenceTracker:
+    """Checks that a call's fencing token is the highest that this process has seen for its task."""
 
     def __init__(self) -> None:
-        self._newest: OrderedDict[tuple[str, str], int] = OrderedDict()
+        self._highest: OrderedDict[tuple[str, str], int] = OrderedDict()
         self._lock = threading.Lock()
 
     def __call__(self, call: Call) -> bool:
         key = (call.app, call.id)
         with self._lock:
-            if call.fence < self._newest.get(key, 0):
+            if call.fence < self._highest.get(key, 0):
                 return False
-            self._newest[key] = call.fence
-            # The last one that was called is the last one to be forgotten.
-            self._newest.move_to_end(key)
-            if len(self._newest) > FENCES_MAX:
-                self._newest.popitem(last=False)
+            self._highest[key] = call.fence
+            # Evict the least recently used entry first.
+            self._highest.move_to_end(key)
+            if len(self._highest) > FENCES_MAX:
+                self._highest.popitem(last=False)
             return True

@@ -1,4 +1,4 @@
-"""Schedules that are declared beside what they run, and applied when it is deployed."""
+"""Declarative schedules: defined next to their handlers and applied at deployment."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ._models import ScheduleDefinition
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-#: The label by which `apply` knows whose a schedule is.
+#: The label that records which program owns a schedule.
 OWNER = "owner"
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -23,7 +23,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 @dataclass(frozen=True)
 class Change:
-    """What `apply` does, or would do, to a schedule."""
+    """The action that `apply` takes on a schedule, or would take in a dry run."""
 
     id: str
     change: Literal["create", "change", "remove", "none"]
@@ -32,19 +32,19 @@ class Change:
 
 
 class Schedules:
-    """`owner` names this program: `apply` changes and removes only what bears this name, or none."""
+    """A program's schedules. `owner` identifies it: `apply` only modifies schedules with this owner or no owner."""
 
     def __init__(self, owner: str) -> None:
         self.owner = owner
-        #: What workers do for them: queue, method and function.
+        #: The handlers that `Worker.serve` registers, as (queue, method, function).
         self.functions: list[tuple[str, str, Callable[..., Any]]] = []
         self._declared: dict[str, dict[str, Any]] = {}
 
     def every(
         self, crons: str | Sequence[str], *, queue: str | None = None, **definition: Unpack[ScheduleDefinition]
     ) -> Callable[[F], F]:
-        """Declares what runs whenever one of these expressions says so: `0 9 * * 1-5`, `@every 90s`. That is the
-        target; or with `queue` the function below, in a worker that asks it."""
+        """Declares a schedule with one or more expressions, such as `0 9 * * 1-5` or `@every 90s`. Each occurrence runs
+        the target or, if `queue` is given, the decorated function in a worker that polls that queue."""
         id = definition["id"]
         if id in self._declared:
             raise ValueError(f"the schedule {id} is declared twice")
@@ -62,18 +62,18 @@ class Schedules:
         return register
 
     def apply(self, client: Client, *, dry_run: bool = False) -> list[Change]:
-        """Makes the cluster's schedules those that are declared; with `dry_run`, only says what would change."""
-        known = set(_owned(client, self.owner))
-        known |= {id for id in self._declared if id not in known and self._adopts(client, id)}
-        changes = [_put(client, declared, id in known, dry_run) for id, declared in self._declared.items()]
-        for id in sorted(known - self._declared.keys()):
+        """Reconciles the cluster's schedules with the declared ones. With `dry_run`, only reports the changes."""
+        existing = set(_list_owned(client, self.owner))
+        existing |= {id for id in self._declared if id not in existing and self._can_adopt(client, id)}
+        changes = [_upsert(client, declared, id in existing, dry_run) for id, declared in self._declared.items()]
+        for id in sorted(existing - self._declared.keys()):
             if not dry_run:
                 client.request("DELETE", _path(id))
             changes.append(Change(id, "remove"))
         return changes
 
-    def _adopts(self, client: Client, id: str) -> bool:
-        """Whether there is such a schedule that nobody owns."""
+    def _can_adopt(self, client: Client, id: str) -> bool:
+        """Returns whether the schedule exists without an owner. Raises `Conflict` if it has one."""
         try:
             owner = client.request("GET", _path(id)).body["labels"].get(OWNER)
         except NotFound:
@@ -83,14 +83,14 @@ class Schedules:
         return True
 
 
-def _put(client: Client, declared: dict[str, Any], exists: bool, dry_run: bool) -> Change:
+def _upsert(client: Client, declared: dict[str, Any], exists: bool, dry_run: bool) -> Change:
     id = declared["id"]
     if not exists and dry_run:
         return Change(id, "create")
     try:
-        # For one that exists, this only compares.
-        answer = client.request("POST", "/v1/schedules", declared)
-        return Change(id, "create" if answer.status == 201 else "none", _next(answer.body))
+        # If the schedule exists, POST only compares the definitions.
+        response = client.request("POST", "/v1/schedules", declared)
+        return Change(id, "create" if response.status == 201 else "none", _next(response.body))
     except Conflict as error:
         if error.type != "schedule-differs":
             raise
@@ -98,12 +98,12 @@ def _put(client: Client, declared: dict[str, Any], exists: bool, dry_run: bool) 
     return Change(id, "change", _next(client.request("PUT", _path(id) + query, declared).body))
 
 
-def _next(shown: dict[str, Any]) -> tuple[str, ...]:
-    local = shown["next_local"] or ()
+def _next(schedule: dict[str, Any]) -> tuple[str, ...]:
+    local = schedule["next_local"] or ()
     return (local,) if isinstance(local, str) else tuple(local)
 
 
-def _owned(client: Client, owner: str) -> Iterator[str]:
+def _list_owned(client: Client, owner: str) -> Iterator[str]:
     query = {f"label.{OWNER}": owner, "limit": "1000"}
     while True:
         page = client.request("GET", f"/v1/schedules?{urlencode(query)}").body

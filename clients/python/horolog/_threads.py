@@ -1,4 +1,4 @@
-"""Blocking functions in asyncio."""
+"""Runs blocking functions from asyncio."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ T = TypeVar("T")
 
 
 async def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """As `asyncio.to_thread`, but in a thread of its own: nothing waits for a free one, and one that hangs does not
-    keep the program from ending."""
+    """Like `asyncio.to_thread`, but uses a dedicated daemon thread: calls never wait for a pool, and a hung call does
+    not block interpreter exit."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[T] = loop.create_future()
 
@@ -21,17 +21,17 @@ async def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs)
         try:
             result = function(*args, **kwargs)
         except BaseException as raised:
-            # A future does not take it.
+            # A future cannot hold StopIteration.
             error = RuntimeError("StopIteration") if isinstance(raised, StopIteration) else raised
-            end(lambda: future.set_exception(error))
+            notify_loop(lambda: future.set_exception(error))
         else:
-            end(lambda: future.set_result(result))
+            notify_loop(lambda: future.set_result(result))
 
-    def end(settle: Callable[[], None]) -> None:
+    def notify_loop(settle: Callable[[], None]) -> None:
         try:
             loop.call_soon_threadsafe(lambda: None if future.done() else settle())
         except RuntimeError:
-            pass  # The loop has ended, and nobody waits.
+            pass  # The loop is closed, so nothing awaits the result.
 
     threading.Thread(target=run, daemon=True).start()
     return await future

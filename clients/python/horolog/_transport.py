@@ -1,4 +1,4 @@
-"""Sends requests, and again while that is safe and may help: with pauses, and to another node."""
+"""HTTP transport. Retries with backoff and fails over to other nodes when that is safe and may help."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import urlsplit
 
-from ._errors import HorologError, TooFast, Unavailable, Unknown, Unreachable, error_of, may_pass
+from ._errors import HorologError, TooFast, Unavailable, Unknown, Unreachable, error_of, is_retryable
 
-SERVER = "http://127.0.0.1:7400"
-#: Seconds for all tries of a request together: longer than a cluster needs to elect a leader.
+DEFAULT_SERVER = "http://127.0.0.1:7400"
+#: Total timeout of a request, including retries, in seconds. Longer than a leader election.
 TIMEOUT = 15.0
-#: For one try, so that a node that does not answer leaves time for others.
+#: Timeout for one try, so that an unresponsive node leaves time to try the others.
 TRY_TIMEOUT = 5.0
-PAUSE_FIRST = 0.1
-PAUSE_MAX = 5.0
-#: A connection that rested longer is not used again: the other side may be about to close it.
+BACKOFF_MIN = 0.1
+BACKOFF_MAX = 5.0
+#: Connections idle for longer are not reused, because the server may be about to close them.
 IDLE_MAX = 30.0
 
 
@@ -37,20 +37,20 @@ class Answer:
 
 
 class _Node:
-    """One address, and its connections that rest."""
+    """A node's address and its pool of idle connections."""
 
     def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"`servers`: {url!r} is not a URL such as {SERVER}")
+            raise ValueError(f"`servers`: {url!r} is not a URL such as {DEFAULT_SERVER}")
         self.url = url.rstrip("/")
         self._host, self._port, self._prefix = parts.hostname, parts.port, parts.path.rstrip("/")
         self._tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
         self._idle: deque[tuple[HTTPConnection, float, int]] = deque()
-        #: Until when it is left alone because it failed.
+        #: After a failure, the node is avoided until this time.
         self.until = 0.0
 
-    def _connection(self, limit: float) -> HTTPConnection:
+    def _connection(self, timeout: float) -> HTTPConnection:
         try:
             while True:
                 connection, since, process = self._idle.pop()
@@ -59,13 +59,13 @@ class _Node:
                     return connection
                 connection.close()
         except IndexError:
-            return self._connect(limit)
+            return self._connect(timeout)
 
-    def _connect(self, limit: float) -> HTTPConnection:
+    def _connect(self, timeout: float) -> HTTPConnection:
         connection = (
-            HTTPSConnection(self._host, self._port, timeout=limit, context=self._tls)
+            HTTPSConnection(self._host, self._port, timeout=timeout, context=self._tls)
             if self._tls
-            else HTTPConnection(self._host, self._port, timeout=limit)
+            else HTTPConnection(self._host, self._port, timeout=timeout)
         )
         try:
             connection.connect()
@@ -75,19 +75,19 @@ class _Node:
             raise Unavailable(f"{self.url}: {error}") from error
         return connection
 
-    def ask(
-        self, method: str, path: str, headers: Mapping[str, str], body: bytes | None, limit: float, repeatable: bool
+    def send(
+        self, method: str, path: str, headers: Mapping[str, str], body: bytes | None, timeout: float, repeatable: bool
     ) -> tuple[int, Message, bytes]:
-        end = time.monotonic() + limit
-        connection = self._connection(limit) if repeatable else self._connect(limit)
+        deadline = time.monotonic() + timeout
+        connection = self._connection(timeout) if repeatable else self._connect(timeout)
         try:
-            connection.sock.settimeout(max(0.001, end - time.monotonic()))
+            connection.sock.settimeout(max(0.001, deadline - time.monotonic()))
             connection.request(method, self._prefix + path, body, dict(headers))
             response = connection.getresponse()
             data = response.read()
         except (OSError, HTTPException) as error:
             connection.close()
-            # The others have probably ended as well.
+            # The other pooled connections are probably closed too.
             self._idle.clear()
             raise Unknown(f"{self.url}: {error or type(error).__name__}") from error
         if response.will_close:
@@ -106,8 +106,8 @@ class Transport:
         timeout: float = TIMEOUT,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Without arguments: HOROLOG_SERVER and HOROLOG_TOKEN, or a node on this machine."""
-        servers = servers or os.environ.get("HOROLOG_SERVER") or SERVER
+        """Defaults to HOROLOG_SERVER and HOROLOG_TOKEN, or else a node on localhost."""
+        servers = servers or os.environ.get("HOROLOG_SERVER") or DEFAULT_SERVER
         self._nodes = [_Node(url, tls) for url in ([servers] if isinstance(servers, str) else servers)]
         token = token or os.environ.get("HOROLOG_TOKEN")
         self._headers = {"authorization": f"Bearer {token}"} if token else {}
@@ -125,36 +125,36 @@ class Transport:
         timeout: float | None = None,
         try_timeout: float = TRY_TIMEOUT,
     ) -> Answer:
-        """Any request of the API. `lines` is NDJSON, in place of `body`; what is not `repeatable` is not sent again
-        when it may have arrived; `try_timeout` is how long one node may take."""
+        """Sends an arbitrary API request. `lines` is an NDJSON body to send instead of `body`. Unless `repeatable`, a
+        request that may have reached the server is not retried. `try_timeout` limits each try."""
         kind, text = ("application/json", None if body is None else to_json(body))
         if lines is not None:
             kind, text = "application/x-ndjson", lines
         headers = {**self._headers, **(headers or {}), **({"content-type": kind} if text is not None else {})}
         data = None if text is None else text.encode()
-        end = time.monotonic() + (self.timeout if timeout is None else timeout)
+        deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
         unknown = False
         tries = 0
         while True:
             node = min(self._nodes, key=lambda node: node.until)
             try:
-                limit = min(max(0.001, end - time.monotonic()), try_timeout)
-                answer = _read(node.url, *node.ask(method, path, headers, data, limit, repeatable))
+                try_limit = min(max(0.001, deadline - time.monotonic()), try_timeout)
+                response = _parse_response(node.url, *node.send(method, path, headers, data, try_limit, repeatable))
                 node.until = 0.0
-                return answer
+                return response
             except HorologError as error:
                 unknown = unknown or isinstance(error, Unknown)
-                if not may_pass(error) or (isinstance(error, Unknown) and not repeatable):
+                if not is_retryable(error) or (isinstance(error, Unknown) and not repeatable):
                     raise
                 now = time.monotonic()
-                rest = max(error.retry_after, backoff(tries // len(self._nodes)))
-                node.until = now + rest
-                # Another node can be asked at once, but not when the cluster has too much to do.
-                others = max(0.0, min(node.until for node in self._nodes) - now)
-                wait = rest if isinstance(error, TooFast) else others
-                if now + wait >= end:
+                delay = max(error.retry_after, backoff(tries // len(self._nodes)))
+                node.until = now + delay
+                # Fail over immediately, unless the cluster is overloaded.
+                next_available = max(0.0, min(node.until for node in self._nodes) - now)
+                wait = delay if isinstance(error, TooFast) else next_available
+                if now + wait >= deadline:
                     if unknown and not isinstance(error, Unknown):
-                        # "Nothing has happened" is true of the last try only.
+                        # The last try had no effect, but an earlier one may have.
                         raise Unknown(str(error), error.problem) from error
                     raise
             time.sleep(wait)
@@ -162,16 +162,16 @@ class Transport:
 
 
 def backoff(tries: int) -> float:
-    """A growing pause with jitter, in seconds."""
-    return min(PAUSE_MAX, PAUSE_FIRST * 2**tries) * random.uniform(0.5, 1)
+    """Returns an exponential backoff delay with jitter, in seconds."""
+    return min(BACKOFF_MAX, BACKOFF_MIN * 2**tries) * random.uniform(0.5, 1)
 
 
 def to_json(value: Any) -> str:
-    return json.dumps(value, default=_plain, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return json.dumps(value, default=_json_default, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
-def told(result: Any) -> str:
-    """What a handler returned, as text. What cannot be JSON is no reason to do a task again."""
+def format_result(result: Any) -> str:
+    """Formats a handler's result. Falls back to `str`, because a serialization error must not cause a retry."""
     if isinstance(result, str):
         return result
     try:
@@ -180,7 +180,7 @@ def told(result: Any) -> str:
         return str(result)
 
 
-def _plain(value: Any) -> Any:
+def _json_default(value: Any) -> Any:
     if isinstance(value, datetime):
         return value.isoformat()
     if isinstance(value, timedelta):
@@ -189,17 +189,17 @@ def _plain(value: Any) -> Any:
 
 
 def to_datetime(text: str) -> datetime:
-    # Python 3.10 does not know `Z`.
+    # Python 3.10 cannot parse the `Z` suffix.
     return datetime.fromisoformat(text.replace("Z", "+00:00"))
 
 
-def _read(url: str, status: int, headers: Message, data: bytes) -> Answer:
+def _parse_response(url: str, status: int, headers: Message, data: bytes) -> Answer:
     kind = headers.get_content_type()
     if status >= 300:
         if kind == "application/problem+json":
             raise error_of(json.loads(data))
-        # From a proxy.
-        title = f"{url} answered {status}"
+        # Not a problem document, so the response came from a proxy.
+        title = f"{url} returned {status}"
         after = headers.get("retry-after", "")
         detail = data[:200].decode(errors="replace")
         retry_after = int(after) if after.isdecimal() else None

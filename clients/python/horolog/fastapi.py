@@ -1,4 +1,4 @@
-"""The receiver in FastAPI, and in Starlette."""
+"""Webhook adapter for FastAPI and Starlette."""
 
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
@@ -14,8 +14,8 @@ from ._receive import Call, Fence, Receiver
 def receiver(
     secrets: str | Sequence[str] | None, *, fence: Fence = None
 ) -> Callable[[Callable[[Call], Any]], Callable[[Request], Awaitable[Response]]]:
-    """Makes a handler of calls a route: `@app.post("/hook")` above `@receiver(secrets)`. `None` takes unsigned
-    calls."""
+    """Turns a webhook handler into a route: put `@app.post("/hook")` above `@receiver(secrets)`. With `secrets=None`,
+    unsigned webhooks are accepted."""
     checks = Receiver(secrets, fence)
 
     def route(handler: Callable[[Call], Any]) -> Callable[[Request], Awaitable[Response]]:
@@ -23,11 +23,11 @@ def receiver(
             try:
                 call = await run_in_threadpool(checks.check, request.headers, await request.body())
                 if inspect.iscoroutinefunction(handler):
-                    reply = checks.ended(await handler(call))
+                    reply = checks.on_result(await handler(call))
                 else:
-                    reply = checks.ended(await run_in_threadpool(handler, call))
+                    reply = checks.on_result(await run_in_threadpool(handler, call))
             except Exception as error:
-                reply = checks.failed(error)
+                reply = checks.on_error(error)
             return Response(*reply)
 
         hook.__name__ = handler.__name__

@@ -1,4 +1,4 @@
-"""The receiver in Flask."""
+"""Webhook adapter for Flask."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ from ._receive import Call, Fence, Receiver
 def receiver(
     secrets: str | Sequence[str] | None, *, fence: Fence = None
 ) -> Callable[[Callable[[Call], Any]], Callable[[], Response]]:
-    """Makes a handler of calls a view: `@app.post("/hook")` above `@receiver(secrets)`. `None` takes unsigned calls."""
+    """Turns a webhook handler into a view: put `@app.post("/hook")` above `@receiver(secrets)`. With `secrets=None`,
+    unsigned webhooks are accepted."""
     checks = Receiver(secrets, fence)
 
     def view(handler: Callable[[Call], Any]) -> Callable[[], Response]:
         def hook() -> Response:
             try:
-                reply = checks.ended(handler(checks.check(dict(request.headers), request.get_data())))
+                reply = checks.on_result(handler(checks.check(dict(request.headers), request.get_data())))
             except Exception as error:
-                reply = checks.failed(error)
+                reply = checks.on_error(error)
             return Response(*reply)
 
         hook.__name__ = handler.__name__

@@ -1,4 +1,4 @@
-"""Servers for the tests: a real one, and some that answer as they are told."""
+"""Test fixtures: a real node and scripted mock servers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import pytest
 from horolog import Client
 
 BINARY = os.environ.get("HOROLOG_BIN", str(Path(__file__).parents[3] / "target/debug/horolog"))
-#: `horolog dev` listens here too, counted from its port: its receiver, and the port between nodes.
+#: Offsets of the other ports that `horolog dev` uses: its demo receiver and its peer port.
 OTHER_PORTS = (50, 100)
 
 
@@ -43,19 +43,19 @@ def is_free(port: int) -> bool:
 
 @pytest.fixture(scope="session")
 def horolog() -> Iterator[Server]:
-    """A node of its own, until all tests have ended."""
+    """Starts a dedicated node for the test session."""
     port = next(
         port
         for port in iter(lambda: random.randrange(30_000, 32_000), None)
         if all(is_free(port + more) for more in (0, *OTHER_PORTS))
     )
-    # A server takes all HOROLOG_* for its settings.
+    # The server would read every HOROLOG_* variable as a setting.
     env = {name: value for name, value in os.environ.items() if not name.startswith("HOROLOG_")}
     command = [BINARY, "dev", "--nodes", "1", "--port", str(port)]
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout
-            assert "ready\n" in process.stdout, f"{BINARY} has ended"
+            assert "ready\n" in process.stdout, f"{BINARY} has exited"
             threading.Thread(target=process.stdout.read, daemon=True).start()
             url = f"http://127.0.0.1:{port}"
             yield Server(url, Client(url), f"http://127.0.0.1:{port + OTHER_PORTS[0]}/")
@@ -64,7 +64,7 @@ def horolog() -> Iterator[Server]:
 
 
 @dataclass
-class Asked:
+class MockRequest:
     method: str
     path: str
     text: str
@@ -75,26 +75,26 @@ class Asked:
         return json.loads(self.text or "{}")
 
 
-#: Status, body and media type; or None, after which the connection ends.
-Told = tuple[int, Any, str] | None
-Serve = Callable[[Callable[[Asked], Told]], str]
+#: Status, body and media type; or None to close the connection.
+MockResponse = tuple[int, Any, str] | None
+Serve = Callable[[Callable[[MockRequest], MockResponse]], str]
 
 
-def well(body: Any, status: int = 200) -> Told:
+def json_response(body: Any, status: int = 200) -> MockResponse:
     return status, json.dumps(body), "application/json"
 
 
-def refused(status: int, kind: str, **more: Any) -> Told:
+def problem_response(status: int, kind: str, **more: Any) -> MockResponse:
     problem = {"type": f"/problems/{kind}", "title": kind, "status": status, "detail": f"it is {kind}", **more}
     return status, json.dumps(problem), "application/problem+json"
 
 
 @pytest.fixture
 def serve() -> Iterator[Serve]:
-    """Starts servers that answer with a function."""
+    """Starts mock servers whose responses come from a function."""
     servers = []
 
-    def start(answer: Callable[[Asked], Told]) -> str:
+    def start(respond: Callable[[MockRequest], MockResponse]) -> str:
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
@@ -104,11 +104,11 @@ def serve() -> Iterator[Serve]:
                     self.close_connection = True
                     return
                 text = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
-                told = answer(Asked(self.command, self.path, text, self.connection))
-                if not told:
+                response = respond(MockRequest(self.command, self.path, text, self.connection))
+                if not response:
                     self.close_connection = True
                     return
-                status, body, kind = told
+                status, body, kind = response
                 self.send_response(status)
                 self.send_header("content-type", kind)
                 self.send_header("content-length", str(len(body.encode())))

@@ -9,103 +9,108 @@ import pytest
 
 from horolog import Client, Conflict, Invalid, NotFound, Submission, TooFast, Unavailable, Unknown
 
-from .conftest import Asked, Serve, Told, refused, well
+from .conftest import MockRequest, MockResponse, Serve, json_response, problem_response
 
 TASK: Submission = {"app": "shop", "target": {"http": {"url": "http://127.0.0.1:1/"}}}
-SHOWN = {"app": "shop", "id": "a", "stage": "done", "due_at": "2030-01-01T00:00:00.000Z", "index": 2**60}
+TASK_RESPONSE = {"app": "shop", "id": "a", "stage": "done", "due_at": "2030-01-01T00:00:00.000Z", "index": 2**60}
 
 
-def test_a_submit_is_repeated_with_the_same_id_until_it_is_answered(serve: Serve) -> None:
+def test_retries_submit_with_same_id(serve: Serve) -> None:
     ids: list[str] = []
-    answers = [None, refused(504, "outcome-unknown"), refused(503, "no-leader"), well(SHOWN, 201)]
+    responses = [
+        None,
+        problem_response(504, "outcome-unknown"),
+        problem_response(503, "no-leader"),
+        json_response(TASK_RESPONSE, 201),
+    ]
 
-    def answer(asked: Asked) -> Told:
-        ids.append(asked.body["id"])
-        return answers[len(ids) - 1]
+    def respond(request: MockRequest) -> MockResponse:
+        ids.append(request.body["id"])
+        return responses[len(ids) - 1]
 
-    task = Client(serve(answer)).submit(TASK)
+    task = Client(serve(respond)).submit(TASK)
     assert (task.due_at, task.index) == (datetime(2030, 1, 1, tzinfo=timezone.utc), 2**60)
     assert len(ids) == 4 and len(set(ids)) == 1
     assert re.fullmatch(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", ids[0])
 
 
-def test_the_next_node_is_asked_at_once_and_the_one_that_failed_is_left_alone(serve: Serve) -> None:
-    asked = []
+def test_fails_over_immediately_and_avoids_failed_node(serve: Serve) -> None:
+    requests = []
 
-    def starting(request: Asked) -> Told:
-        asked.append(request)
-        return refused(503, "starting", retry_after=60)
+    def starting(request: MockRequest) -> MockResponse:
+        requests.append(request)
+        return problem_response(503, "starting", retry_after=60)
 
-    client = Client([serve(starting), serve(lambda _: well(SHOWN))], timeout=30)
+    client = Client([serve(starting), serve(lambda _: json_response(TASK_RESPONSE))], timeout=30)
     for _ in range(3):
         client.get("shop", "a")
-    assert len(asked) == 1
+    assert len(requests) == 1
 
 
-def test_a_node_asks_for_a_pause_and_gets_it(serve: Serve) -> None:
+def test_honours_retry_after(serve: Serve) -> None:
     times: list[float] = []
 
-    def answer(_: Asked) -> Told:
+    def respond(_: MockRequest) -> MockResponse:
         times.append(time.monotonic())
-        return refused(429, "too-fast", retry_after=1) if len(times) == 1 else well(SHOWN)
+        return problem_response(429, "too-fast", retry_after=1) if len(times) == 1 else json_response(TASK_RESPONSE)
 
-    url = serve(answer)
+    url = serve(respond)
     Client([url, url]).submit(TASK)
     assert times[1] - times[0] >= 1
 
 
-def test_a_deadline_ends_all_tries_and_the_error_says_what_is_known(serve: Serve) -> None:
+def test_timeout_stops_retries_and_error_reflects_outcome(serve: Serve) -> None:
     def error_of(url: str, timeout: float = 1) -> Exception:
-        began = time.monotonic()
+        start = time.monotonic()
         with pytest.raises(Exception) as raised:
             Client(url, timeout=timeout).submit(TASK)
-        assert time.monotonic() - began < 5
+        assert time.monotonic() - start < 5
         return raised.value
 
     assert isinstance(error_of("http://127.0.0.1:1"), Unavailable)
     assert isinstance(error_of(serve(lambda _: time.sleep(60))), Unknown)
-    busy = error_of(serve(lambda _: refused(429, "too-fast", retry_after=30)), timeout=20)
+    busy = error_of(serve(lambda _: problem_response(429, "too-fast", retry_after=30)), timeout=20)
     assert isinstance(busy, TooFast) and (busy.type, busy.retry_after) == ("too-fast", 30)
-    # The last try was refused, but the first one may have arrived.
-    answers = [None, refused(503, "no-leader", retry_after=30)]
-    assert isinstance(error_of(serve(lambda _: answers.pop(0)), timeout=20), Unknown)
+    # The last try was rejected, but the first one may have arrived.
+    responses = [None, problem_response(503, "no-leader", retry_after=30)]
+    assert isinstance(error_of(serve(lambda _: responses.pop(0)), timeout=20), Unknown)
 
 
-def test_what_no_retry_mends_is_told_at_once(serve: Serve) -> None:
-    answers = [
+def test_does_not_retry_permanent_errors(serve: Serve) -> None:
+    responses = [
         (409, "content-differs", Conflict),
         (422, "invalid", Invalid),
         (404, "unknown-task", NotFound),
         (503, "feature-level", Unavailable),
     ]
-    asked: list[Asked] = []
+    requests: list[MockRequest] = []
 
-    def answer(request: Asked) -> Told:
-        asked.append(request)
-        status, kind, _ = answers[len(asked) - 1]
-        return refused(status, kind)
+    def respond(request: MockRequest) -> MockResponse:
+        requests.append(request)
+        status, kind, _ = responses[len(requests) - 1]
+        return problem_response(status, kind)
 
-    client = Client(serve(answer))
-    for _, _, kind in answers:
+    client = Client(serve(respond))
+    for _, _, kind in responses:
         with pytest.raises(kind):
             client.submit(TASK)
-    # With a condition, a change that may have happened cannot be sent again.
-    answers.append((504, "outcome-unknown", Unknown))
+    # A conditional update with an unknown outcome must not be retried.
+    responses.append((504, "outcome-unknown", Unknown))
     with pytest.raises(Unknown):
         client.change("shop", "a", {"delay": "1s"}, if_match='"1-1"')
-    assert len(asked) == 5
+    assert len(requests) == 5
     with pytest.raises(ValueError, match="is not a URL"):
         Client("127.0.0.1:7400")
 
 
-def test_a_connection_that_was_closed_meanwhile_costs_no_call(serve: Serve) -> None:
+def test_recovers_from_closed_idle_connection(serve: Serve) -> None:
     connections = set()
 
-    def answer(asked: Asked) -> Told:
-        connections.add(asked.connection)
-        return well(SHOWN)
+    def respond(request: MockRequest) -> MockResponse:
+        connections.add(request.connection)
+        return json_response(TASK_RESPONSE)
 
-    client = Client(serve(answer))
+    client = Client(serve(respond))
     for _ in range(3):
         client.get("shop", "a")
     assert len(connections) == 1
@@ -113,11 +118,11 @@ def test_a_connection_that_was_closed_meanwhile_costs_no_call(serve: Serve) -> N
     assert client.get("shop", "a").stage == "done"
 
 
-def test_of_a_batch_only_the_refused_tasks_are_sent_again(serve: Serve) -> None:
+def test_resends_only_retryable_tasks_of_batch(serve: Serve) -> None:
     batches: list[list[str]] = []
 
-    def answer(asked: Asked) -> Told:
-        ids = [json.loads(line)["id"] for line in asked.text.split("\n")]
+    def respond(request: MockRequest) -> MockResponse:
+        ids = [json.loads(line)["id"] for line in request.text.split("\n")]
         batches.append(ids)
         statuses = {"b": 422, "c": 429 if len(batches) == 1 else 201}
         lines = [
@@ -127,24 +132,24 @@ def test_of_a_batch_only_the_refused_tasks_are_sent_again(serve: Serve) -> None:
             for id in ids
         ]
         if len(batches) == 1:
-            # The connection ends before the last answer.
+            # The connection closes before the last result.
             lines.pop()
         return 200, "".join(json.dumps(line) + "\n" for line in lines), "application/x-ndjson"
 
     tasks: list[Submission] = [{**TASK, "id": id} for id in "abcd"]
-    results = {result.id: type(result.error) for result in Client(serve(answer)).submit_many(tasks)}
+    results = {result.id: type(result.error) for result in Client(serve(respond)).submit_many(tasks)}
     assert results == {"a": type(None), "b": Invalid, "c": type(None), "d": type(None)}
     assert batches == [["a", "b", "c", "d"], ["c", "d"]]
 
 
-def test_instants_and_durations_are_written_as_the_api_reads_them(serve: Serve) -> None:
+def test_serializes_timestamps_and_durations(serve: Serve) -> None:
     texts = []
 
-    def answer(asked: Asked) -> Told:
-        texts.append(asked.text)
-        return well(SHOWN)
+    def respond(request: MockRequest) -> MockResponse:
+        texts.append(request.text)
+        return json_response(TASK_RESPONSE)
 
-    client = Client(serve(answer))
+    client = Client(serve(respond))
     due = datetime(2030, 1, 1, tzinfo=timezone(timedelta(hours=1)))
     client.submit({**TASK, "id": "a", "due_at": due, "accept_timeout": timedelta(seconds=1.5)})
     assert '"due_at":"2030-01-01T00:00:00+01:00","accept_timeout":1500' in texts[0]

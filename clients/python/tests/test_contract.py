@@ -38,7 +38,7 @@ from horolog.flask import receiver
 
 from .conftest import Server
 
-#: The names that the API's description has for our models.
+#: The OpenAPI schema name of each model.
 SCHEMAS = {
     "Submission": Submission,
     "TargetDto": Target,
@@ -49,19 +49,19 @@ SCHEMAS = {
     "ScheduleDto": ScheduleDefinition,
     "Task": Task,
 }
-#: Given otherwise: as headers, and as the first argument of `every`.
-ELSEWHERE = {"Task": {"etag"}, "ScheduleDto": {"version", "crons"}}
+#: Passed separately: as headers, or as the first argument of `every`.
+OMITTED = {"Task": {"etag"}, "ScheduleDto": {"version", "crons"}}
 
 
-def test_the_models_have_the_members_that_the_api_describes(horolog: Server) -> None:
+def test_models_match_openapi_schemas(horolog: Server) -> None:
     schemas = horolog.client.request("GET", "/openapi.json").body["components"]["schemas"]
     for name, model in SCHEMAS.items():
         parts = [schemas[name], *schemas[name].get("allOf", [])]
-        members = {member for part in parts for member in part.get("properties", {})}
-        assert not (members ^ set(model.__annotations__)) - ELSEWHERE.get(name, set()), name
+        fields = {field for part in parts for field in part.get("properties", {})}
+        assert not (fields ^ set(model.__annotations__)) - OMITTED.get(name, set()), name
 
 
-def test_a_task_is_submitted_changed_cancelled_and_done(horolog: Server) -> None:
+def test_submits_updates_cancels_and_awaits_tasks(horolog: Server) -> None:
     client = horolog.client
     target: Target = {"http": {"url": horolog.receiver, "body": {"order": 17}}}
     due = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(hours=1)
@@ -84,7 +84,7 @@ def test_a_task_is_submitted_changed_cancelled_and_done(horolog: Server) -> None
         client.wait("shop", client.submit({"app": "shop", "delay": "1d", "target": target}).id, timeout=0.1)
 
 
-def test_thousands_of_tasks_are_submitted_at_once_and_one_of_them_is_refused(horolog: Server) -> None:
+def test_bulk_submit_reports_the_one_rejected_task(horolog: Server) -> None:
     def tasks(app: str) -> Iterator[Submission]:
         for n in range(2500):
             target: Target = {"http": {"url": horolog.receiver}}
@@ -104,7 +104,7 @@ def test_thousands_of_tasks_are_submitted_at_once_and_one_of_them_is_refused(hor
     assert asyncio.run(submit()) == 2499
 
 
-def test_a_signed_call_is_answered_with_later_and_completed_from_outside(horolog: Server) -> None:
+def test_signed_webhook_is_completed_externally(horolog: Server) -> None:
     key = horolog.client.request("POST", "/v1/apps/signed/keys", {}, repeatable=False).body
     app = Flask(__name__)
     calls: queue.Queue[Call] = queue.Queue()
@@ -126,7 +126,7 @@ def test_a_signed_call_is_answered_with_later_and_completed_from_outside(horolog
     server.shutdown()
 
 
-def test_declared_schedules_are_applied_changed_and_removed(horolog: Server) -> None:
+def test_apply_creates_updates_and_removes_schedules(horolog: Server) -> None:
     target = {"http": {"url": horolog.receiver}}
 
     def declare(crons: dict[str, str], owner: str = "backend") -> Schedules:
@@ -153,9 +153,9 @@ def test_declared_schedules_are_applied_changed_and_removed(horolog: Server) -> 
         second.every("@daily", id="nightly.report", target=target)
 
 
-def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: Server) -> None:
+def test_worker_runs_queued_and_scheduled_tasks(horolog: Server) -> None:
     client = horolog.client
-    told: list[Any] = []
+    seen: list[Any] = []
     ticks: list[Any] = []
     stopped = threading.Event()
     worker = Worker(client, slots=5)
@@ -169,7 +169,7 @@ def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: S
 
     @worker.on("mail")
     async def mail(job: Job) -> None:
-        told.append((job.id, job.attempt, job.payload, job.progress))
+        seen.append((job.id, job.attempt, job.payload, job.progress))
         if job.id == "m7" and job.attempt == 1:
             job.report({"row": 400})
             raise Retry("once more", timedelta(milliseconds=10))
@@ -195,20 +195,20 @@ def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: S
     client.submit({"app": "work", "id": "s", "target": {"queue": "slow"}})
     assert not any(result.error for result in client.submit_many(tasks))
     for task in tasks:
-        wanted = "dead" if task["id"] == "m8" else "done"
-        assert client.wait("work", task["id"], timeout=60).stage == wanted
-    assert len(told) == 21
-    assert ("m7", 2, {"n": 7}, {"row": 400}) in told
+        expected = "dead" if task["id"] == "m8" else "done"
+        assert client.wait("work", task["id"], timeout=60).stage == expected
+    assert len(seen) == 21
+    assert ("m7", 2, {"n": 7}, {"row": 400}) in seen
     attempts = client.request("GET", "/v1/tasks/work/i/attempts").body["attempts"]
     assert attempts[0]["answer"] == "9007199254740994 nails for 17"
 
     schedules.apply(client)
-    until(lambda: len(ticks) >= 2)
+    wait_until(lambda: len(ticks) >= 2)
     assert ticks[0] == "ticks.each-second"
     Schedules("worker").apply(client)
 
-    # Completed from outside, so the worker is told to stop.
-    until(lambda: client.get("work", "s").stage == "running")
+    # Completing the task externally stops its handler.
+    wait_until(lambda: client.get("work", "s").stage == "running")
     client.done("work", "s")
     assert stopped.wait(60)
     worker.stop()
@@ -216,7 +216,7 @@ def test_a_worker_does_the_tasks_of_its_queues_and_what_schedules_run(horolog: S
     assert client.request("GET", "/v1/queues/slow").body["leased"] == 0
 
 
-def until(condition: Callable[[], bool]) -> None:
+def wait_until(condition: Callable[[], bool]) -> None:
     end = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < end

@@ -16,7 +16,7 @@ HERE = Path(__file__).parents[1]
 
 @pytest.fixture(scope="module")
 def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """That of an empty project, which depends on the package."""
+    """Returns the interpreter of a fresh virtual environment with the package installed."""
     project = tmp_path_factory.mktemp("project")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", project], check=True)
     python = project / "bin/python"
@@ -32,11 +32,11 @@ def example(number: int, horolog: Server) -> str:
 
 
 def test_the_examples_work_in_an_empty_project(python: Path, horolog: Server) -> None:
-    told = subprocess.run([python, "-c", example(0, horolog)], check=True, capture_output=True, text=True).stdout
-    assert re.fullmatch(r"[0-9a-f-]{36} is done\n", told)
+    output = subprocess.run([python, "-c", example(0, horolog)], check=True, capture_output=True, text=True).stdout
+    assert re.fullmatch(r"[0-9a-f-]{36} is done\n", output)
 
 
-def test_the_worker_of_the_examples_does_a_task_and_stops_when_it_is_told(python: Path, horolog: Server) -> None:
+def test_example_worker_runs_task_and_stops_on_sigterm(python: Path, horolog: Server) -> None:
     env = {**os.environ, "HOROLOG_SERVER": horolog.url}
     command = [str(python), "-c", example(1, horolog)]
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as worker:
@@ -46,6 +46,6 @@ def test_the_worker_of_the_examples_does_a_task_and_stops_when_it_is_told(python
             assert client.wait("shop", task.id, timeout=60).stage == "done"
         finally:
             worker.send_signal(signal.SIGTERM)
-        told, _ = worker.communicate()
+        output, _ = worker.communicate()
         assert worker.returncode == 0
-        assert "shop.report" in told and "to a@example.org" in told
+        assert "shop.report" in output and "to a@example.org" in output

@@ -46,33 +46,33 @@ OTHER = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
         ),
     ],
 )
-def test_signatures_fit(
+def test_verifies_signatures(
     monkeypatch: pytest.MonkeyPatch, secret: str, id: str, time: int, body: bytes, signature: str
 ) -> None:
-    passed = timedelta()
+    elapsed = timedelta()
 
     class Clock(datetime):
         @classmethod
         def now(cls, tz: Any = None) -> Any:
-            return datetime.fromtimestamp(time, tz) + passed
+            return datetime.fromtimestamp(time, tz) + elapsed
 
     monkeypatch.setattr(standardwebhooks.webhooks, "datetime", Clock)
     headers = {"Webhook-Id": id, "webhook-timestamp": str(time), "webhook-signature": f"v1,AAAA {signature}"}
     assert verify(headers, body, secret).body == body
-    # While the secret changes.
+    # Secret rotation.
     assert verify(headers, body, ["whsec_AAAA", secret]).body == body
     for wrong, secrets in ((body + b" ", secret), (body, "whsec_AAAA")):
         with pytest.raises(NotVerified):
             verify(headers, wrong, secrets)
     with pytest.raises(ValueError, match="at least one secret"):
         verify(headers, body, [])
-    passed = timedelta(seconds=301)
+    elapsed = timedelta(seconds=301)
     with pytest.raises(NotVerified, match="too old"):
         verify(headers, body, secret)
 
 
 def signed(body: str, fence: int = 1) -> dict[str, str]:
-    """What the cluster sends, of the attempt with this fence."""
+    """Returns the headers that the cluster sends for an attempt with this fencing token."""
     now = datetime.now(timezone.utc)
     id = "task_00112233445566ff_1"
     return {
@@ -129,21 +129,21 @@ def with_flask() -> Post:
 
 
 @pytest.mark.parametrize("start", [with_fastapi, with_flask])
-def test_frameworks_take_signed_calls_only_and_answer_as_the_handler_says(start: Callable[[], Post]) -> None:
+def test_adapters_require_signatures_and_map_handler_outcomes(start: Callable[[], Post]) -> None:
     post = start()
-    # Spaces that JSON made again would not have.
+    # Whitespace that re-serialized JSON would not have.
     body = '{ "order" :  "ö" }'
-    answer = post(body, signed(body, 5))
-    assert answer.status_code == 200
-    shown = answer.json() if callable(answer.json) else answer.json
-    assert shown == {"id": "order-20", "attempt": 2, "due": "2030-01-01T00:00:00+00:00", "order": "ö"}
+    response = post(body, signed(body, 5))
+    assert response.status_code == 200
+    result = response.json() if callable(response.json) else response.json
+    assert result == {"id": "order-20", "attempt": 2, "due": "2030-01-01T00:00:00+00:00", "order": "ö"}
     assert post(body + " ", signed(body, 6)).status_code == 401
     assert post(body, {"content-type": "application/json"}).status_code == 401
     assert post(body, signed(body, 4)).status_code == 409
     assert post(body, signed(body, 5)).status_code == 200
     for then, status in {"later": 202, "final": 410, "retry": 503}.items():
         body = f'{{"order":"{then}"}}'
-        answer = post(body, signed(body, 7))
-        assert answer.status_code == status
-        assert answer.headers.get("retry-after") == ("2" if then == "retry" else None)
+        response = post(body, signed(body, 7))
+        assert response.status_code == status
+        assert response.headers.get("retry-after") == ("2" if then == "retry" else None)
     assert post("{}", signed("{}", 8)).status_code == 500

@@ -13,46 +13,46 @@ import pytest
 
 from horolog import Client, Denied, Final, Job, Retry, Worker
 
-from .conftest import Asked, Serve, Told, refused, well
+from .conftest import MockRequest, MockResponse, Serve, json_response, problem_response
 
-#: A lease has so many seconds left, of which the client does not trust the last.
+#: Lease duration in seconds. The client subtracts one second as a safety margin.
 LEASE = 6
 
 
-class Queue:
-    """A server with these tasks, and what it was asked."""
+class MockQueue:
+    """A mock queue server that serves these tasks and records its requests."""
 
     def __init__(
-        self, serve: Serve, tasks: list[dict[str, Any]], answer: Callable[[Asked], Any] = lambda _: None
+        self, serve: Serve, tasks: list[dict[str, Any]], override: Callable[[MockRequest], Any] = lambda _: None
     ) -> None:
-        self.tasks, self.answer = tasks, answer
-        self.asked: list[Asked] = []
-        self.worker = Worker(Client(serve(self.told)), slots=2, grace=3)
+        self.tasks, self.override = tasks, override
+        self.received: list[MockRequest] = []
+        self.worker = Worker(Client(serve(self.respond)), slots=2, grace=3)
 
-    def told(self, asked: Asked) -> Told:
-        self.asked.append(asked)
-        body = asked.body
+    def respond(self, request: MockRequest) -> MockResponse:
+        self.received.append(request)
+        body = request.body
         until = (datetime.now(timezone.utc) + timedelta(seconds=LEASE)).isoformat()
-        ended = [{"lease": item["lease"], "until": until} for item in body.get("settle") or body.get("leases") or []]
-        given = self.answer(asked)
-        if given == "broken":
+        states = [{"lease": item["lease"], "until": until} for item in body.get("settle") or body.get("leases") or []]
+        reply = self.override(request)
+        if reply == "broken":
             return None
-        if asked.path != "/v1/leases":
-            return well(given or {"leases": ended})
+        if request.path != "/v1/leases":
+            return json_response(reply or {"leases": states})
         taken, self.tasks = self.tasks[: body["max"]], self.tasks[body["max"] :]
         if not taken:
             time.sleep(min(body["wait"] / 1000, 0.05))
         common = {"app": "shop", "id": "a", "queue": "mail", "key": None, "attempt": 1, "fence": "1", "until": until}
         common |= {"due_at": until, "payload": None, "progress": None}
-        return well({"settled": ended, "tasks": [{**common, **task} for task in taken]})
+        return json_response({"settled": states, "tasks": [{**common, **task} for task in taken]})
 
     def settled(self) -> list[dict[str, Any]]:
-        items = [asked.body for asked in self.asked if not asked.path.endswith("extend")]
+        items = [request.body for request in self.received if not request.path.endswith("extend")]
         return [item for body in items for item in body.get("settle") or body.get("leases") or []]
 
-    def run_until(self, enough: Callable[[], object]) -> None:
+    def run_until(self, condition: Callable[[], object]) -> None:
         def watch() -> None:
-            while not enough():
+            while not condition():
                 time.sleep(0.005)
             self.worker.stop()
 
@@ -60,7 +60,7 @@ class Queue:
         self.worker.run()
 
 
-def test_each_task_ends_as_its_handler_says_and_is_settled_once(serve: Serve) -> None:
+def test_settles_each_task_once_with_handler_outcome(serve: Serve) -> None:
     invoke = {
         "name": "stock.take",
         "arguments": [{"type": "text", "value": "nails"}, {"type": "long", "value": "3"}],
@@ -68,7 +68,7 @@ def test_each_task_ends_as_its_handler_says_and_is_settled_once(serve: Serve) ->
     names = ["done", "large", "bad", "object", "failed", "final", "retry"]
     tasks: list[dict[str, Any]] = [{"lease": name, "payload": name} for name in names]
     tasks += [{"lease": "invoke", "invoke": invoke}, {"lease": "nobody", "invoke": {**invoke, "name": "other.take"}}]
-    queue = Queue(serve, tasks)
+    queue = MockQueue(serve, tasks)
 
     @queue.worker.on_invoke("stock.take")
     def take(_: Job, article: str, count: int) -> str:
@@ -108,22 +108,22 @@ def test_each_task_ends_as_its_handler_says_and_is_settled_once(serve: Serve) ->
         {"lease": "retry", "ok": False, "error": "later", "retry_after": 1500},
     ]
     # A poll that was in flight when the worker stopped may arrive after the DELETE.
-    last = [asked for asked in queue.asked if asked.path != "/v1/leases" or asked.body["settle"]][-1]
+    last = [request for request in queue.received if request.path != "/v1/leases" or request.body["settle"]][-1]
     assert (last.method, last.path) == ("DELETE", f"/v1/workers/{queue.worker.id}")
 
 
 @pytest.mark.parametrize("kind", ["coroutine", "function"])
-def test_a_lease_is_extended_at_a_third_with_progress_until_it_is_lost(serve: Serve, kind: str) -> None:
-    def answer(asked: Asked) -> Any:
-        if asked.path.endswith("extend") and len(extensions()) == 3:
+def test_extends_lease_with_progress_until_lost(serve: Serve, kind: str) -> None:
+    def override(request: MockRequest) -> Any:
+        if request.path.endswith("extend") and len(extensions()) == 3:
             return {"leases": [{"lease": "a", "lost": "it was cancelled"}]}
         return None
 
-    queue = Queue(serve, [{"lease": "a"}], answer)
+    queue = MockQueue(serve, [{"lease": "a"}], override)
     stopped = threading.Event()
 
     def extensions() -> list[Any]:
-        return [asked.body["leases"] for asked in queue.asked if asked.path.endswith("extend")]
+        return [request.body["leases"] for request in queue.received if request.path.endswith("extend")]
 
     if kind == "coroutine":
 
@@ -143,32 +143,34 @@ def test_a_lease_is_extended_at_a_third_with_progress_until_it_is_lost(serve: Se
             if job.stopped.wait(60):
                 stopped.set()
 
-    began = time.monotonic()
+    start = time.monotonic()
     queue.run_until(stopped.is_set)
-    assert time.monotonic() - began < 2 * LEASE
+    assert time.monotonic() - start < 2 * LEASE
     assert extensions() == [[{"lease": "a", "progress": {"row": 400}}], [{"lease": "a"}], [{"lease": "a"}]]
     assert queue.settled() == []
 
 
-def test_a_lost_answer_is_asked_for_again_as_the_same_request(serve: Serve) -> None:
+def test_reuses_request_id_after_lost_response(serve: Serve) -> None:
     def requests() -> list[str]:
-        return [asked.body["request"] for asked in queue.asked if asked.path == "/v1/leases"]
+        return [request.body["request"] for request in queue.received if request.path == "/v1/leases"]
 
-    queue = Queue(serve, [], lambda asked: "broken" if asked.path == "/v1/leases" and len(requests()) == 1 else None)
+    queue = MockQueue(
+        serve, [], lambda request: "broken" if request.path == "/v1/leases" and len(requests()) == 1 else None
+    )
     queue.worker.on("mail")(print)
     queue.run_until(lambda: len(requests()) >= 3)
     first, second, third, *_ = requests()
     assert first == second != third
 
 
-def test_a_worker_that_stops_gives_back_what_takes_too_long(serve: Serve) -> None:
-    queue = Queue(serve, [{"lease": "quick", "payload": 0.1}, {"lease": "slow", "payload": 60}])
-    begun = []
+def test_shutdown_releases_tasks_that_exceed_grace_period(serve: Serve) -> None:
+    queue = MockQueue(serve, [{"lease": "quick", "payload": 0.1}, {"lease": "slow", "payload": 60}])
+    started = []
 
     @queue.worker.on("mail")
     def mail(job: Job) -> None:
-        begun.append(job)
-        if len(begun) == 2:
+        started.append(job)
+        if len(started) == 2:
             os.kill(os.getpid(), signal.SIGTERM)
         job.stopped.wait(job.payload)
 
@@ -176,8 +178,8 @@ def test_a_worker_that_stops_gives_back_what_takes_too_long(serve: Serve) -> Non
     assert queue.settled() == [{"lease": "quick"}, {"lease": "slow", "release": True}]
 
 
-def test_a_worker_that_is_refused_says_so(serve: Serve) -> None:
-    worker = Worker(Client(serve(lambda _: refused(401, "unauthorized"))))
+def test_run_raises_if_rejected_or_without_queue(serve: Serve) -> None:
+    worker = Worker(Client(serve(lambda _: problem_response(401, "unauthorized"))))
     with pytest.raises(ValueError, match="has no queue"):
         worker.run()
     worker.on("mail")(print)
