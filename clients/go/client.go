@@ -1,5 +1,5 @@
-// Package horolog is the client of horolog, a scheduler for delayed tasks: it submits tasks, takes signed callbacks,
-// works on queues, and keeps the schedules that a program declares.
+// Package horolog is a client for horolog, a scheduler for delayed tasks. It submits tasks, receives signed callbacks,
+// runs queue workers and applies declarative schedules.
 package horolog
 
 import (
@@ -20,27 +20,27 @@ import (
 )
 
 const (
-	// timeout is how long all tries of a request take together, unless the client says otherwise.
-	timeout = 30 * time.Second
-	// tryTimeout is how long one node may take, so that a hanging one costs no more than this.
-	tryTimeout = 10 * time.Second
-	// The pause between two tries doubles from pauseFirst to pauseMax. A random part of it is waited.
-	pauseFirst = 100 * time.Millisecond
-	pauseMax   = 5 * time.Second
-	// idleConnections to one node are kept open.
+	// defaultTimeout is the total timeout of a request, including retries.
+	defaultTimeout = 30 * time.Second
+	// defaultTryTimeout limits one try, which bounds the time lost to an unresponsive node.
+	defaultTryTimeout = 10 * time.Second
+	// The retry delay doubles from backoffMin to backoffMax, with jitter.
+	backoffMin = 100 * time.Millisecond
+	backoffMax = 5 * time.Second
+	// idleConnections is the number of idle connections kept per node.
 	idleConnections = 64
 )
 
-// Client talks to a cluster. Several goroutines can use it.
+// Client is an API client for a cluster. It is safe for concurrent use.
 type Client struct {
-	// Addresses of nodes. Any takes any request; the next one is tried when one fails. Without any, it is that in
-	// HOROLOG_SERVER, or http://127.0.0.1:7400.
+	// Addresses lists the nodes. Any node serves any request; on failure the next one is tried. The default is
+	// HOROLOG_SERVER, or else http://127.0.0.1:7400.
 	Addresses []string
-	// Token is that in HOROLOG_TOKEN if it is empty.
+	// Token is the API token. The default is HOROLOG_TOKEN.
 	Token string
-	// Timeout is for all tries of one request together; 30 s if it is 0. A context can end earlier.
+	// Timeout is the total timeout of a request, including retries; 30 s if zero. A context can cancel it earlier.
 	Timeout time.Duration
-	// HTTP makes the requests, for certificates and proxies of your own.
+	// HTTP overrides the HTTP client, for example to use custom certificates or a proxy.
 	HTTP *http.Client
 
 	current atomic.Uint32
@@ -52,27 +52,27 @@ var defaultHTTP = func() *http.Client {
 	return &http.Client{Transport: transport}
 }()
 
-// request is what one call of the API needs.
+// request describes one API call.
 type request struct {
 	method, path string
 	body         any
 	ifMatch      string
-	// once: a second request would do more than the first.
+	// once marks a request that is not idempotent.
 	once bool
-	// patience is how long the server waits before it answers.
-	patience time.Duration
-	// tryWithin is what one node may take besides; tryTimeout if it is 0.
-	tryWithin time.Duration
+	// longPoll is how long the server may hold the request before it responds.
+	longPoll time.Duration
+	// tryTimeout limits one try, on top of longPoll; defaultTryTimeout if zero.
+	tryTimeout time.Duration
 }
 
-// answer is a response that was read to its end.
-type answer struct {
+// apiResponse is a response whose body has been read in full.
+type apiResponse struct {
 	header http.Header
 	body   []byte
 }
 
-func (c *Client) within() time.Duration {
-	return cmp.Or(c.Timeout, timeout)
+func (c *Client) totalTimeout() time.Duration {
+	return cmp.Or(c.Timeout, defaultTimeout)
 }
 
 func (c *Client) addresses() []string {
@@ -82,23 +82,23 @@ func (c *Client) addresses() []string {
 	return []string{cmp.Or(os.Getenv("HOROLOG_SERVER"), "http://127.0.0.1:7400")}
 }
 
-// Do calls a path of the API that has no method here, and reads the answer into out unless that is nil. The request is
-// sent again when a node fails.
+// Do calls an API route that has no dedicated method and decodes the response into out, unless out is nil. The request
+// is retried when a node fails.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	_, err := c.call(ctx, request{method: method, path: path, body: in}, out)
 	return err
 }
 
-func (c *Client) call(ctx context.Context, r request, out any) (*answer, error) {
-	answer, err := c.send(ctx, r)
+func (c *Client) call(ctx context.Context, r request, out any) (*apiResponse, error) {
+	resp, err := c.send(ctx, r)
 	if err != nil || out == nil {
-		return answer, err
+		return resp, err
 	}
-	return answer, json.Unmarshal(answer.body, out)
+	return resp, json.Unmarshal(resp.body, out)
 }
 
-// send tries until there is an answer that stays, or the time is up.
-func (c *Client) send(ctx context.Context, r request) (*answer, error) {
+// send retries until it gets a definitive response or times out.
+func (c *Client) send(ctx context.Context, r request) (*apiResponse, error) {
 	body, isRaw := r.body.([]byte)
 	if !isRaw && r.body != nil {
 		var err error
@@ -106,22 +106,22 @@ func (c *Client) send(ctx context.Context, r request) (*answer, error) {
 			return nil, &Error{Kind: ErrInvalid, Detail: err.Error(), Cause: err}
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.within()+r.patience)
+	ctx, cancel := context.WithTimeout(ctx, c.totalTimeout()+r.longPoll)
 	defer cancel()
-	// The first try that may have had an effect: no later refusal can tell that it had none.
-	var unsure *Error
+	// The first try that may have taken effect. A later rejection does not prove that it did not.
+	var unknown *Error
 	addresses := c.addresses()
 	for tries := 1; ; tries++ {
 		current := c.current.Load()
 		address := addresses[int(current)%len(addresses)]
-		answer, failure := c.try(ctx, address, r, body)
+		resp, failure := c.try(ctx, address, r, body)
 		if failure == nil {
-			return answer, nil
+			return resp, nil
 		}
-		if failure.Kind == ErrUnknown && unsure == nil {
-			unsure = failure
+		if failure.Kind == ErrUnknown && unknown == nil {
+			unknown = failure
 		}
-		if !r.again(failure) {
+		if !r.retryable(failure) {
 			return nil, failure
 		}
 		pause := max(failure.RetryAfter, backoff(tries))
@@ -131,17 +131,17 @@ func (c *Client) send(ctx context.Context, r request) (*answer, error) {
 				pause = 0
 			}
 		}
-		if !timeFor(ctx, pause) || !sleep(ctx, pause) {
-			if unsure != nil {
-				return nil, unsure
+		if !hasTimeFor(ctx, pause) || !sleep(ctx, pause) {
+			if unknown != nil {
+				return nil, unknown
 			}
 			return nil, failure
 		}
 	}
 }
 
-// again says whether the same request can help.
-func (r request) again(failure *Error) bool {
+// retryable reports whether resending the request is safe and may help.
+func (r request) retryable(failure *Error) bool {
 	switch failure.Kind {
 	case ErrTooFast, ErrOverloaded:
 		return true
@@ -154,8 +154,8 @@ func (r request) again(failure *Error) bool {
 	return false
 }
 
-func (c *Client) try(ctx context.Context, address string, r request, body []byte) (*answer, *Error) {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.tryWithin, tryTimeout)+r.patience)
+func (c *Client) try(ctx context.Context, address string, r request, body []byte) (*apiResponse, *Error) {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.tryTimeout, defaultTryTimeout)+r.longPoll)
 	defer cancel()
 	call, err := http.NewRequestWithContext(ctx, r.method, strings.TrimRight(address, "/")+r.path, bytes.NewReader(body))
 	if err != nil {
@@ -179,25 +179,25 @@ func (c *Client) try(ctx context.Context, address string, r request, body []byte
 	}
 	response, err := client.Do(call)
 	if err != nil {
-		return nil, r.broken(err)
+		return nil, r.networkError(err)
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
-		return nil, r.broken(err)
+		return nil, r.networkError(err)
 	}
 	if response.StatusCode < http.StatusBadRequest {
-		return &answer{response.Header, text}, nil
+		return &apiResponse{response.Header, text}, nil
 	}
-	told := problem{Detail: response.Status}
-	// Whatever stands in front of a node may answer in another form; then the status has to do.
-	_ = json.Unmarshal(text, &told)
-	told.Status = response.StatusCode
-	return nil, told.err()
+	decoded := problem{Detail: response.Status}
+	// A proxy may respond in another format, in which case only the status is used.
+	_ = json.Unmarshal(text, &decoded)
+	decoded.Status = response.StatusCode
+	return nil, decoded.err()
 }
 
-// broken is a request without an answer. If it only reads, or never left, nothing has happened.
-func (r request) broken(err error) *Error {
+// networkError classifies a request that got no response. A read or an unsent request had no effect.
+func (r request) networkError(err error) *Error {
 	var connection *net.OpError
 	var certificate *tls.CertificateVerificationError
 	unsent := errors.As(err, &connection) && connection.Op == "dial" || errors.As(err, &certificate)
@@ -208,19 +208,19 @@ func (r request) broken(err error) *Error {
 	return &Error{Kind: kind, Detail: err.Error(), Cause: err}
 }
 
-// backoff is the pause after so many tries.
+// backoff returns the delay after the given number of tries.
 func backoff(tries int) time.Duration {
-	pause := min(pauseFirst<<min(tries-1, 10), pauseMax)
+	pause := min(backoffMin<<min(tries-1, 10), backoffMax)
 	return pause/2 + rand.N(pause/2)
 }
 
-// timeFor says whether there is time left after the pause.
-func timeFor(ctx context.Context, pause time.Duration) bool {
+// hasTimeFor reports whether the context's deadline is more than pause away.
+func hasTimeFor(ctx context.Context, pause time.Duration) bool {
 	end, ok := ctx.Deadline()
 	return !ok || time.Until(end) > pause
 }
 
-// sleep says whether the context is still there after the pause.
+// sleep waits for pause and reports whether the context is still active.
 func sleep(ctx context.Context, pause time.Duration) bool {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()

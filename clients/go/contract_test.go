@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-func TestATaskIsCalled(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestWebhookDelivery(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	received := make(chan string, 1)
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -36,8 +36,8 @@ func TestATaskIsCalled(t *testing.T) {
 	equal(t, ended.Labels["order"], "20")
 }
 
-func TestATaskIsChangedAndCancelled(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestChangeAndCancel(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	submission := Submission{
 		App: "shop", ID: "to-change", Delay: time.Hour, AcceptTimeout: 90 * time.Minute, Placement: "gpu=yes",
 		Target: Target{HTTP: &HTTP{URL: "http://127.0.0.1:9/", Body: []byte{0, 255}, Timeout: 1500 * time.Millisecond}},
@@ -74,8 +74,8 @@ func TestATaskIsChangedAndCancelled(t *testing.T) {
 	}
 }
 
-func TestManyAreSubmittedAndEachHasAnAnswer(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestSubmitManyReportsEachResult(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	tasks := make([]Submission, 2_500)
 	for i := range tasks {
 		tasks[i] = Submission{App: "many", Delay: time.Hour, Target: Post("http://127.0.0.1:9/", i)}
@@ -94,11 +94,11 @@ func TestManyAreSubmittedAndEachHasAnAnswer(t *testing.T) {
 	equal(t, string(task.Target.HTTP.Body.(json.RawMessage)), "2499")
 }
 
-func TestATaskIsDoneFromOutside(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestExternalCompletion(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	fences := make(chan uint64, 1)
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fences <- called(r.Header, nil).Fence
+		fences <- jobFromHeaders(r.Header, nil).Fence
 		w.WriteHeader(http.StatusAccepted)
 	}))
 	defer receiver.Close()
@@ -114,7 +114,7 @@ func TestATaskIsDoneFromOutside(t *testing.T) {
 }
 
 func TestSchedulesAreApplied(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+	client, ctx := realClient(t), testContext(t)
 	target := Post("http://127.0.0.1:9/", nil)
 	declare := func(owner string, ids ...string) *Schedules {
 		schedules := NewSchedules(owner)
@@ -125,11 +125,11 @@ func TestSchedulesAreApplied(t *testing.T) {
 	}
 	apply := func(schedules *Schedules, dryRun bool) string {
 		t.Helper()
-		var said []string
+		var events []string
 		for _, change := range must[[]Change](t)(schedules.Apply(ctx, client, dryRun)) {
-			said = append(said, change.Change+" "+change.ID)
+			events = append(events, change.Change+" "+change.ID)
 		}
-		return strings.Join(said, ", ")
+		return strings.Join(events, ", ")
 	}
 	equal(t, apply(declare("a", "go.one", "go.two"), true), "create go.one, create go.two")
 	equal(t, apply(declare("a", "go.one", "go.two"), false), "create go.one, create go.two")
@@ -157,40 +157,40 @@ func TestSchedulesAreApplied(t *testing.T) {
 	}
 }
 
-// The models against what the server says of itself: it knows each member, and they have each that is required.
-func TestModelsAreTheServers(t *testing.T) {
+// The server's schemas must contain every model field, and the models every required field.
+func TestModelsMatchOpenAPISchemas(t *testing.T) {
 	var api struct {
 		Components struct {
 			Schemas map[string]schema
 		}
 	}
-	if err := realClient(t).Do(within(t), http.MethodGet, "/openapi.json", nil, &api); err != nil {
+	if err := realClient(t).Do(testContext(t), http.MethodGet, "/openapi.json", nil, &api); err != nil {
 		t.Fatal(err)
 	}
-	// Schedules have targets of their own; here it is one type.
+	// Schedules have their own target schema, but the client uses one type for both.
 	schemas := api.Components.Schemas
 	maps.Copy(schemas["TargetDto"].Properties, schemas["ScheduleTarget"].Properties)
-	// It takes these, but does not say so.
+	// The server accepts these fields, but its schema omits them.
 	maps.Copy(schemas["Patch"].Properties, map[string]any{"due_at": nil, "delay": nil})
 	for name, model := range map[string]any{
 		"Submission": Submission{}, "HttpDto": HTTP{}, "RetryDto": Retry{}, "Task": Task{}, "Group": Group{},
 		"Patch": Patch{}, "ScheduleDto": Schedule{}, "Problem": problem{}, "TargetDto": Target{},
 	} {
-		known, members := schemas[name], map[string]bool{}
-		if len(known.Properties) == 0 {
+		serverSchema, fields := schemas[name], map[string]bool{}
+		if len(serverSchema.Properties) == 0 {
 			t.Errorf("the server has no %s", name)
 		}
-		of := reflect.TypeOf(model)
-		for i := range of.NumField() {
-			member := of.Field(i).Tag.Get("json")
-			members[member] = true
-			if _, found := known.Properties[member]; !found && member != "-" {
-				t.Errorf("%s.%s is unknown to the server", name, member)
+		modelType := reflect.TypeOf(model)
+		for i := range modelType.NumField() {
+			field := modelType.Field(i).Tag.Get("json")
+			fields[field] = true
+			if _, found := serverSchema.Properties[field]; !found && field != "-" {
+				t.Errorf("%s.%s is unknown to the server", name, field)
 			}
 		}
-		for _, member := range known.Required {
-			if !members[member] {
-				t.Errorf("%s.%s is missing here", name, member)
+		for _, field := range serverSchema.Required {
+			if !fields[field] {
+				t.Errorf("%s.%s is missing from the model", name, field)
 			}
 		}
 	}
@@ -201,8 +201,8 @@ type schema struct {
 	Required   []string
 }
 
-func TestCallsAreSigned(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestWebhooksAreSigned(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	var key struct{ Secret string }
 	if err := client.Do(ctx, http.MethodPost, "/v1/apps/signed/keys", struct{}{}, &key); err != nil {
 		t.Fatal(err)

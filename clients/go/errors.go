@@ -8,41 +8,41 @@ import (
 	"time"
 )
 
-// What can go wrong, for errors.Is.
+// Error kinds, for use with errors.Is.
 var (
-	// ErrTooFast: the application submits more than its rate. Nothing has happened.
+	// ErrTooFast means that the application exceeded its rate limit. The request had no effect.
 	ErrTooFast = errors.New("too fast")
-	// ErrOverloaded: too much is waiting already. Nothing has happened.
+	// ErrOverloaded means that the backlog is too large. The request had no effect.
 	ErrOverloaded = errors.New("overloaded")
-	// ErrUnavailable: no node could take the request. Nothing has happened.
+	// ErrUnavailable means that no node could accept the request. It had no effect.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrUnknown: the request may have taken effect. Ask, or send the same again.
+	// ErrUnknown means that the request may have taken effect. Check the state, or resend the same request.
 	ErrUnknown = errors.New("outcome unknown")
-	// ErrConflict: something else is there already, or its stage does not allow this.
+	// ErrConflict means that a different resource already exists, or that its stage does not allow the operation.
 	ErrConflict = errors.New("conflict")
-	// ErrChanged: it is no longer what If-Match says.
+	// ErrChanged means that the resource no longer matches If-Match.
 	ErrChanged = errors.New("changed since")
-	// ErrNotFound: there is no such thing.
+	// ErrNotFound means that the resource does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrInvalid: the request has to be mended. The detail says what to change.
+	// ErrInvalid means that the request is invalid. Detail says how to fix it.
 	ErrInvalid = errors.New("invalid")
-	// ErrDenied: the token is missing, wrong, or has too small a role.
+	// ErrDenied means that the token is missing or invalid, or that its role lacks permission.
 	ErrDenied = errors.New("denied")
 )
 
-// Error is a request that failed: the problem as the server described it, or a broken connection.
+// Error describes a failed request: a problem reported by the server, or a network error.
 type Error struct {
 	// Kind is one of the errors above, or nil.
 	Kind error
-	// Status is that of the answer; 0 without one.
+	// Status is the HTTP status; 0 if there was no response.
 	Status int
 	// Type is the stable name of the problem, such as "content-differs".
 	Type string
 	// Detail says what happened, and what to change.
 	Detail string
-	// RetryAfter is when the same request may succeed, if the server knows.
+	// RetryAfter is the delay after which the same request may succeed, if the server gave one.
 	RetryAfter time.Duration
-	// Cause is what broke the connection, if that is what happened.
+	// Cause is the underlying error, such as a network error, if any.
 	Cause error
 }
 
@@ -58,7 +58,7 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Cause}
 }
 
-// problem is an error as the server writes it (RFC 9457).
+// problem is the server's error response (RFC 9457).
 type problem struct {
 	Type       string `json:"type"`
 	Title      string `json:"title"`

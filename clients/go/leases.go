@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// held is a task that is being done.
-type held struct {
+// activeLease is the lease of a running task.
+type activeLease struct {
 	job    *Job
 	cancel context.CancelCauseFunc
-	// until is when the lease ends, and extendAt when to extend it, by this machine's clock.
+	// until is the expiry time and extendAt the renewal time, both on the local clock.
 	until, extendAt time.Time
-	// progress is the last report. If the attempt fails, its end repeats it: the two may overtake each other.
+	// progress is the last report. A failed attempt's settlement repeats it, because the two requests can be reordered.
 	progress     json.RawMessage
 	progressSent bool
 	reported     time.Time
 }
 
-// lease is a task as the server hands it out.
+// lease is a leased task as the server returns it.
 type lease struct {
 	Lease    string          `json:"lease"`
 	App      string          `json:"app"`
@@ -42,7 +42,7 @@ type lease struct {
 	} `json:"run_of"`
 }
 
-// settlement is how a lease ends.
+// settlement is the outcome of a lease, as reported to the server.
 type settlement struct {
 	Lease      string `json:"lease"`
 	OK         *bool  `json:"ok,omitempty"`
@@ -51,67 +51,68 @@ type settlement struct {
 	RetryAfter string `json:"retry_after,omitempty"`
 	Final      bool   `json:"final,omitempty"`
 	Release    bool   `json:"release,omitempty"`
-	// Progress is for the next attempt.
+	// Progress is passed to the next attempt.
 	Progress json.RawMessage `json:"progress,omitempty"`
 }
 
-// leaseState is what the server says about a lease.
+// leaseState is the server's view of a lease.
 type leaseState struct {
 	Lease string    `json:"lease"`
 	Until time.Time `json:"until"`
 	Lost  string    `json:"lost"`
 }
 
-// serverTime is the server's clock when it answered, by which leases end. It has whole seconds.
-func serverTime(a *answer) time.Time {
+// serverTime returns the server's time at the response, rounded up because the Date header has whole seconds. Leases
+// expire by the server's clock.
+func serverTime(a *apiResponse) time.Time {
 	if now, err := http.ParseTime(a.header.Get("Date")); err == nil {
 		return now.Add(time.Second)
 	}
 	return time.Now()
 }
 
-// hold notes how long a lease lasts.
-func (h *held) hold(until, serverNow time.Time) {
+// updateExpiry converts the server's expiry time to local expiry and renewal times.
+func (h *activeLease) updateExpiry(until, serverNow time.Time) {
 	now, left := time.Now(), until.Sub(serverNow)
 	h.until, h.extendAt = now.Add(left), now.Add(left/3)
 }
 
-// settle reports outcomes while a request for tasks waits at the server; otherwise the next such request has them.
+// settle reports outcomes while a long poll is pending. Otherwise they go with the next poll.
 func (w *Worker) settle(ctx context.Context) {
 	for {
-		w.await(func() bool { return w.gone || len(w.ended) > 0 && (w.polling || w.stopping) })
-		ended := w.takeEnded()
+		w.await(func() bool { return w.stopped || len(w.settlements) > 0 && (w.polling || w.stopping) })
+		outcomes := w.takeSettlements()
 		w.mutex.Unlock()
-		if len(ended) == 0 {
+		if len(outcomes) == 0 {
 			return
 		}
-		var told struct {
+		var decoded struct {
 			Leases []leaseState `json:"leases"`
 		}
-		err := w.Client.Do(ctx, http.MethodPost, "/v1/leases/settle", map[string]any{"leases": ended}, &told)
-		w.change(func() {
-			w.sending -= len(ended)
-			if err != nil && passes(err) && ctx.Err() == nil {
-				w.ended = append(w.ended, ended...)
+		err := w.Client.Do(ctx, http.MethodPost, "/v1/leases/settle", map[string]any{"leases": outcomes}, &decoded)
+		w.update(func() {
+			w.sending -= len(outcomes)
+			if err != nil && isRetryable(err) && ctx.Err() == nil {
+				w.settlements = append(w.settlements, outcomes...)
 			}
 		})
 		if err != nil {
-			w.log().Warn("cannot report outcomes", "tasks", len(ended), "error", err)
+			w.log().Warn("cannot report outcomes", "tasks", len(outcomes), "error", err)
 			continue
 		}
-		w.settled(told.Leases)
+		w.logLateOutcomes(decoded.Leases)
 	}
 }
 
-func (w *Worker) settled(leases []leaseState) {
+func (w *Worker) logLateOutcomes(leases []leaseState) {
 	for _, lease := range leases {
 		if lease.Lost != "" {
-			w.log().Warn("an outcome came too late", "lease", lease.Lease, "reason", lease.Lost)
+			w.log().Warn("an outcome arrived too late", "lease", lease.Lease, "reason", lease.Lost)
 		}
 	}
 }
 
-// wake makes the loop of extend look at the leases again.
+// wake makes the extend loop recheck the leases.
 func (w *Worker) wake() {
 	select {
 	case w.due <- struct{}{}:
@@ -119,7 +120,7 @@ func (w *Worker) wake() {
 	}
 }
 
-// extend keeps the leases of what runs: each when a third of it is over, or there is progress to report.
+// extend renews each lease when a third of it has elapsed or there is progress to report.
 func (w *Worker) extend(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -131,11 +132,11 @@ func (w *Worker) extend(ctx context.Context) {
 		case <-w.due:
 		}
 		now, next := time.Now(), time.Now().Add(fetchWait)
-		due := map[string]*held{}
+		due := map[string]*activeLease{}
 		w.mutex.Lock()
-		for lease, h := range w.held {
+		for lease, h := range w.active {
 			at := h.extendAt
-			if reportAt := h.reported.Add(progressPause); h.progress != nil && !h.progressSent && reportAt.Before(at) {
+			if reportAt := h.reported.Add(progressInterval); h.progress != nil && !h.progressSent && reportAt.Before(at) {
 				at = reportAt
 			}
 			if !at.After(now) && len(due) < leasesMax {
@@ -153,7 +154,7 @@ func (w *Worker) extend(ctx context.Context) {
 	}
 }
 
-func (w *Worker) extendNow(ctx context.Context, due map[string]*held) {
+func (w *Worker) extendNow(ctx context.Context, due map[string]*activeLease) {
 	type extension struct {
 		Lease    string          `json:"lease"`
 		Progress json.RawMessage `json:"progress,omitempty"`
@@ -162,12 +163,12 @@ func (w *Worker) extendNow(ctx context.Context, due map[string]*held) {
 	until := time.Now().Add(fetchWait)
 	w.mutex.Lock()
 	for lease, h := range due {
-		asked := extension{Lease: lease}
+		item := extension{Lease: lease}
 		if h.progress != nil && !h.progressSent {
-			asked.Progress = h.progress
+			item.Progress = h.progress
 			h.progressSent, h.reported = true, time.Now()
 		}
-		leases = append(leases, asked)
+		leases = append(leases, item)
 		if h.until.Before(until) {
 			until = h.until
 		}
@@ -175,45 +176,45 @@ func (w *Worker) extendNow(ctx context.Context, due map[string]*held) {
 	w.mutex.Unlock()
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	// A node that hangs must not cost the leases.
-	tryWithin := max(time.Until(until)/3, extendAgain)
-	var told struct {
+	// Limit each try, so that an unresponsive node does not let the leases expire.
+	tryTimeout := max(time.Until(until)/3, extendRetryDelay)
+	var decoded struct {
 		Leases []leaseState `json:"leases"`
 	}
 	body := map[string]any{"worker": w.id, "leases": leases}
-	answer, err := w.Client.call(ctx, request{
-		method: http.MethodPost, path: "/v1/leases/extend", body: body, tryWithin: tryWithin,
-	}, &told)
+	resp, err := w.Client.call(ctx, request{
+		method: http.MethodPost, path: "/v1/leases/extend", body: body, tryTimeout: tryTimeout,
+	}, &decoded)
 	if err != nil {
 		w.log().Warn("cannot extend leases", "tasks", len(due), "error", err)
 		for lease, h := range due {
-			over := false
-			w.change(func() {
+			expired := false
+			w.update(func() {
 				h.progressSent = false
-				h.extendAt = time.Now().Add(extendAgain)
-				over = h.extendAt.After(h.until)
+				h.extendAt = time.Now().Add(extendRetryDelay)
+				expired = h.extendAt.After(h.until)
 			})
-			if over {
-				w.lose(lease, ErrLost)
+			if expired {
+				w.abandon(lease, ErrLost)
 			}
 		}
 		return
 	}
-	for _, state := range told.Leases {
+	for _, state := range decoded.Leases {
 		if state.Lost != "" {
-			w.lose(state.Lease, fmt.Errorf("%w: %s", ErrLost, state.Lost))
+			w.abandon(state.Lease, fmt.Errorf("%w: %s", ErrLost, state.Lost))
 		} else if h := due[state.Lease]; h != nil {
-			w.change(func() { h.hold(state.Until, serverTime(answer)) })
+			w.update(func() { h.updateExpiry(state.Until, serverTime(resp)) })
 		}
 	}
 }
 
-// lose stops the work on a task that is not this worker's any more.
-func (w *Worker) lose(lease string, why error) {
-	w.change(func() {
-		if h := w.held[lease]; h != nil {
-			h.cancel(why)
-			delete(w.held, lease)
+// abandon cancels a task whose lease this worker has lost.
+func (w *Worker) abandon(lease string, cause error) {
+	w.update(func() {
+		if h := w.active[lease]; h != nil {
+			h.cancel(cause)
+			delete(w.active, lease)
 		}
 	})
 }

@@ -8,13 +8,13 @@ import (
 	"reflect"
 )
 
-// Methods are functions that tasks call by name, with typed arguments: demoTask.run("a", 2L). Handle takes the calls of
-// schedules that have such a target with a URL; Worker.OnInvoke is the same for queues.
+// Methods is a registry of functions that tasks invoke by name with typed arguments: demoTask.run("a", 2L). Handle
+// serves callbacks from schedules that invoke a method at a URL; Worker.OnInvoke does the same for queues.
 type Methods struct {
 	byName map[string]reflect.Value
 }
 
-// invocation is what a task calls, as it is in the Payload of a Job. Workers get a name, callbacks its two parts.
+// invocation is a method call as encoded in Job.Payload. Workers receive Name; callbacks receive Bean and Method.
 type invocation struct {
 	Name      string          `json:"name,omitempty"`
 	Bean      string          `json:"bean,omitempty"`
@@ -23,7 +23,7 @@ type invocation struct {
 	Params    json.RawMessage `json:"params,omitempty"`
 }
 
-// argument has the type "text", "bool", "int", "long" or "double". For workers, a long one is text.
+// argument has the type "text", "bool", "int", "long" or "double". Workers receive a long as a string.
 type argument struct {
 	Type  string          `json:"type"`
 	Value json.RawMessage `json:"value"`
@@ -35,11 +35,11 @@ var (
 	errorType   = reflect.TypeFor[error]()
 )
 
-// On registers a function under a name such as "demoTask.run". It can take a context.Context and a *Job before the
-// task's arguments, and can return a result, an error or both. On panics if it is no such function.
+// On registers a function under a name such as "demoTask.run". It may take a context.Context and a *Job before the
+// task's arguments, and may return a result, an error or both. On panics for any other signature.
 func (m *Methods) On(name string, function any) {
 	f := reflect.ValueOf(function)
-	if f.Kind() != reflect.Func || f.Type().IsVariadic() || !returns(f.Type()) {
+	if f.Kind() != reflect.Func || f.Type().IsVariadic() || !hasValidResults(f.Type()) {
 		panic(fmt.Sprintf("horolog: %s is a %T; it must be a function that returns nothing, a result, an error or both",
 			name, function))
 	}
@@ -49,12 +49,12 @@ func (m *Methods) On(name string, function any) {
 	m.byName[name] = f
 }
 
-func returns(f reflect.Type) bool {
+func hasValidResults(f reflect.Type) bool {
 	return f.NumOut() < 2 || f.NumOut() == 2 && f.Out(1) == errorType
 }
 
-// Handle calls the function that the job names. One that does not exist is an error like any other, since another version
-// of the program may have it; arguments that do not fit are Final.
+// Handle calls the function that the job names. An unknown method is a retryable error, because another version of the
+// program may have it. Mismatched arguments are Final.
 func (m *Methods) Handle(ctx context.Context, job *Job) error {
 	var call invocation
 	if err := job.Decode(&call); err != nil {
@@ -82,7 +82,7 @@ func (m *Methods) Handle(ctx context.Context, job *Job) error {
 	return nil
 }
 
-// bind makes the arguments of a call from those of a task.
+// bind converts a task's arguments to those of the function.
 func bind(f reflect.Type, ctx context.Context, job *Job, given []argument) ([]reflect.Value, error) {
 	var bound []reflect.Value
 	for i := range f.NumIn() {
@@ -96,7 +96,7 @@ func bind(f reflect.Type, ctx context.Context, job *Job, given []argument) ([]re
 				return nil, fmt.Errorf("argument %d, a %v, is missing", i+1, want)
 			}
 			value := reflect.New(want)
-			// JSON would take any number as a floating point, and lose digits of a long one.
+			// JSON would decode a long into a float and silently lose precision.
 			if given[0].Type == "long" && value.Elem().CanFloat() {
 				return nil, fmt.Errorf("argument %d is a 64-bit integer, not a %v", i+1, want)
 			}

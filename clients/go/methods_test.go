@@ -45,7 +45,7 @@ func TestMethodsGetTypedArguments(t *testing.T) {
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("%T was taken", wrong)
+					t.Errorf("%T was accepted", wrong)
 				}
 			}()
 			methods.On("wrong", wrong)

@@ -7,32 +7,33 @@ import (
 	"time"
 )
 
-// Submission is a task to be done later: at DueAt, after Delay, or now. Members that are zero take their defaults.
+// Submission is a task to run at DueAt, after Delay, or immediately. Zero fields take their defaults.
 type Submission struct {
 	App string `json:"app"`
-	// ID makes a repeated submit the same task. Submit makes one if it is missing.
+	// ID makes a repeated submit idempotent. Submit generates one if it is empty.
 	ID     string            `json:"id"`
 	DueAt  time.Time         `json:"due_at"`
 	Delay  time.Duration     `json:"delay"`
 	Target Target            `json:"target"`
 	Retry  *Retry            `json:"retry"`
 	Labels map[string]string `json:"labels"`
-	// ExpiresAt: dead if no attempt has begun by then.
+	// ExpiresAt marks the task dead if no attempt has started by then.
 	ExpiresAt time.Time `json:"expires_at"`
-	// AcceptTimeout is how long Done is awaited after a 202.
+	// AcceptTimeout is how long the server waits for Done after a 202 response.
 	AcceptTimeout time.Duration `json:"accept_timeout"`
 	Placement     Placement     `json:"placement"`
-	// OnSuccess and OnFailure are started by the end of this one; there App and ID can be missing.
+	// OnSuccess and OnFailure are successors, started when this task finishes. Their App and ID are optional.
 	OnSuccess *Submission `json:"on_success"`
 	OnFailure *Submission `json:"on_failure"`
-	// WaitsFor makes it a group: due when so many tasks have ended that are PartOf it.
+	// WaitsFor makes the task a group, which becomes due once this many tasks that are PartOf it have finished.
 	WaitsFor int    `json:"waits_for"`
 	PartOf   string `json:"part_of"`
-	// Replace "final" takes the place of a task with this ID that has ended.
+	// Replace, if "final", replaces a finished task with the same ID.
 	Replace string `json:"replace"`
 }
 
-// Target is what a task calls: HTTP, a Queue for workers, or Invoke alone, a handler in a program that embeds a node.
+// Target is where a task runs: HTTP, a Queue for workers, or Invoke alone for a handler in a program that embeds a
+// node.
 type Target struct {
 	HTTP *HTTP `json:"http"`
 
@@ -44,44 +45,45 @@ type Target struct {
 	// Invoke names a method and its arguments: demoTask.run("a", 2L).
 	Invoke string `json:"invoke"`
 	Params any    `json:"params"`
-	// URL and Headers, in schedules: where a call of Invoke is sent as JSON.
+	// URL and Headers apply only to schedules: the Invoke call is sent to URL as JSON.
 	URL     string            `json:"url"`
 	Headers map[string]string `json:"headers"`
-	// Timeout is how long one attempt may take, for a queue or a method. HTTP has its own.
+	// Timeout limits one attempt of a queue or method target. HTTP has its own timeout.
 	Timeout time.Duration `json:"timeout"`
 }
 
-// Post is the target that sends body to a URL.
+// Post returns a target that sends body to a URL.
 func Post(url string, body any) Target {
 	return Target{HTTP: &HTTP{URL: url, Body: body}}
 }
 
-// Queue is the target that gives payload to a worker.
+// Queue returns a target that passes payload to a worker.
 func Queue(queue string, payload any) Target {
 	return Target{Queue: queue, Payload: payload}
 }
 
-// HTTP is a request to be made.
+// HTTP describes a webhook request.
 type HTTP struct {
 	Method  string            `json:"method"`
 	URL     string            `json:"url"`
 	Headers map[string]string `json:"headers"`
-	// Body: a string is sent as text, a []byte as it is, anything else as JSON. What is read back is a json.RawMessage.
+	// Body is sent as text if it is a string, verbatim if it is a []byte, and otherwise as JSON. In responses it is a
+	// json.RawMessage.
 	Body       any           `json:"body"`
 	BodyBase64 string        `json:"body_base64"`
 	Timeout    time.Duration `json:"timeout"`
 }
 
-// Retry says when a failed task is tried again.
+// Retry is the retry policy of a task.
 type Retry struct {
-	// Attempts counts the first one too.
+	// Attempts is the maximum number of attempts, including the first.
 	Attempts int           `json:"attempts"`
 	Backoff  *Backoff      `json:"backoff"`
 	Jitter   *float64      `json:"jitter"`
 	MaxAge   time.Duration `json:"max_age"`
 }
 
-// Backoff is the delay before the next attempt; one of its members is set.
+// Backoff is the delay before the next attempt. Set exactly one field.
 type Backoff struct {
 	Fixed       time.Duration   `json:"fixed"`
 	Linear      *Linear         `json:"linear"`
@@ -89,25 +91,25 @@ type Backoff struct {
 	List        []time.Duration `json:"list"`
 }
 
-// Linear grows by Step.
+// Linear is a backoff that grows by Step.
 type Linear struct {
 	First time.Duration `json:"first"`
 	Step  time.Duration `json:"step"`
 	Max   time.Duration `json:"max"`
 }
 
-// Exponential grows by Factor.
+// Exponential is a backoff that grows by Factor.
 type Exponential struct {
 	First  time.Duration `json:"first"`
 	Factor float64       `json:"factor"`
 	Max    time.Duration `json:"max"`
 }
 
-// Placement says which node makes the call: "owner", "round_robin", "random", "hash", "leader", "broadcast", or one
-// with a label, "gpu=yes".
+// Placement selects the node that delivers a task: "owner", "round_robin", "random", "hash", "leader", "broadcast", or
+// a node label such as "gpu=yes".
 type Placement string
 
-// Stage is how far a task is.
+// Stage is the status of a task.
 type Stage string
 
 // The stages of a task. The last three are final.
@@ -122,12 +124,12 @@ const (
 	Cancelled Stage = "cancelled"
 )
 
-// Final says whether a task has ended.
+// Final reports whether the task has finished.
 func (s Stage) Final() bool {
 	return s == Succeeded || s == Dead || s == Cancelled
 }
 
-// Task is a task as it is now.
+// Task is the current state of a task.
 type Task struct {
 	App        string            `json:"app"`
 	ID         string            `json:"id"`
@@ -149,11 +151,11 @@ type Task struct {
 	Shard      int               `json:"shard"`
 	Owner      uint64            `json:"owner"`
 	Index      uint64            `json:"index"`
-	// ETag names this version, for Patch.IfMatch.
+	// ETag identifies this version, for Patch.IfMatch.
 	ETag string `json:"-"`
 }
 
-// Group says how the tasks ended that a group waits for.
+// Group counts the outcomes of a group's child tasks.
 type Group struct {
 	Tasks     int `json:"tasks"`
 	Done      int `json:"done"`
@@ -161,7 +163,7 @@ type Group struct {
 	Cancelled int `json:"cancelled"`
 }
 
-// Patch has the members of a task to change; those that are zero stay. The target is merged likewise.
+// Patch is a partial update of a task. Zero fields are left unchanged, including those of the target.
 type Patch struct {
 	DueAt         time.Time     `json:"due_at"`
 	Delay         time.Duration `json:"delay"`
@@ -170,19 +172,19 @@ type Patch struct {
 	ExpiresAt     time.Time     `json:"expires_at"`
 	AcceptTimeout time.Duration `json:"accept_timeout"`
 	Placement     Placement     `json:"placement"`
-	// Labels: nil removes one.
+	// Labels are merged into the task's labels; a nil value removes one.
 	Labels map[string]*string `json:"labels"`
-	// IfMatch changes only the version of the task with this ETag.
+	// IfMatch makes the update conditional on the task still having this ETag.
 	IfMatch string `json:"-"`
 }
 
-// Outcome is how a task ended that was answered with 202.
+// Outcome is the result of a task whose webhook returned 202.
 type Outcome struct {
-	// Error says why it failed; empty, it went well.
+	// Error is the reason for failure; empty means success.
 	Error string
-	// Result is kept with the task, its first KiB.
+	// Result is stored with the task, truncated to 1 KiB.
 	Result any
-	// Fence is that of the attempt that is meant; 0 means any.
+	// Fence selects the attempt by its fencing token; 0 matches any attempt.
 	Fence uint64
 }
 
@@ -201,7 +203,7 @@ func (b *Backoff) UnmarshalJSON(raw []byte) error   { return decode(raw, b) }
 func (l *Linear) UnmarshalJSON(b []byte) error      { return decode(b, l) }
 func (e *Exponential) UnmarshalJSON(b []byte) error { return decode(b, e) }
 
-// MarshalJSON writes bytes as such, not as JSON's text in base64.
+// MarshalJSON encodes a []byte body so that the receiver gets the raw bytes, not a base64 JSON string.
 func (h HTTP) MarshalJSON() ([]byte, error) {
 	if raw, ok := h.Body.([]byte); ok {
 		h.Body, h.BodyBase64 = nil, base64.StdEncoding.EncodeToString(raw)
@@ -209,7 +211,7 @@ func (h HTTP) MarshalJSON() ([]byte, error) {
 	return encode(h)
 }
 
-// MarshalJSON writes a label as the object that the API wants.
+// MarshalJSON encodes a node label as the object that the API expects.
 func (p Placement) MarshalJSON() ([]byte, error) {
 	if strings.Contains(string(p), "=") {
 		return marshal(map[string]string{"label": string(p)})

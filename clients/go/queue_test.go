@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// runWorker works until the test ends, or stop is called.
+// runWorker runs the worker until the test ends or stop is called.
 func runWorker(t *testing.T, worker *Worker) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -30,14 +30,14 @@ func runWorker(t *testing.T, worker *Worker) (stop func()) {
 	return stop
 }
 
-func TestAWorkerEmptiesAQueue(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestWorkerDrainsQueue(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	tasks := make([]Submission, 500)
 	for i := range tasks {
 		tasks[i] = Submission{App: "numbers", Target: Queue("numbers", i)}
 	}
 	must[[]Submitted](t)(client.SubmitMany(ctx, tasks))
-	// A task can come more than once.
+	// Delivery is at least once.
 	var done sync.Map
 	worker := &Worker{Client: client, Slots: 50}
 	worker.On("numbers", func(_ context.Context, job *Job) error {
@@ -59,8 +59,8 @@ func TestAWorkerEmptiesAQueue(t *testing.T) {
 	}
 }
 
-func TestAMethodIsCalledAndTheNextAttemptKnowsTheProgress(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestInvokePassesProgressToNextAttempt(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	worker := &Worker{Client: client, Queues: []string{"jobs"}}
 	worker.OnInvoke("demoTask.demoMethod", func(job *Job, a string, flag bool, long int64, double float64, n int) (string, error) {
 		if job.Attempt == 1 {
@@ -75,22 +75,22 @@ func TestAMethodIsCalledAndTheNextAttemptKnowsTheProgress(t *testing.T) {
 		Retry:  &Retry{Attempts: 2, Backoff: &Backoff{Fixed: 10 * time.Millisecond}},
 	}))
 	equal(t, must[*Task](t)(client.Wait(ctx, "queue", task.ID)).Stage, Succeeded)
-	var told struct {
+	var reply struct {
 		Attempts []struct{ Answer, Error string }
 	}
-	if err := client.Do(ctx, "GET", taskPath("queue", task.ID)+"/attempts", nil, &told); err != nil {
+	if err := client.Do(ctx, "GET", taskPath("queue", task.ID)+"/attempts", nil, &reply); err != nil {
 		t.Fatal(err)
 	}
-	equal(t, told.Attempts[0].Error, "the first always fails")
-	equal(t, told.Attempts[1].Answer, `atrue 9007199254740993 3 4{"row":400}`)
+	equal(t, reply.Attempts[0].Error, "the first always fails")
+	equal(t, reply.Attempts[1].Answer, `atrue 9007199254740993 3 4{"row":400}`)
 }
 
-func TestALeaseLastsAsLongAsTheWorkAndNoLonger(t *testing.T) {
-	client, ctx := realClient(t), within(t)
-	began, lost := make(chan string, 2), make(chan error, 1)
+func TestLeaseIsExtendedUntilTaskFinishes(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
+	started, lost := make(chan string, 2), make(chan error, 1)
 	worker := &Worker{Client: client}
 	worker.On("long", func(ctx context.Context, job *Job) error {
-		began <- job.ID
+		started <- job.ID
 		if job.ID == "outlasts" {
 			// Longer than the first lease.
 			time.Sleep(12 * time.Second)
@@ -103,7 +103,7 @@ func TestALeaseLastsAsLongAsTheWorkAndNoLonger(t *testing.T) {
 	runWorker(t, worker)
 	for _, id := range []string{"outlasts", "ended"} {
 		must[*Task](t)(client.Submit(ctx, Submission{App: "queue", ID: id, Target: Queue("long", nil)}))
-		<-began
+		<-started
 	}
 	must[*Task](t)(client.Done(ctx, "queue", "ended", Outcome{}))
 	if err := <-lost; !errors.Is(err, ErrLost) {
@@ -113,12 +113,12 @@ func TestALeaseLastsAsLongAsTheWorkAndNoLonger(t *testing.T) {
 	equal(t, fmt.Sprint(task.Stage, task.Attempt), "done1")
 }
 
-func TestAnotherWorkerGetsWhatOneGivesBack(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestReleasedTaskGoesToAnotherWorker(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	var runs atomic.Int32
-	began := make(chan int, 2)
+	started := make(chan int, 2)
 	handle := func(ctx context.Context, job *Job) error {
-		began <- job.Attempt
+		started <- job.Attempt
 		if runs.Add(1) == 1 {
 			<-ctx.Done()
 			return ctx.Err()
@@ -132,14 +132,14 @@ func TestAnotherWorkerGetsWhatOneGivesBack(t *testing.T) {
 	task := must[*Task](t)(client.Submit(ctx, Submission{
 		App: "queue", Target: Queue("moved", nil), Retry: &Retry{Attempts: 1},
 	}))
-	<-began
+	<-started
 	stop()
 	runWorker(t, second)
 	equal(t, must[*Task](t)(client.Wait(ctx, "queue", task.ID)).Stage, Succeeded)
 }
 
-func TestAFunctionRunsOnItsSchedule(t *testing.T) {
-	client, ctx := realClient(t), within(t)
+func TestScheduledHandlerRuns(t *testing.T) {
+	client, ctx := realClient(t), testContext(t)
 	ran := make(chan *Job, 10)
 	schedules := NewSchedules("go-worker")
 	schedules.Every("@every 1s", Schedule{ID: "queue.tick-tock", Target: Target{Queue: "ticks"}}, func(_ context.Context, job *Job) error {

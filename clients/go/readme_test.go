@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// The example of the README, in an empty module that has nothing but this one.
-func TestTheReadmeRunsAsItIs(t *testing.T) {
+// Runs the README example in an empty module that depends only on this one.
+func TestReadmeExample(t *testing.T) {
 	address := realClient(t).Addresses[0]
 	readme := string(must[[]byte](t)(os.ReadFile("README.md")))
 	_, program, found := strings.Cut(readme, "```go\n")

@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// ownerLabel tells whose a schedule is.
+// ownerLabel records which program owns a schedule.
 const ownerLabel = "owner"
 
-// Schedule says when something runs, and what. Members that are zero take their defaults.
+// Schedule defines what runs and when. Zero fields take their defaults.
 type Schedule struct {
 	// ID is group.name. The group is the application of its runs.
 	ID     string    `json:"id"`
@@ -46,14 +46,14 @@ type Schedule struct {
 	DayRule string   `json:"day_rule"`
 	DST     *DST     `json:"dst"`
 	Exclude *Exclude `json:"exclude"`
-	// Calendars are shared days and hours on which nothing runs.
+	// Calendars excludes the days and hours of shared calendars.
 	Calendars *Calendars `json:"calendars"`
-	// OnSuccess and OnFailure are started by the end of each run.
+	// OnSuccess and OnFailure are successors, started when each run finishes.
 	OnSuccess *Submission `json:"on_success"`
 	OnFailure *Submission `json:"on_failure"`
 }
 
-// DST says what happens when the clock changes: Gap is "skip" or "after", Overlap "once" or "twice".
+// DST is the policy for daylight saving transitions: Gap is "skip" or "after", Overlap "once" or "twice".
 type DST struct {
 	Gap     string `json:"gap"`
 	Overlap string `json:"overlap"`
@@ -65,7 +65,8 @@ type Exclude struct {
 	Weekdays []string `json:"weekdays"`
 }
 
-// Calendars names those that a schedule observes. Then "skip" leaves excluded occurrences out, "next_day" moves them.
+// Calendars lists the calendars that a schedule observes. Then is "skip" to drop excluded occurrences, or "next_day" to
+// move them.
 type Calendars struct {
 	Except []string `json:"except"`
 	Then   string   `json:"then"`
@@ -83,7 +84,7 @@ func (d DST) MarshalJSON() ([]byte, error)       { return encode(d) }
 func (e Exclude) MarshalJSON() ([]byte, error)   { return encode(e) }
 func (c Calendars) MarshalJSON() ([]byte, error) { return encode(c) }
 
-// MarshalJSON writes {"all": …}, which is how the API tells it from the other ways to catch up.
+// MarshalJSON writes {"all": …}, which distinguishes this policy from the other catch-up policies.
 func (c CatchUpAll) MarshalJSON() ([]byte, error) {
 	type plain CatchUpAll
 	all, err := encode(plain(c))
@@ -93,30 +94,30 @@ func (c CatchUpAll) MarshalJSON() ([]byte, error) {
 	return marshal(map[string]any{"all": json.RawMessage(all)})
 }
 
-// Schedules are those that a program declares. Apply makes the cluster's the same.
+// Schedules is the set of schedules that a program declares. Apply reconciles the cluster with it.
 type Schedules struct {
 	owner    string
 	declared []Schedule
 	methods  map[string]Handler
 }
 
-// NewSchedules begins an empty list. The owner is a name for the program; Apply changes no schedules of others.
+// NewSchedules returns an empty set. The owner identifies the program; Apply never changes other owners' schedules.
 func NewSchedules(owner string) *Schedules {
 	return &Schedules{owner: owner, methods: map[string]Handler{}}
 }
 
-var notInNames = regexp.MustCompile(`[^\w.]`)
+var invalidMethodChars = regexp.MustCompile(`[^\w.]`)
 
-// Every declares what runs whenever an expression says so, such as "0 9 * * 1-5" or "@every 90s": the schedule's target;
-// or the function, if there is one, by a worker that serves the target's queue. It returns the function, so that a
-// variable beside that can declare it.
+// Every declares a schedule with an expression such as "0 9 * * 1-5" or "@every 90s". Each occurrence runs the
+// schedule's target or, if run is not nil, run in a worker that serves the target's queue. Every returns run, so that
+// it can be used in a package-level variable declaration.
 func (s *Schedules) Every(expression string, schedule Schedule, run Handler) Handler {
 	schedule.Crons = append([]string{expression}, schedule.Crons...)
 	labels := map[string]string{ownerLabel: s.owner}
 	maps.Copy(labels, schedule.Labels)
 	schedule.Labels = labels
 	if run != nil {
-		method := notInNames.ReplaceAllString(schedule.ID, "_")
+		method := invalidMethodChars.ReplaceAllString(schedule.ID, "_")
 		schedule.Target.Invoke = method + "()"
 		s.methods[method] = run
 	}
@@ -130,10 +131,10 @@ type Change struct {
 	Change string
 }
 
-// Apply creates, changes and removes schedules, so that those of this owner are the declared ones. With dryRun it only
-// says what it would do. One that has no owner becomes this one's; one that has another is an error.
+// Apply creates, updates and removes this owner's schedules to match the declared ones. With dryRun it only reports the
+// changes. It adopts a schedule that has no owner and fails on one that has another owner.
 func (s *Schedules) Apply(ctx context.Context, client *Client, dryRun bool) ([]Change, error) {
-	obsolete, err := s.owned(ctx, client)
+	obsolete, err := s.listOwned(ctx, client)
 	if err != nil {
 		return nil, err
 	}
@@ -163,23 +164,23 @@ func (s *Schedules) Apply(ctx context.Context, client *Client, dryRun bool) ([]C
 }
 
 func (s *Schedules) apply(ctx context.Context, client *Client, schedule Schedule, dryRun bool) (string, error) {
-	var known struct {
+	var existing struct {
 		Labels map[string]string `json:"labels"`
 		State  string            `json:"state"`
 	}
-	err := client.Do(ctx, http.MethodGet, schedulePath(schedule.ID), nil, &known)
-	// A deleted one can still be read for a while.
-	exists := err == nil && known.State != "deleted"
+	err := client.Do(ctx, http.MethodGet, schedulePath(schedule.ID), nil, &existing)
+	// A deleted schedule remains readable for a while.
+	exists := err == nil && existing.State != "deleted"
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return "", err
 	}
-	if owner := known.Labels[ownerLabel]; exists && owner != "" && owner != s.owner {
-		return "", fmt.Errorf("it belongs to %s", owner)
+	if owner := existing.Labels[ownerLabel]; exists && owner != "" && owner != s.owner {
+		return "", fmt.Errorf("already belongs to %s", owner)
 	}
 	if dryRun && !exists {
 		return "create", nil
 	}
-	// Of a schedule that exists, this only says whether it is the same.
+	// If the schedule exists, POST only compares the definitions.
 	err = client.Do(ctx, http.MethodPost, "/v1/schedules", schedule, nil)
 	switch {
 	case err == nil && exists:
@@ -196,8 +197,8 @@ func (s *Schedules) apply(ctx context.Context, client *Client, schedule Schedule
 	return "change", client.Do(ctx, http.MethodPut, schedulePath(schedule.ID)+query, schedule, nil)
 }
 
-// owned lists the ids of the owner's schedules.
-func (s *Schedules) owned(ctx context.Context, client *Client) ([]string, error) {
+// listOwned returns the ids of the owner's schedules.
+func (s *Schedules) listOwned(ctx context.Context, client *Client) ([]string, error) {
 	query := url.Values{"label." + ownerLabel: {s.owner}}
 	var ids []string
 	for {

@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// patience is more than anything here takes.
-const patience = time.Minute
+// testTimeout is a generous bound for any operation in these tests.
+const testTimeout = time.Minute
 
-// whileItReads runs a node until its input ends: whatever happens to the tests, nothing of it stays behind.
-const whileItReads = `dir=$(mktemp -d) && { "$@" --dir "$dir" </dev/null & cat; kill -9 $!; rm -rf "$dir"; }`
+// runUntilEOF runs a node until stdin closes, so that nothing is left behind however the tests end.
+const runUntilEOF = `dir=$(mktemp -d) && { "$@" --dir "$dir" </dev/null & cat; kill -9 $!; rm -rf "$dir"; }`
 
 var server struct {
 	sync.Once
@@ -28,7 +28,7 @@ var server struct {
 	input   io.Closer
 }
 
-// TestMain stops the node that tests have started.
+// TestMain stops the shared node, if a test started it.
 func TestMain(m *testing.M) {
 	status := m.Run()
 	if server.process != nil {
@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// realClient talks to a node of the real binary, HOROLOG_BIN. All tests share it.
+// realClient returns a client for a real node (HOROLOG_BIN) that all tests share.
 func realClient(t *testing.T) *Client {
 	t.Helper()
 	if testing.Short() {
@@ -57,9 +57,9 @@ func startServer(t *testing.T) {
 		binary = filepath.Join("..", "..", "target", "debug", "horolog")
 	}
 	if _, err := os.Stat(binary); err != nil {
-		t.Fatalf("%v; build the server, or say where it is in HOROLOG_BIN", err)
+		t.Fatalf("%v; build the server, or set HOROLOG_BIN", err)
 	}
-	node := exec.Command("sh", "-c", whileItReads, "sh", binary, "serve", "--id", "1", "--http", "127.0.0.1:0", "--peer", "127.0.0.1:0")
+	node := exec.Command("sh", "-c", runUntilEOF, "sh", binary, "serve", "--id", "1", "--http", "127.0.0.1:0", "--peer", "127.0.0.1:0")
 	node.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "HOROLOG_") })
 	output := must[io.Reader](t)(outputs(node))
 	server.input = must[io.WriteCloser](t)(node.StdinPipe())
@@ -80,7 +80,7 @@ func startServer(t *testing.T) {
 	}()
 	select {
 	case server.address = <-address:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 	}
 }
 
@@ -90,10 +90,10 @@ func outputs(command *exec.Cmd) (io.Reader, error) {
 	return output, err
 }
 
-// within is a context that ends when a test takes too long.
-func within(t *testing.T) context.Context {
+// testContext returns a context that expires after testTimeout.
+func testContext(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }

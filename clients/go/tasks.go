@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// A batch has so many tasks, or bytes, before the next one begins.
+	// A batch is sent once it reaches either of these limits.
 	batchTasks = 1_000
 	batchBytes = 4 << 20
-	// Wait asks again after waitFirst, then more and more rarely.
-	waitFirst = 50 * time.Millisecond
-	waitMax   = 2 * time.Second
+	// The polling interval of Wait grows from pollIntervalMin to pollIntervalMax.
+	pollIntervalMin = 50 * time.Millisecond
+	pollIntervalMax = 2 * time.Second
 )
 
-// Submit hands in a task. It can be called again with the same ID and content: that is the same task.
+// Submit submits a task. It is idempotent for the same ID and content.
 func (c *Client) Submit(ctx context.Context, task Submission) (*Task, error) {
 	if task.ID == "" {
 		task.ID = newID()
@@ -30,39 +30,39 @@ func (c *Client) Submit(ctx context.Context, task Submission) (*Task, error) {
 	return c.task(ctx, request{method: http.MethodPost, path: "/v1/tasks", body: task})
 }
 
-// Submitted is what became of one task of many.
+// Submitted is the result for one task of SubmitMany.
 type Submitted struct {
 	ID string
-	// Index is its position in the log.
+	// Index is the task's log index.
 	Index uint64
-	// New is false if the same task was there already.
+	// New is false if the same task already existed.
 	New bool
 	Err error
 }
 
-// SubmitMany hands in many tasks and answers about each, in their order. One that is refused does not affect the others;
-// the error joins what all of them say.
+// SubmitMany submits tasks in batches and returns one result per task, in input order. A rejected task does not affect
+// the others. The error joins the errors of all failed tasks.
 func (c *Client) SubmitMany(ctx context.Context, tasks []Submission) ([]Submitted, error) {
 	results := make([]Submitted, len(tasks))
 	lines := make([][]byte, len(tasks))
-	var open []int
+	var pending []int
 	for i, task := range tasks {
 		if task.ID == "" {
 			task.ID = newID()
 		}
 		results[i].ID = task.ID
 		if lines[i], results[i].Err = marshal(task); results[i].Err == nil {
-			open = append(open, i)
+			pending = append(pending, i)
 		}
 	}
-	for len(open) > 0 {
+	for len(pending) > 0 {
 		size, n := 0, 0
-		for n < len(open) && n < batchTasks && size < batchBytes {
-			size += len(lines[open[n]]) + 1
+		for n < len(pending) && n < batchTasks && size < batchBytes {
+			size += len(lines[pending[n]]) + 1
 			n++
 		}
-		c.submitBatch(ctx, lines, open[:n], results)
-		open = open[n:]
+		c.submitBatch(ctx, lines, pending[:n], results)
+		pending = pending[n:]
 	}
 	var failed []error
 	for _, result := range results {
@@ -73,71 +73,71 @@ func (c *Client) SubmitMany(ctx context.Context, tasks []Submission) ([]Submitte
 	return results, errors.Join(failed...)
 }
 
-// submitBatch sends lines until each has an answer that stays, or the time is up.
-func (c *Client) submitBatch(ctx context.Context, lines [][]byte, open []int, results []Submitted) {
-	ctx, cancel := context.WithTimeout(ctx, c.within())
+// submitBatch resends the pending lines until each has a definitive result or the timeout expires.
+func (c *Client) submitBatch(ctx context.Context, lines [][]byte, pending []int, results []Submitted) {
+	ctx, cancel := context.WithTimeout(ctx, c.totalTimeout())
 	defer cancel()
-	for tries := 1; len(open) > 0; tries++ {
+	for tries := 1; len(pending) > 0; tries++ {
 		var body bytes.Buffer
-		for _, i := range open {
+		for _, i := range pending {
 			body.Write(lines[i])
 			body.WriteByte('\n')
 		}
 		r := request{method: http.MethodPost, path: "/v1/tasks/batch", body: body.Bytes()}
-		answer, err := c.send(ctx, r)
+		resp, err := c.send(ctx, r)
 		if err != nil {
-			for _, i := range open {
-				results[i].keep(err)
+			for _, i := range pending {
+				results[i].recordFailure(err)
 			}
 			return
 		}
-		var again []int
+		var retry []int
 		pause := backoff(tries)
-		told := bytes.Split(bytes.TrimSpace(answer.body), []byte("\n"))
-		for n, i := range open {
-			// An answer that ended early says nothing about the rest.
-			failure := &Error{Kind: ErrUnknown, Detail: "the answer ended before this task"}
-			if n < len(told) {
-				failure = results[i].read(told[n])
+		decoded := bytes.Split(bytes.TrimSpace(resp.body), []byte("\n"))
+		for n, i := range pending {
+			// A truncated response leaves the outcome of the remaining tasks unknown.
+			failure := &Error{Kind: ErrUnknown, Detail: "the response ended before this task's result"}
+			if n < len(decoded) {
+				failure = results[i].parseResult(decoded[n])
 			}
 			if failure == nil {
 				results[i].Err = nil
 				continue
 			}
-			if !r.again(failure) {
+			if !r.retryable(failure) {
 				results[i].Err = failure
 				continue
 			}
-			results[i].keep(failure)
-			again = append(again, i)
+			results[i].recordFailure(failure)
+			retry = append(retry, i)
 			pause = max(pause, failure.RetryAfter)
 		}
-		open = again
-		if len(open) > 0 && (!timeFor(ctx, pause) || !sleep(ctx, pause)) {
+		pending = retry
+		if len(pending) > 0 && (!hasTimeFor(ctx, pause) || !sleep(ctx, pause)) {
 			return
 		}
 	}
 }
 
-// keep notes a failure, unless an earlier try may have had an effect.
-func (s *Submitted) keep(err error) {
+// recordFailure stores err, unless an earlier try may have taken effect.
+func (s *Submitted) recordFailure(err error) {
 	if !errors.Is(s.Err, ErrUnknown) {
 		s.Err = err
 	}
 }
 
-func (s *Submitted) read(line []byte) *Error {
-	var told struct {
+func (s *Submitted) parseResult(line []byte) *Error {
+	var decoded struct {
 		problem
 		Index uint64 `json:"index"`
 	}
-	if err := json.Unmarshal(line, &told); err != nil {
+	if err := json.Unmarshal(line, &decoded); err != nil {
 		return &Error{Kind: ErrUnknown, Detail: err.Error(), Cause: err}
 	}
-	if told.Status >= http.StatusBadRequest {
-		return told.err()
+	if decoded.Status >= http.StatusBadRequest {
+		return decoded.err()
 	}
-	s.Index, s.New = told.Index, told.Status == http.StatusCreated
+	s.Index, s.New = decoded.Index, decoded.Status == http.StatusCreated
 	return nil
 }
 
@@ -146,17 +146,17 @@ func (c *Client) Get(ctx context.Context, app, id string) (*Task, error) {
 	return c.task(ctx, request{method: http.MethodGet, path: taskPath(app, id)})
 }
 
-// Cancel ends a task that has not begun: no call of it begins any more.
+// Cancel cancels a task that has not started. No delivery starts after a successful cancellation.
 func (c *Client) Cancel(ctx context.Context, app, id string) (*Task, error) {
 	return c.task(ctx, request{method: http.MethodDelete, path: taskPath(app, id)})
 }
 
-// Change changes a task that has not begun.
+// Change updates a task that has not started.
 func (c *Client) Change(ctx context.Context, app, id string, patch Patch) (*Task, error) {
 	return c.task(ctx, request{method: http.MethodPatch, path: taskPath(app, id), body: patch, ifMatch: patch.IfMatch})
 }
 
-// Done ends a task from outside, such as one whose call was answered with 202.
+// Done completes a task externally, for example after its webhook returned 202.
 func (c *Client) Done(ctx context.Context, app, id string, outcome Outcome) (*Task, error) {
 	body := map[string]any{"ok": outcome.Error == ""}
 	if outcome.Error != "" {
@@ -171,9 +171,9 @@ func (c *Client) Done(ctx context.Context, app, id string, outcome Outcome) (*Ta
 	return c.task(ctx, request{method: http.MethodPost, path: taskPath(app, id) + "/done", body: body})
 }
 
-// Wait returns when the task has ended, or the context has.
+// Wait blocks until the task has finished or the context is done.
 func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
-	for pause := waitFirst; ; pause = min(pause*3/2, waitMax) {
+	for pause := pollIntervalMin; ; pause = min(pause*3/2, pollIntervalMax) {
 		task, err := c.Get(ctx, app, id)
 		if err != nil || task.Stage.Final() {
 			return task, err
@@ -186,11 +186,11 @@ func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
 
 func (c *Client) task(ctx context.Context, r request) (*Task, error) {
 	task := new(Task)
-	answer, err := c.call(ctx, r, task)
+	resp, err := c.call(ctx, r, task)
 	if err != nil {
 		return nil, err
 	}
-	task.ETag = answer.header.Get("ETag")
+	task.ETag = resp.header.Get("ETag")
 	return task, nil
 }
 
@@ -198,10 +198,10 @@ func taskPath(app, id string) string {
 	return "/v1/tasks/" + url.PathEscape(app) + "/" + url.PathEscape(id)
 }
 
-// newID is a UUIDv7: the ids of tasks that are submitted together lie together.
+// newID returns a UUIDv7. Time-ordered ids keep tasks that are submitted together adjacent.
 func newID() string {
 	var id [16]byte
-	// It never fails; see its documentation.
+	// rand.Read is documented never to fail.
 	_, _ = rand.Read(id[:])
 	ms := uint64(time.Now().UnixMilli())
 	binary.BigEndian.PutUint32(id[:], uint32(ms>>16))

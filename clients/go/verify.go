@@ -18,27 +18,27 @@ import (
 )
 
 const (
-	// clockTolerance is how far the clocks of scheduler and receiver may be apart.
+	// clockTolerance is the maximum clock skew between scheduler and receiver.
 	clockTolerance = 5 * time.Minute
-	// bodyMax is more than a task can have.
+	// bodyMax exceeds the largest body that a task can have.
 	bodyMax = 2 << 20
-	// fencesKept is how many tasks a Fences remembers.
-	fencesKept = 100_000
+	// maxFences is the number of tasks that a Fences remembers.
+	maxFences = 100_000
 )
 
-// ErrSignature is a callback that cannot be trusted.
+// ErrSignature means that a callback failed verification.
 var ErrSignature = errors.New("horolog: the signature is not valid")
 
-// Verifier checks that callbacks come from the scheduler, by the Standard Webhooks signature. It covers the message id,
-// the time and the body, not the Horolog-* headers: use HTTPS.
+// Verifier authenticates callbacks by their Standard Webhooks signature. The signature covers the message id, timestamp
+// and body, but not the Horolog-* headers, so use HTTPS.
 type Verifier struct {
-	// Fences, if set, refuses attempts that are older than one that has been seen: they were sent late.
+	// Fences, if set, rejects deliveries superseded by a later attempt.
 	Fences  *Fences
 	secrets [][]byte
 	now     func() time.Time
 }
 
-// NewVerifier takes the application's secrets, whsec_…; several while they are changed.
+// NewVerifier takes the application's signing secret (whsec_…), or several during rotation.
 func NewVerifier(secrets ...string) (*Verifier, error) {
 	if len(secrets) == 0 {
 		return nil, errors.New("horolog: a verifier needs a secret")
@@ -47,15 +47,14 @@ func NewVerifier(secrets ...string) (*Verifier, error) {
 	for i, secret := range secrets {
 		key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(strings.TrimSpace(secret), "whsec_"))
 		if err != nil || len(key) == 0 {
-			return nil, fmt.Errorf("horolog: secret %d is not whsec_ and base64", i+1)
+			return nil, fmt.Errorf("horolog: secret %d must be whsec_ followed by base64", i+1)
 		}
 		v.secrets = append(v.secrets, key)
 	}
 	return v, nil
 }
 
-// Verify checks a callback. The body must be as it was received: JSON that was read and written again has another
-// signature.
+// Verify authenticates a callback. Pass the raw body: re-serialized JSON has a different signature.
 func (v *Verifier) Verify(header http.Header, body []byte) (*Job, error) {
 	id, at := header.Get("webhook-id"), header.Get("webhook-timestamp")
 	seconds, err := strconv.ParseInt(at, 10, 64)
@@ -63,7 +62,7 @@ func (v *Verifier) Verify(header http.Header, body []byte) (*Job, error) {
 		return nil, fmt.Errorf("%w: webhook-id or webhook-timestamp is missing", ErrSignature)
 	}
 	if age := v.now().Sub(time.Unix(seconds, 0)); age.Abs() > clockTolerance {
-		return nil, fmt.Errorf("%w: it is %v old; is a clock wrong?", ErrSignature, age.Round(time.Second))
+		return nil, fmt.Errorf("%w: the timestamp is %v old; check for clock skew", ErrSignature, age.Round(time.Second))
 	}
 	for _, secret := range v.secrets {
 		mac := hmac.New(sha256.New, secret)
@@ -74,15 +73,15 @@ func (v *Verifier) Verify(header http.Header, body []byte) (*Job, error) {
 			encoded, isV1 := strings.CutPrefix(signature, "v1,")
 			given, err := base64.StdEncoding.DecodeString(encoded)
 			if isV1 && err == nil && hmac.Equal(given, expected) {
-				return called(header, body), nil
+				return jobFromHeaders(header, body), nil
 			}
 		}
 	}
 	return nil, ErrSignature
 }
 
-// called reads what the headers say about a task.
-func called(header http.Header, body []byte) *Job {
+// jobFromHeaders builds a Job from a callback's headers and body.
+func jobFromHeaders(header http.Header, body []byte) *Job {
 	job := &Job{
 		App:         header.Get("Horolog-App"),
 		ID:          header.Get("Horolog-Task"),
@@ -91,7 +90,7 @@ func called(header http.Header, body []byte) *Job {
 		Schedule:    header.Get("Horolog-Schedule"),
 		TraceParent: header.Get("traceparent"),
 	}
-	// What is missing or wrong stays zero: these headers are not signed, and can be lost on the way.
+	// Missing or malformed values stay zero: these headers are not signed and may be stripped in transit.
 	job.Attempt, _ = strconv.Atoi(header.Get("Horolog-Attempt"))
 	job.Fence, _ = strconv.ParseUint(header.Get("Horolog-Fence"), 10, 64)
 	job.DueAt, _ = time.Parse(time.RFC3339, header.Get("Horolog-Due"))
@@ -101,13 +100,14 @@ func called(header http.Header, body []byte) *Job {
 
 type jobKey struct{}
 
-// JobFrom is the task that Middleware has verified.
+// JobFrom returns the job that Middleware has verified.
 func JobFrom(ctx context.Context) *Job {
 	job, _ := ctx.Value(jobKey{}).(*Job)
 	return job
 }
 
-// Middleware lets only valid callbacks through; JobFrom has the task. Answer 202 if the result follows by Client.Done.
+// Middleware passes only verified callbacks to next, which gets the job from JobFrom. Respond with 202 to report the
+// result later with Client.Done.
 func (v *Verifier) Middleware(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
@@ -129,7 +129,7 @@ func (v *Verifier) Middleware(next http.Handler) http.Handler {
 	})
 }
 
-// Handler answers callbacks with what handle says.
+// Handler verifies callbacks, calls handle and maps its outcome to an HTTP response.
 func (v *Verifier) Handler(handle Handler) http.Handler {
 	return v.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		job := JobFrom(r.Context())
@@ -138,7 +138,7 @@ func (v *Verifier) Handler(handle Handler) http.Handler {
 		var retry retryError
 		switch {
 		case err == nil:
-			if result := job.resultSoFar(); result != nil {
+			if result := job.currentResult(); result != nil {
 				w.Header().Set("Content-Type", "application/json")
 				text, _ := marshal(result)
 				_, _ = w.Write(text)
@@ -157,35 +157,35 @@ func (v *Verifier) Handler(handle Handler) http.Handler {
 	}))
 }
 
-// Fences remembers the highest fence of the latest tasks, in this process. If several processes take callbacks, compare
-// Job.Fence in the database that the task changes.
+// Fences tracks the highest fencing token of recent tasks in this process. If several processes receive callbacks,
+// compare Job.Fence in the database that the task modifies instead.
 type Fences struct {
 	mutex   sync.Mutex
 	highest map[string]uint64
-	// order has the tasks in a ring, so that the oldest is forgotten first.
+	// order is a ring buffer of message ids, so that the oldest is evicted first.
 	order []string
 	next  int
 }
 
-// Raise says whether no higher fence of this message was seen.
+// Raise records the fencing token and reports whether it is at least the highest seen for this message.
 func (f *Fences) Raise(messageID string, fence uint64) bool {
 	f.mutex.Lock()
 	defer f.mutex.Unlock()
-	known, found := f.highest[messageID]
+	highest, found := f.highest[messageID]
 	switch {
 	case found:
-		if fence < known {
+		if fence < highest {
 			return false
 		}
 	case f.highest == nil:
 		f.highest = map[string]uint64{}
 		fallthrough
-	case len(f.order) < fencesKept:
+	case len(f.order) < maxFences:
 		f.order = append(f.order, messageID)
 	default:
 		delete(f.highest, f.order[f.next])
 		f.order[f.next] = messageID
-		f.next = (f.next + 1) % fencesKept
+		f.next = (f.next + 1) % maxFences
 	}
 	f.highest[messageID] = fence
 	return true

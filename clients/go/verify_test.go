@@ -18,7 +18,7 @@ const (
 	taskID    = "task_00112233445566ff_1"
 )
 
-// The first two are those of the reference libraries.
+// The first two vectors come from the Standard Webhooks reference libraries.
 var vectors = []struct {
 	secret, id string
 	at         int64
@@ -46,10 +46,10 @@ func verifier(t *testing.T, at int64, secrets ...string) *Verifier {
 	return v
 }
 
-func TestSignaturesOfTheStandard(t *testing.T) {
+func TestStandardWebhooksVectors(t *testing.T) {
 	for _, vector := range vectors {
 		header := signed(vector.id, vector.at, "v1,AAAA v1a,x "+vector.signature)
-		// Both keys while they are changed, the other one first.
+		// Secret rotation: both keys are configured.
 		for _, secrets := range [][]string{{vector.secret}, {newSecret, secret}} {
 			job := must[*Job](t)(verifier(t, vector.at+299, secrets...).Verify(header, []byte(vector.body)))
 			equal(t, job.MessageID, vector.id)
@@ -84,12 +84,12 @@ func TestSignaturesOfTheStandard(t *testing.T) {
 	}
 	for _, bad := range [][]string{nil, {""}, {"whsec_ä"}} {
 		if _, err := NewVerifier(bad...); err == nil {
-			t.Error("a secret was taken:", bad)
+			t.Error("an invalid secret was accepted:", bad)
 		}
 	}
 }
 
-func TestHandlersAnswerCallbacks(t *testing.T) {
+func TestHandlerOutcomesMapToResponses(t *testing.T) {
 	vector := vectors[2]
 	results := map[string]error{
 		"200 3": nil, "202 ": ErrLater, "410 no such order\n": Final(errors.New("no such order")),
@@ -102,10 +102,10 @@ func TestHandlersAnswerCallbacks(t *testing.T) {
 		})
 		header := signed(vector.id, vector.at, vector.signature)
 		header.Set("Horolog-Attempt", "3")
-		answer := serve(handler, header, vector.body)
-		equal(t, answer, want)
-		if answer, _, _ := strings.Cut(serve(handler, header, "{}"), " "); answer != "401" {
-			t.Fatal(answer)
+		response := serve(handler, header, vector.body)
+		equal(t, response, want)
+		if response, _, _ := strings.Cut(serve(handler, header, "{}"), " "); response != "401" {
+			t.Fatal(response)
 		}
 	}
 }
@@ -113,12 +113,12 @@ func TestHandlersAnswerCallbacks(t *testing.T) {
 func serve(handler http.Handler, header http.Header, body string) string {
 	request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body))
 	request.Header = header.Clone()
-	answer := httptest.NewRecorder()
-	handler.ServeHTTP(answer, request)
-	return fmt.Sprint(answer.Code, " ", answer.Body)
+	response := httptest.NewRecorder()
+	handler.ServeHTTP(response, request)
+	return fmt.Sprint(response.Code, " ", response.Body)
 }
 
-func TestAnOldFenceIsRefused(t *testing.T) {
+func TestStaleFenceIsRejected(t *testing.T) {
 	vector := vectors[2]
 	v := verifier(t, vector.at, vector.secret)
 	v.Fences = new(Fences)
@@ -137,12 +137,12 @@ func TestAnOldFenceIsRefused(t *testing.T) {
 	}
 }
 
-func TestFencesForgetTheOldest(t *testing.T) {
+func TestFencesEvictOldest(t *testing.T) {
 	var fences Fences
-	for i := range fencesKept + 1 {
+	for i := range maxFences + 1 {
 		fences.Raise(fmt.Sprint(i), 2)
 	}
-	equal(t, len(fences.highest), fencesKept)
+	equal(t, len(fences.highest), maxFences)
 	equal(t, fences.Raise("0", 1), true)
 	equal(t, fences.Raise("2", 1), false)
 }

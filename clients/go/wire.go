@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// encode writes a struct as the API reads it: without the members that are zero, and durations as text.
+// encode marshals a struct for the API: zero fields are omitted and durations become strings.
 func encode(v any) ([]byte, error) {
-	members := map[string]any{}
+	fields := map[string]any{}
 	value := reflect.ValueOf(v)
 	for i := range value.NumField() {
 		field, name := value.Field(i), value.Type().Field(i).Tag.Get("json")
@@ -21,30 +21,30 @@ func encode(v any) ([]byte, error) {
 		}
 		switch x := field.Interface().(type) {
 		case time.Duration:
-			members[name] = spanText(x)
+			fields[name] = formatDuration(x)
 		case []time.Duration:
-			spans := make([]string, len(x))
-			for i, span := range x {
-				spans[i] = spanText(span)
+			durations := make([]string, len(x))
+			for i, duration := range x {
+				durations[i] = formatDuration(duration)
 			}
-			members[name] = spans
+			fields[name] = durations
 		default:
-			members[name] = x
+			fields[name] = x
 		}
 	}
-	return marshal(members)
+	return marshal(fields)
 }
 
-// decode reads what encode writes. A member of any type is kept as it was written, so that no number loses digits.
+// decode is the inverse of encode. Fields of type any keep their raw JSON, so that numbers lose no precision.
 func decode(data []byte, v any) error {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(data, &members); err != nil {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(data, &fields); err != nil {
 		return err
 	}
 	value := reflect.ValueOf(v).Elem()
 	for i := range value.NumField() {
 		name := value.Type().Field(i).Tag.Get("json")
-		raw, found := members[name]
+		raw, found := fields[name]
 		if !found || string(raw) == "null" {
 			continue
 		}
@@ -53,14 +53,14 @@ func decode(data []byte, v any) error {
 		case *any:
 			*x = raw
 		case *time.Duration:
-			*x, err = readSpan(raw)
+			*x, err = parseDuration(raw)
 		case *[]time.Duration:
-			var spans []json.RawMessage
-			err = json.Unmarshal(raw, &spans)
-			for i := 0; i < len(spans) && err == nil; i++ {
-				var span time.Duration
-				span, err = readSpan(spans[i])
-				*x = append(*x, span)
+			var durations []json.RawMessage
+			err = json.Unmarshal(raw, &durations)
+			for i := 0; i < len(durations) && err == nil; i++ {
+				var duration time.Duration
+				duration, err = parseDuration(durations[i])
+				*x = append(*x, duration)
 			}
 		default:
 			err = json.Unmarshal(raw, x)
@@ -79,7 +79,7 @@ func isZero(field reflect.Value) bool {
 	return field.IsZero()
 }
 
-// marshal is json.Marshal without its escapes for HTML: receivers get a body as it was written.
+// marshal is json.Marshal without HTML escaping, so that receivers get the body unchanged.
 func marshal(v any) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -88,16 +88,16 @@ func marshal(v any) ([]byte, error) {
 	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), err
 }
 
-// spanText is a duration in milliseconds, the API's unit. What is shorter is rounded up, since none means another thing.
-func spanText(d time.Duration) string {
+// formatDuration formats d in milliseconds, the API's unit. It rounds up, because zero has a different meaning.
+func formatDuration(d time.Duration) string {
 	if rest := d % time.Millisecond; rest > 0 {
 		d += time.Millisecond - rest
 	}
 	return strconv.FormatInt(d.Milliseconds(), 10) + "ms"
 }
 
-// readSpan reads "250ms", "1d12h" or milliseconds.
-func readSpan(raw json.RawMessage) (time.Duration, error) {
+// parseDuration parses "250ms", "1d12h" or a number of milliseconds.
+func parseDuration(raw json.RawMessage) (time.Duration, error) {
 	var text string
 	if err := json.Unmarshal(raw, &text); err != nil {
 		var ms int64
@@ -112,6 +112,6 @@ func readSpan(raw json.RawMessage) (time.Duration, error) {
 	if err != nil || rest == "" {
 		return time.Duration(n) * 24 * time.Hour, err
 	}
-	span, err := time.ParseDuration(rest)
-	return time.Duration(n)*24*time.Hour + span, err
+	duration, err := time.ParseDuration(rest)
+	return time.Duration(n)*24*time.Hour + duration, err
 }

@@ -17,41 +17,42 @@ import (
 )
 
 const (
-	slots = 10
-	grace = 30 * time.Second
-	// fetchWait is how long a request for tasks waits at the server.
+	defaultSlots = 10
+	defaultGrace = 30 * time.Second
+	// fetchWait is the long-poll timeout of a request for tasks.
 	fetchWait = 20 * time.Second
-	// outcomeWait is how long outcomes wait for the answer to a request. A slow server must not cost their leases.
+	// outcomeWait is how long outcomes wait for a pending request, so that a slow server does not let their leases
+	// expire.
 	outcomeWait = time.Second
-	// goodbye is how long a worker that stops takes to give everything back.
-	goodbye = 5 * time.Second
-	// leasesMax is the most in one request.
+	// shutdownTimeout bounds each step of releasing leases and deregistering.
+	shutdownTimeout = 5 * time.Second
+	// leasesMax is the maximum number of leases in one request.
 	leasesMax = 1_000
-	// progressPause lies between two reports about the same task.
-	progressPause = time.Second
-	// extendAgain is the pause after an extension that failed.
-	extendAgain = time.Second
-	// errorKept is more than the server keeps of an error.
-	errorKept = 1 << 10
+	// progressInterval is the minimum interval between progress reports for one task.
+	progressInterval = time.Second
+	// extendRetryDelay is the delay after a failed lease extension.
+	extendRetryDelay = time.Second
+	// maxErrorBytes truncates error messages; the server stores no more than this.
+	maxErrorBytes = 1 << 10
 )
 
 var (
-	// ErrLost is the context.Cause of a job that is no longer this worker's: it was cancelled, or took too long.
+	// ErrLost is the context.Cause of a job whose lease was lost: the task was cancelled or timed out.
 	ErrLost = errors.New("horolog: the lease is lost")
-	// ErrStopping is the context.Cause of a job that did not end within the worker's grace.
-	ErrStopping = errors.New("horolog: the worker stops")
+	// ErrStopping is the context.Cause of a job that did not finish within the worker's grace period.
+	ErrStopping = errors.New("horolog: the worker is stopping")
 )
 
-// Worker fetches tasks from queues and does them.
+// Worker fetches tasks from queues and runs them.
 type Worker struct {
 	Client *Client
-	// Slots is how many tasks run at once; 10 if it is 0.
+	// Slots is the maximum number of concurrent tasks; 10 if zero.
 	Slots int
-	// Queues to ask besides those of On: for tasks that name a method.
+	// Queues are polled in addition to those passed to On, for tasks that invoke a method.
 	Queues []string
-	// Grace is how long running tasks may go on when the worker stops; 30 s if it is 0.
+	// Grace is how long running tasks may continue when the worker stops; 30 s if zero.
 	Grace time.Duration
-	// Log is slog's default if it is nil.
+	// Log is the logger; slog.Default() if nil.
 	Log *slog.Logger
 
 	handlers map[string]Handler
@@ -59,20 +60,20 @@ type Worker struct {
 	id       string
 
 	mutex sync.Mutex
-	// changed is signalled with every change of what follows.
-	changed *sync.Cond
-	held    map[string]*held
-	ended   []settlement
-	// sending is how many outcomes are on their way.
+	// changed is broadcast whenever one of the fields below changes.
+	changed     *sync.Cond
+	active      map[string]*activeLease
+	settlements []settlement
+	// sending is the number of outcomes in flight.
 	sending  int
 	polling  bool
 	stopping bool
-	gone     bool
+	stopped  bool
 	// due wakes the loop that extends leases.
 	due chan struct{}
 }
 
-// On does the tasks of a queue. It is called before Run.
+// On registers the handler for a queue. Call it before Run.
 func (w *Worker) On(queue string, handle Handler) {
 	if w.handlers == nil {
 		w.handlers = map[string]Handler{}
@@ -80,12 +81,12 @@ func (w *Worker) On(queue string, handle Handler) {
 	w.handlers[queue] = handle
 }
 
-// OnInvoke does the tasks that name this method, such as "stock.take", whatever queue they come from. See Methods.On.
+// OnInvoke registers the function for tasks that invoke method, such as "stock.take", from any queue. See Methods.On.
 func (w *Worker) OnInvoke(method string, function any) {
 	w.methods.On(method, function)
 }
 
-// Serve does what the functions of these schedules are for.
+// Serve registers the handlers and queues of these schedules.
 func (w *Worker) Serve(schedules *Schedules) {
 	for method, run := range schedules.methods {
 		w.OnInvoke(method, func(ctx context.Context, job *Job) error { return run(ctx, job) })
@@ -97,8 +98,8 @@ func (w *Worker) Serve(schedules *Schedules) {
 	}
 }
 
-// Run works until the context ends. Then it fetches no more tasks, waits for those that run, gives back what does not end
-// within Grace, and returns nil. It returns an error if the server refuses the worker.
+// Run processes tasks until the context is done. It then stops fetching, waits for running tasks, releases those that
+// exceed Grace, and returns nil. It returns an error if the server rejects the worker.
 func (w *Worker) Run(ctx context.Context) error {
 	queues := append(slices.Sorted(maps.Keys(w.handlers)), w.Queues...)
 	if len(queues) == 0 {
@@ -106,16 +107,16 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	w.id = newID()
 	w.changed = sync.NewCond(&w.mutex)
-	w.held, w.due = map[string]*held{}, make(chan struct{}, 1)
-	w.stopping, w.gone = false, false
+	w.active, w.due = map[string]*activeLease{}, make(chan struct{}, 1)
+	w.stopping, w.stopped = false, false
 
-	// These requests outlive ctx: what runs still needs them.
+	// These requests outlive ctx, because running tasks still need them.
 	calls, end := context.WithCancel(context.WithoutCancel(ctx))
 	polls, endPolls := context.WithCancel(calls)
 	var loops sync.WaitGroup
-	refused, fetched := make(chan error, 1), make(chan struct{})
+	rejected, fetched := make(chan error, 1), make(chan struct{})
 	for _, loop := range []func(){
-		func() { defer close(fetched); refused <- w.fetch(calls, polls, slices.Compact(queues)) },
+		func() { defer close(fetched); rejected <- w.fetch(calls, polls, slices.Compact(queues)) },
 		func() { w.settle(calls) },
 		func() { w.extend(calls) },
 	} {
@@ -128,18 +129,18 @@ func (w *Worker) Run(ctx context.Context) error {
 	var err error
 	select {
 	case <-ctx.Done():
-	case err = <-refused:
+	case err = <-rejected:
 	}
-	w.finish()
-	w.leave(calls)
-	// That ends the request that waits for tasks. What it brings nevertheless is given back.
-	late := time.AfterFunc(goodbye, endPolls)
+	w.drain()
+	w.deregister(calls)
+	// Deregistering ends the pending long poll. Any tasks that it still returns are released.
+	late := time.AfterFunc(shutdownTimeout, endPolls)
 	<-fetched
 	late.Stop()
-	w.idle(goodbye)
+	w.awaitIdle(shutdownTimeout)
 	endPolls()
 	end()
-	w.change(func() { w.gone = true })
+	w.update(func() { w.stopped = true })
 	loops.Wait()
 	return err
 }
@@ -151,14 +152,14 @@ func (w *Worker) log() *slog.Logger {
 	return w.Log
 }
 
-func (w *Worker) change(what func()) {
+func (w *Worker) update(mutate func()) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	what()
+	mutate()
 	w.changed.Broadcast()
 }
 
-// await returns when the condition holds; with the lock.
+// await blocks until the condition holds and returns with the mutex locked.
 func (w *Worker) await(condition func() bool) {
 	w.mutex.Lock()
 	for !condition() {
@@ -166,47 +167,47 @@ func (w *Worker) await(condition func() bool) {
 	}
 }
 
-// fetch asks for as many tasks as there are free slots, again and again.
+// fetch polls in a loop, requesting one task per free slot.
 func (w *Worker) fetch(ctx, polls context.Context, queues []string) error {
-	places := cmp.Or(w.Slots, slots)
-	// The same id after a lost answer brings the same tasks.
+	slots := cmp.Or(w.Slots, defaultSlots)
+	// Reusing the id after a lost response returns the same tasks.
 	for id := newID(); ; {
-		w.await(func() bool { return w.stopping || len(w.held) < places })
+		w.await(func() bool { return w.stopping || len(w.active) < slots })
 		if w.stopping {
 			w.mutex.Unlock()
 			return nil
 		}
-		free, ended := min(places-len(w.held), leasesMax), w.takeEnded()
-		// What has ended is to be confirmed at once, so only a request without it waits.
+		free, outcomes := min(slots-len(w.active), leasesMax), w.takeSettlements()
+		// Outcomes need prompt confirmation, so only a request without outcomes long-polls.
 		wait := fetchWait
-		if len(ended) > 0 {
+		if len(outcomes) > 0 {
 			wait = 0
 		}
 		w.polling = wait > 0
 		w.changed.Broadcast()
 		w.mutex.Unlock()
-		slow := time.AfterFunc(outcomeWait, func() { w.change(func() { w.polling = true }) })
+		slow := time.AfterFunc(outcomeWait, func() { w.update(func() { w.polling = true }) })
 
-		var told struct {
+		var decoded struct {
 			Settled []leaseState `json:"settled"`
 			Tasks   []lease      `json:"tasks"`
 		}
 		body := map[string]any{
-			"worker": w.id, "queues": queues, "max": free, "wait": spanText(wait), "request": id, "settle": ended,
+			"worker": w.id, "queues": queues, "max": free, "wait": formatDuration(wait), "request": id, "settle": outcomes,
 		}
-		answer, err := w.Client.call(polls, request{
-			method: http.MethodPost, path: "/v1/leases", body: body, patience: wait,
-		}, &told)
+		resp, err := w.Client.call(polls, request{
+			method: http.MethodPost, path: "/v1/leases", body: body, longPoll: wait,
+		}, &decoded)
 		slow.Stop()
 		if polls.Err() != nil {
 			return nil
 		}
 		stopping := false
-		w.change(func() {
+		w.update(func() {
 			w.polling, stopping = false, w.stopping
-			w.sending -= len(ended)
+			w.sending -= len(outcomes)
 			if err != nil {
-				w.ended = append(w.ended, ended...)
+				w.settlements = append(w.settlements, outcomes...)
 			}
 		})
 		if err != nil {
@@ -214,75 +215,75 @@ func (w *Worker) fetch(ctx, polls context.Context, queues []string) error {
 				return nil
 			}
 			w.log().Warn("cannot fetch tasks", "error", err)
-			if !passes(err) {
+			if !isRetryable(err) {
 				return err
 			}
 			continue
 		}
 		id = newID()
-		w.settled(told.Settled)
-		for _, task := range told.Tasks {
-			w.begin(ctx, task, serverTime(answer))
+		w.logLateOutcomes(decoded.Settled)
+		for _, task := range decoded.Tasks {
+			w.start(ctx, task, serverTime(resp))
 		}
 	}
 }
 
-// passes says whether a request can succeed later.
-func passes(err error) bool {
+// isRetryable reports whether a failed request may succeed later.
+func isRetryable(err error) bool {
 	var failure *Error
-	return errors.As(err, &failure) && request{}.again(failure)
+	return errors.As(err, &failure) && request{}.retryable(failure)
 }
 
-func (w *Worker) begin(ctx context.Context, task lease, serverNow time.Time) {
+func (w *Worker) start(ctx context.Context, task lease, serverNow time.Time) {
 	if task.Invoke != nil {
 		task.Invoke.Params = task.Payload
-		// It was read from JSON a moment ago.
+		// Cannot fail: the value was just decoded from JSON.
 		task.Payload, _ = marshal(task.Invoke)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	stopClock := func() {}
-	if within, err := readSpan(task.Timeout); err == nil {
-		ctx, stopClock = context.WithTimeout(ctx, within)
+	stopTimer := func() {}
+	if timeout, err := parseDuration(task.Timeout); err == nil {
+		ctx, stopTimer = context.WithTimeout(ctx, timeout)
 	}
-	h := &held{cancel: cancel}
-	h.hold(task.Until, serverNow)
+	h := &activeLease{cancel: cancel}
+	h.updateExpiry(task.Until, serverNow)
 	h.job = &Job{
 		App: task.App, ID: task.ID, Queue: task.Queue, Key: task.Key, Attempt: task.Attempt, Fence: task.Fence,
 		DueAt: task.DueAt, Payload: task.Payload, Previous: task.Progress,
 		Schedule: task.RunOf.Schedule, PlannedAt: task.RunOf.Planned, TraceParent: task.Trace,
 		report: func(progress json.RawMessage) {
-			w.change(func() { h.progress, h.progressSent = progress, false })
+			w.update(func() { h.progress, h.progressSent = progress, false })
 			w.wake()
 		},
 	}
 	released := false
-	w.change(func() {
+	w.update(func() {
 		if released = w.stopping; released {
-			w.ended = append(w.ended, settlement{Lease: task.Lease, Release: true})
+			w.settlements = append(w.settlements, settlement{Lease: task.Lease, Release: true})
 			return
 		}
-		w.held[task.Lease] = h
+		w.active[task.Lease] = h
 	})
 	if released {
-		stopClock()
+		stopTimer()
 		cancel(ErrStopping)
 		return
 	}
 	w.wake()
 	go func() {
 		defer cancel(nil)
-		defer stopClock()
-		err := w.do(ctx, task, h.job)
-		ended := outcome(task.Lease, h.job, err)
+		defer stopTimer()
+		err := w.execute(ctx, task, h.job)
+		result := outcome(task.Lease, h.job, err)
 		if err != nil && errors.Is(context.Cause(ctx), ErrStopping) {
-			ended = settlement{Lease: task.Lease, Release: true}
+			result = settlement{Lease: task.Lease, Release: true}
 		}
-		w.end(task.Lease, ended)
+		w.complete(task.Lease, result)
 	}()
 }
 
-// do calls the handler. A panic is an error like any other, so that one task does not end the others.
-func (w *Worker) do(ctx context.Context, task lease, job *Job) (err error) {
+// execute calls the handler. A panic becomes an ordinary error, so that one task cannot crash the others.
+func (w *Worker) execute(ctx context.Context, task lease, job *Job) (err error) {
 	defer func() {
 		if panicked := recover(); panicked != nil {
 			err = fmt.Errorf("panic: %v", panicked)
@@ -299,71 +300,71 @@ func (w *Worker) do(ctx context.Context, task lease, job *Job) (err error) {
 	return handle(ctx, job)
 }
 
-// outcome is what the scheduler is told.
+// outcome converts a handler's result to a settlement.
 func outcome(lease string, job *Job, err error) settlement {
 	if err == nil {
-		return settlement{Lease: lease, Result: job.resultSoFar()}
+		return settlement{Lease: lease, Result: job.currentResult()}
 	}
 	var final finalError
 	var retry retryError
 	failed := settlement{Lease: lease, OK: new(bool), Error: err.Error(), Final: errors.As(err, &final)}
-	if len(failed.Error) > errorKept {
-		failed.Error = failed.Error[:errorKept]
+	if len(failed.Error) > maxErrorBytes {
+		failed.Error = failed.Error[:maxErrorBytes]
 	}
 	if errors.As(err, &retry) {
-		failed.RetryAfter = spanText(retry.after)
+		failed.RetryAfter = formatDuration(retry.after)
 	}
 	return failed
 }
 
-// end frees the slot, and reports the outcome unless the task is somebody else's by now.
-func (w *Worker) end(lease string, outcome settlement) {
-	w.change(func() {
-		if h, mine := w.held[lease]; mine {
-			delete(w.held, lease)
+// complete frees the slot and queues the outcome, unless the lease was lost in the meantime.
+func (w *Worker) complete(lease string, outcome settlement) {
+	w.update(func() {
+		if h, found := w.active[lease]; found {
+			delete(w.active, lease)
 			if outcome.OK != nil || outcome.Release {
 				outcome.Progress = h.progress
 			}
-			w.ended = append(w.ended, outcome)
+			w.settlements = append(w.settlements, outcome)
 		}
 	})
 }
 
-// takeEnded is called with the lock.
-func (w *Worker) takeEnded() []settlement {
-	n := min(len(w.ended), leasesMax)
-	taken := append([]settlement{}, w.ended[:n]...)
-	w.ended = slices.Delete(w.ended, 0, n)
+// takeSettlements removes the next batch of outcomes. The caller must hold the mutex.
+func (w *Worker) takeSettlements() []settlement {
+	n := min(len(w.settlements), leasesMax)
+	taken := append([]settlement{}, w.settlements[:n]...)
+	w.settlements = slices.Delete(w.settlements, 0, n)
 	w.sending += n
 	return taken
 }
 
-// finish waits for what runs. What does not end within the grace is cancelled, and has a moment to return.
-func (w *Worker) finish() {
-	w.change(func() { w.stopping = true })
-	w.idle(cmp.Or(w.Grace, grace))
-	w.change(func() {
-		for _, h := range w.held {
+// drain waits for running tasks. Those that exceed the grace period are cancelled and get a short time to return.
+func (w *Worker) drain() {
+	w.update(func() { w.stopping = true })
+	w.awaitIdle(cmp.Or(w.Grace, defaultGrace))
+	w.update(func() {
+		for _, h := range w.active {
 			h.cancel(ErrStopping)
 		}
 	})
-	w.idle(goodbye)
+	w.awaitIdle(shutdownTimeout)
 }
 
-// idle returns when nothing runs and all outcomes are reported, or the time is up.
-func (w *Worker) idle(within time.Duration) {
+// awaitIdle blocks until no task is running and all outcomes are reported, or the timeout expires.
+func (w *Worker) awaitIdle(timeout time.Duration) {
 	late := false
-	timer := time.AfterFunc(within, func() { w.change(func() { late = true }) })
+	timer := time.AfterFunc(timeout, func() { w.update(func() { late = true }) })
 	defer timer.Stop()
-	w.await(func() bool { return late || len(w.held)+len(w.ended)+w.sending == 0 })
+	w.await(func() bool { return late || len(w.active)+len(w.settlements)+w.sending == 0 })
 	w.mutex.Unlock()
 }
 
-// leave gives back what this worker still has.
-func (w *Worker) leave(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, goodbye)
+// deregister removes the worker from the server, which releases its remaining leases.
+func (w *Worker) deregister(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
 	if err := w.Client.Do(ctx, http.MethodDelete, "/v1/workers/"+url.PathEscape(w.id), nil, nil); err != nil {
-		w.log().Warn("cannot say goodbye", "error", err)
+		w.log().Warn("cannot deregister the worker", "error", err)
 	}
 }

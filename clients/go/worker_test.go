@@ -15,17 +15,17 @@ import (
 	"time"
 )
 
-// queue is a server for workers, in this process and with its time.
-type queue struct {
-	mutex   sync.Mutex
-	ready   []map[string]any
-	until   map[string]time.Time
-	said    []string
-	refuses bool
-	lost    bool
+// mockQueue is an in-process queue server that runs on the test's clock.
+type mockQueue struct {
+	mutex       sync.Mutex
+	ready       []map[string]any
+	until       map[string]time.Time
+	events      []string
+	unreachable bool
+	lost        bool
 }
 
-func (q *queue) add(n int, task map[string]any) {
+func (q *mockQueue) add(n int, task map[string]any) {
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
 	for range n {
@@ -38,17 +38,17 @@ func (q *queue) add(n int, task map[string]any) {
 	}
 }
 
-func (q *queue) change(what func()) {
+func (q *mockQueue) change(mutate func()) {
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
-	what()
+	mutate()
 }
 
-func (q *queue) log(format string, values ...any) {
-	q.said = append(q.said, fmt.Sprintf(format, values...))
+func (q *mockQueue) log(format string, values ...any) {
+	q.events = append(q.events, fmt.Sprintf(format, values...))
 }
 
-func (q *queue) RoundTrip(r *http.Request) (*http.Response, error) {
+func (q *mockQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	var body struct {
 		Max    int
 		Wait   string
@@ -60,17 +60,17 @@ func (q *queue) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	answer := httptest.NewRecorder()
-	answer.Header().Set("Date", time.Now().UTC().Format(http.TimeFormat))
+	response := httptest.NewRecorder()
+	response.Header().Set("Date", time.Now().UTC().Format(http.TimeFormat))
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
-	if q.refuses {
+	if q.unreachable {
 		return nil, errors.New("broken")
 	}
-	told := map[string]any{}
+	reply := map[string]any{}
 	switch r.URL.Path {
 	case "/v1/leases":
-		told["settled"] = q.settle(body.Settle)
+		reply["settled"] = q.settle(body.Settle)
 		wait, _ := time.ParseDuration(body.Wait)
 		for end := time.Now().Add(wait); len(q.ready) == 0 && time.Now().Before(end) && r.Context().Err() == nil; {
 			q.mutex.Unlock()
@@ -82,7 +82,7 @@ func (q *queue) RoundTrip(r *http.Request) (*http.Response, error) {
 		for _, task := range tasks {
 			q.hold(task, "lease", 10*time.Second)
 		}
-		told["tasks"] = tasks
+		reply["tasks"] = tasks
 	case "/v1/leases/extend":
 		for _, lease := range body.Leases {
 			if progress := lease["progress"]; progress != nil {
@@ -94,24 +94,24 @@ func (q *queue) RoundTrip(r *http.Request) (*http.Response, error) {
 				q.hold(lease, "lease", 30*time.Second)
 			}
 		}
-		told["leases"] = body.Leases
+		reply["leases"] = body.Leases
 	case "/v1/leases/settle":
-		told["leases"] = q.settle(body.Leases)
+		reply["leases"] = q.settle(body.Leases)
 	default:
 		q.log("%s %d left", r.Method, len(q.until))
 	}
-	_ = json.NewEncoder(answer).Encode(told)
-	return answer.Result(), nil
+	_ = json.NewEncoder(response).Encode(reply)
+	return response.Result(), nil
 }
 
-func (q *queue) hold(task map[string]any, name string, lasts time.Duration) {
-	until := time.Now().Add(lasts)
+func (q *mockQueue) hold(task map[string]any, name string, duration time.Duration) {
+	until := time.Now().Add(duration)
 	q.until[task[name].(string)] = until
 	task["until"] = until
 }
 
-func (q *queue) settle(leases []map[string]any) []map[string]any {
-	var answers []map[string]any
+func (q *mockQueue) settle(leases []map[string]any) []map[string]any {
+	var responses []map[string]any
 	for _, lease := range leases {
 		id := lease["lease"].(string)
 		delete(lease, "lease")
@@ -121,13 +121,13 @@ func (q *queue) settle(leases []map[string]any) []map[string]any {
 		}
 		delete(q.until, id)
 		q.log("%s", text)
-		answers = append(answers, map[string]any{"lease": id, "stage": "done"})
+		responses = append(responses, map[string]any{"lease": id, "stage": "done"})
 	}
-	return answers
+	return responses
 }
 
-// work runs a worker with this handler until what the queue was told is as many things as wanted, and then stops it.
-func work(t *testing.T, q *queue, wanted int, prepare func(*Worker)) string {
+// work runs a worker until the queue has recorded the wanted number of events, then stops it.
+func work(t *testing.T, q *mockQueue, wanted int, prepare func(*Worker)) string {
 	t.Helper()
 	q.until = map[string]time.Time{}
 	worker := &Worker{Client: &Client{Addresses: []string{"http://a"}, HTTP: &http.Client{Transport: q}}, Slots: 4}
@@ -137,9 +137,9 @@ func work(t *testing.T, q *queue, wanted int, prepare func(*Worker)) string {
 	go func() { ended <- worker.Run(ctx) }()
 	for range int(time.Hour / time.Second) {
 		q.mutex.Lock()
-		said := len(q.said)
+		events := len(q.events)
 		q.mutex.Unlock()
-		if said >= wanted {
+		if events >= wanted {
 			break
 		}
 		time.Sleep(time.Second)
@@ -148,21 +148,21 @@ func work(t *testing.T, q *queue, wanted int, prepare func(*Worker)) string {
 	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
-	slices.Sort(q.said)
-	return strings.Join(slices.Compact(q.said), "\n")
+	slices.Sort(q.events)
+	return strings.Join(slices.Compact(q.events), "\n")
 }
 
-func TestAWorkerDoesWhatIsInItsQueue(t *testing.T) {
+func TestWorkerRunsTasksWithinSlotLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &queue{until: map[string]time.Time{}}
+		q := &mockQueue{until: map[string]time.Time{}}
 		q.add(100, map[string]any{"payload": map[string]string{"to": "a"}})
-		var running, most int
+		var running, peak int
 		var mutex sync.Mutex
-		said := work(t, q, 100, func(w *Worker) {
+		events := work(t, q, 100, func(w *Worker) {
 			w.On("mail", func(_ context.Context, job *Job) error {
 				mutex.Lock()
 				running++
-				most = max(most, running)
+				peak = max(peak, running)
 				mutex.Unlock()
 				time.Sleep(time.Second)
 				mutex.Lock()
@@ -174,21 +174,21 @@ func TestAWorkerDoesWhatIsInItsQueue(t *testing.T) {
 				return err
 			})
 		})
-		equal(t, most, 4)
-		equal(t, len(q.said), 101)
-		equal(t, said, "DELETE 0 left\n{\"result\":\"a\"}")
+		equal(t, peak, 4)
+		equal(t, len(q.events), 101)
+		equal(t, events, "DELETE 0 left\n{\"result\":\"a\"}")
 	})
 }
 
-func TestOutcomesSayWhatTheHandlerSaid(t *testing.T) {
+func TestSettlementsReflectHandlerOutcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &queue{until: map[string]time.Time{}}
+		q := &mockQueue{until: map[string]time.Time{}}
 		for _, id := range []string{"1", "2", "3", "4", "5"} {
 			q.add(1, map[string]any{"id": id})
 		}
 		invoke := map[string]any{"name": "stock.take", "arguments": []any{map[string]any{"type": "long", "value": "3"}}}
 		q.add(1, map[string]any{"invoke": invoke, "payload": map[string]int{"order": 17}})
-		said := work(t, q, 6, func(w *Worker) {
+		events := work(t, q, 6, func(w *Worker) {
 			w.OnInvoke("stock.take", func(n int64) int64 { return n * 2 })
 			w.On("mail", func(_ context.Context, job *Job) error {
 				switch job.ID {
@@ -204,7 +204,7 @@ func TestOutcomesSayWhatTheHandlerSaid(t *testing.T) {
 				return nil
 			})
 		})
-		equal(t, said, `DELETE 0 left
+		equal(t, events, `DELETE 0 left
 {"error":"again","ok":false}
 {"error":"later","ok":false,"retry_after":"60000ms"}
 {"error":"no","final":true,"ok":false}
@@ -214,58 +214,58 @@ func TestOutcomesSayWhatTheHandlerSaid(t *testing.T) {
 	})
 }
 
-func TestALongTaskKeepsItsLeaseAndReportsProgress(t *testing.T) {
+func TestLongTaskKeepsLeaseAndReportsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &queue{}
-		said := work(t, q, 2, func(w *Worker) {
+		q := &mockQueue{}
+		events := work(t, q, 2, func(w *Worker) {
 			q.add(1, map[string]any{"progress": 7})
 			w.On("mail", func(_ context.Context, job *Job) error {
 				time.Sleep(5 * time.Minute)
 				_ = job.SetProgress(json.RawMessage("70"))
-				time.Sleep(progressPause / 2)
+				time.Sleep(progressInterval / 2)
 				_ = job.SetProgress(json.RawMessage(string(job.Previous) + "1"))
 				return errors.New("broke down")
 			})
 		})
-		equal(t, said, "DELETE 0 left\nprogress 70\n{\"error\":\"broke down\",\"ok\":false,\"progress\":71}")
+		equal(t, events, "DELETE 0 left\nprogress 70\n{\"error\":\"broke down\",\"ok\":false,\"progress\":71}")
 	})
 }
 
-func TestALostTaskIsCancelled(t *testing.T) {
+func TestLostLeaseCancelsTask(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// The server says so, or cannot be reached until the lease is over.
-		for _, q := range []*queue{{lost: true}, {}} {
-			began := time.Now()
-			said := work(t, q, 1, func(w *Worker) {
+		// Either the server reports the loss, or it is unreachable until the lease expires.
+		for _, q := range []*mockQueue{{lost: true}, {}} {
+			started := time.Now()
+			events := work(t, q, 1, func(w *Worker) {
 				q.add(1, nil)
 				w.On("mail", func(ctx context.Context, _ *Job) error {
-					q.change(func() { q.refuses = !q.lost })
+					q.change(func() { q.unreachable = !q.lost })
 					<-ctx.Done()
 					q.change(func() {
-						q.refuses = false
+						q.unreachable = false
 						q.log("%v", context.Cause(ctx))
 					})
 					return nil
 				})
 			})
 			if q.lost {
-				equal(t, said, "DELETE 1 left\nhorolog: the lease is lost: cancelled")
+				equal(t, events, "DELETE 1 left\nhorolog: the lease is lost: cancelled")
 			} else {
-				equal(t, said, "DELETE 1 left\nhorolog: the lease is lost")
+				equal(t, events, "DELETE 1 left\nhorolog: the lease is lost")
 			}
-			// The first lease lasts 10 s. Work ends with it; then the worker needs up to 5 s for its goodbye.
-			if took := time.Since(began); !q.lost && (took < 6*time.Second || took > 17*time.Second) {
+			// The first lease lasts 10 s. The handler stops when it expires; shutdown then takes up to 5 s.
+			if took := time.Since(started); !q.lost && (took < 6*time.Second || took > 17*time.Second) {
 				t.Fatal(took)
 			}
 		}
 	})
 }
 
-func TestAWorkerThatStopsGivesBackWhatDoesNotEnd(t *testing.T) {
+func TestShutdownReleasesUnfinishedTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &queue{}
+		q := &mockQueue{}
 		var stopped []string
-		said := work(t, q, 1, func(w *Worker) {
+		events := work(t, q, 1, func(w *Worker) {
 			q.add(1, map[string]any{"id": "1"})
 			q.add(1, map[string]any{"id": "20"})
 			q.add(1, map[string]any{"id": "100"})
@@ -282,11 +282,11 @@ func TestAWorkerThatStopsGivesBackWhatDoesNotEnd(t *testing.T) {
 			})
 		})
 		equal(t, strings.Join(stopped, " "), "100")
-		equal(t, said, "DELETE 0 left\n{\"release\":true}\n{}")
+		equal(t, events, "DELETE 0 left\n{\"release\":true}\n{}")
 	})
 }
 
-func TestAWorkerSaysWhyItCannotWork(t *testing.T) {
+func TestRunFailsIfRejectedOrWithoutQueue(t *testing.T) {
 	if err := new(Worker).Run(t.Context()); err == nil || !strings.Contains(err.Error(), "no queue") {
 		t.Fatal(err)
 	}
