@@ -24,7 +24,7 @@
 
   <build>
     <plugins>
-      <!-- The starter's tests start a node in the same way. -->
+      <!-- The starter's tests reuse the helper that starts a node. -->
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
         <executions>

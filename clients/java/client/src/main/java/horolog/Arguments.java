@@ -3,7 +3,7 @@ package horolog;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.Map;
 
-/** Arguments of methods as tasks have them: text, bool, int, long and double. */
+/** Converts a task's typed arguments (text, bool, int, long and double) to Java values. */
 final class Arguments {
     private static final Map<Class<?>, Class<?>> BOXES = Map.of(
             boolean.class, Boolean.class, int.class, Integer.class, long.class, Long.class, double.class, Double.class);
@@ -18,7 +18,7 @@ final class Arguments {
                     : "a " + argument.path("type").asText();
             throw new FinalException("argument " + (n + 1) + " is " + given + "; wanted is a " + type.getSimpleName());
         }
-        // A class for a primitive type is not that of its boxes.
+        // Class.cast would reject a boxed value when the type is primitive.
         @SuppressWarnings("unchecked")
         T read = (T) value;
         return read;
@@ -28,7 +28,7 @@ final class Arguments {
         return value(argument, BOXES.getOrDefault(type, type)) != null;
     }
 
-    /** The value, if it can be one of this type without losing anything. */
+    /** Returns the argument as the given type, or null if it cannot be converted without loss. */
     private static Object value(JsonNode argument, Class<?> type) {
         JsonNode value = argument.path("value");
         boolean any = type == Object.class;

@@ -4,22 +4,22 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 
 /**
- * Remembers the highest fence of the latest tasks, in this process, to refuse calls that come late. If several processes take
- * callbacks, compare {@link Job#fence} in the database that the task changes.
+ * Tracks the highest fencing token of recent tasks in this process, to reject superseded deliveries. If several
+ * processes receive callbacks, compare {@link Job#fence} in the database that the task modifies instead.
  */
 public final class Fences {
-    private static final int KEPT = 100_000;
+    private static final int MAX_ENTRIES = 100_000;
 
     private final Map<String, Long> highest = new LinkedHashMap<>();
 
-    /** Whether no higher fence of this task was seen. */
+    /** Records the job's fencing token and returns whether it is at least the highest seen for its task. */
     public synchronized boolean raise(Job job) {
-        Long known = highest.remove(job.messageId());
-        long now = known == null ? job.fence() : Math.max(known, job.fence());
-        highest.put(job.messageId(), now);
-        if (highest.size() > KEPT) {
+        Long previous = highest.remove(job.messageId());
+        long max = previous == null ? job.fence() : Math.max(previous, job.fence());
+        highest.put(job.messageId(), max);
+        if (highest.size() > MAX_ENTRIES) {
             highest.remove(highest.keySet().iterator().next());
         }
-        return now == job.fence();
+        return max == job.fence();
     }
 }

@@ -1,6 +1,6 @@
 package horolog;
 
-/** Thrown by a handler when no further attempt can help: the task is dead. */
+/** Thrown by a handler to fail the task permanently, without retries. */
 public class FinalException extends RuntimeException {
     public FinalException(String message) {
         super(message);

@@ -1,11 +1,11 @@
 package horolog;
 
 /**
- * Does what a task asks for. The same one can take callbacks and work on a queue. An exception makes the scheduler try again
- * as the task says; {@link FinalException} and {@link RetryAfterException} say something else.
+ * Runs a task. The same handler can serve callbacks and a queue. An exception triggers the task's retry policy;
+ * {@link FinalException} and {@link RetryAfterException} override that.
  */
 @FunctionalInterface
 public interface Handler {
-    /** Interrupted if the task is no longer this program's. */
+    /** Runs one attempt. The thread is interrupted if the worker loses the task. */
     void handle(Job job) throws Exception;
 }

@@ -3,7 +3,7 @@ package horolog;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 
-/** A request that failed: the problem as the server described it, or a broken connection. */
+/** A failed request: a problem reported by the server, or a network error. */
 public class HorologException extends RuntimeException {
     private final int status;
     private final String type;
@@ -16,7 +16,7 @@ public class HorologException extends RuntimeException {
         this.retryAfter = retryAfter;
     }
 
-    /** The status of the answer; 0 without one. */
+    /** The HTTP status; 0 if there was no response. */
     public int status() {
         return status;
     }
@@ -26,79 +26,82 @@ public class HorologException extends RuntimeException {
         return type;
     }
 
-    /** When the same request may succeed, if the server knows. */
+    /** The delay after which the same request may succeed, or null if the server gave none. */
     public Duration retryAfter() {
         return retryAfter;
     }
 
-    /** The application submits more than its rate. Nothing has happened. */
+    /** The application exceeded its rate limit. The request had no effect. */
     public static final class TooFast extends HorologException {
         private TooFast(int status, String type, String detail, Duration after) {
             super(status, type, detail, after, null);
         }
     }
 
-    /** Too much is waiting already. Nothing has happened. */
+    /** The backlog is too large. The request had no effect. */
     public static final class Overloaded extends HorologException {
         private Overloaded(int status, String type, String detail, Duration after) {
             super(status, type, detail, after, null);
         }
     }
 
-    /** No node could take the request. Nothing has happened. */
+    /** No node could accept the request. It had no effect. */
     public static final class Unavailable extends HorologException {
         Unavailable(int status, String type, String detail, Duration after, Throwable cause) {
             super(status, type, detail, after, cause);
         }
     }
 
-    /** The request may have taken effect. Ask, or send the same again. */
+    /** The request may have taken effect. Check the state, or resend the same request. */
     public static final class OutcomeUnknown extends HorologException {
         OutcomeUnknown(int status, String type, String detail, Duration after, Throwable cause) {
             super(status, type, detail, after, cause);
         }
     }
 
-    /** Something else is there already, or its stage does not allow this. */
+    /** A different resource already exists, or its stage does not allow the operation. */
     public static final class Conflict extends HorologException {
         Conflict(int status, String type, String detail) {
             super(status, type, detail, null, null);
         }
     }
 
-    /** It is no longer what {@code If-Match} says. */
+    /** The resource no longer matches {@code If-Match}. */
     public static final class Changed extends HorologException {
         private Changed(int status, String type, String detail) {
             super(status, type, detail, null, null);
         }
     }
 
-    /** There is no such thing. */
+    /** The resource does not exist. */
     public static final class NotFound extends HorologException {
         private NotFound(int status, String type, String detail) {
             super(status, type, detail, null, null);
         }
     }
 
-    /** The request has to be mended. The message says what to change. */
+    /** The request is invalid; the message says how to fix it. */
     public static final class Invalid extends HorologException {
         private Invalid(int status, String type, String detail) {
             super(status, type, detail, null, null);
         }
     }
 
-    /** The token is missing, wrong, or has too small a role. */
+    /** The token is missing or invalid, or its role lacks permission. */
     public static final class Denied extends HorologException {
         private Denied(int status, String type, String detail) {
             super(status, type, detail, null, null);
         }
     }
 
-    /** Reads a problem (RFC 9457); one that stands in front of a node may answer in another form, then the status has to do. */
+    /**
+     * Parses a problem response (RFC 9457). A proxy may respond in another format, in which case only the status is
+     * used.
+     */
     static HorologException of(int status, JsonNode problem) {
         String uri = problem.path("type").asText();
         String type = uri.substring(uri.lastIndexOf('/') + 1);
-        String detail = problem.path("detail").asText("the server answered " + status);
+        String detail = problem.path("detail").asText("the server returned " + status);
         JsonNode seconds = problem.path("retry_after");
         Duration after = seconds.isNumber() ? Duration.ofSeconds(seconds.asLong()) : null;
         return switch (status) {

@@ -5,10 +5,10 @@ import java.io.IOException;
 import java.time.Instant;
 import java.util.function.Consumer;
 
-/** One attempt at a task. It can come more than once: each attempt of a task has a higher fence. */
+/** One attempt at a task. A task can be delivered more than once; each attempt has a higher fencing token. */
 public final class Job {
-    /** What came with the task, whichever way it came. */
-    record Facts(
+    /** Task metadata, from either a lease or a callback's headers. */
+    record Metadata(
             String app,
             String id,
             String queue,
@@ -22,79 +22,79 @@ public final class Job {
             Instant plannedAt,
             String traceparent) {}
 
-    /** What the server takes. More would be refused together with what other tasks have to say. */
+    /** The server's limit. Exceeding it would fail the whole request, including other tasks' updates. */
     private static final int PROGRESS_MAX = 4 << 10;
 
-    private final Facts facts;
+    private final Metadata metadata;
     private final byte[] body;
-    private final Consumer<JsonNode> reports;
+    private final Consumer<JsonNode> progressListener;
     private JsonNode call;
     private volatile Object result;
     private volatile boolean later;
 
-    Job(Facts facts, byte[] body, Consumer<JsonNode> reports) {
-        this.facts = facts;
+    Job(Metadata metadata, byte[] body, Consumer<JsonNode> progressListener) {
+        this.metadata = metadata;
         this.body = body;
-        this.reports = reports;
+        this.progressListener = progressListener;
     }
 
     public String app() {
-        return facts.app;
+        return metadata.app;
     }
 
     public String id() {
-        return facts.id;
+        return metadata.id;
     }
 
-    /** The queue of a task for workers, or null. */
+    /** The queue of a queue task, or null. */
     public String queue() {
-        return facts.queue;
+        return metadata.queue;
     }
 
-    /** Whom a task for workers is for, or null. */
+    /** The fairness key of a queue task, such as a tenant, or null. */
     public String key() {
-        return facts.key;
+        return metadata.key;
     }
 
     public int attempt() {
-        return facts.attempt;
+        return metadata.attempt;
     }
 
-    /** Rises with every attempt. */
+    /** The fencing token, which increases with every attempt. */
     public long fence() {
-        return facts.fence;
+        return metadata.fence;
     }
 
     public Instant dueAt() {
-        return facts.dueAt;
+        return metadata.dueAt;
     }
 
-    /** The {@code webhook-id} of a callback: the same over all attempts, and covered by the signature. */
+    /** A callback's {@code webhook-id}. It is the same for all attempts and is covered by the signature. */
     public String messageId() {
-        return facts.messageId;
+        return metadata.messageId;
     }
 
     /** The trace that the task belongs to (W3C Trace Context), or null. */
     public String traceparent() {
-        return facts.traceparent;
+        return metadata.traceparent;
     }
 
-    /** The schedule whose run this is, or null. */
+    /** The schedule id if the task is a run of a schedule, or null. */
     public String schedule() {
-        return facts.schedule;
+        return metadata.schedule;
     }
 
-    /** The occurrence of that schedule, or null. */
+    /** The planned time of that run, or null. */
     public Instant plannedAt() {
-        return facts.plannedAt;
+        return metadata.plannedAt;
     }
 
-    /** The body of a callback as it came, or the JSON for the worker. */
+    /** The raw callback body, or the queue task's JSON payload. */
     public byte[] body() {
         return body.clone();
     }
 
-    /** The body, read as JSON. What cannot be read will not be readable later, so that is final. */
+    /** Parses the body as JSON. Failure throws {@link FinalException}, because a retry would fail in the same way. */
     public <T> T payload(Class<T> type) {
         try {
             return Json.PAYLOAD.readValue(body, type);
@@ -103,28 +103,30 @@ public final class Job {
         }
     }
 
-    /** What the attempt before this one reported, or null. */
+    /** The progress reported by the previous attempt, or null. */
     public <T> T progress(Class<T> type) {
-        return facts.progress == null || facts.progress.isNull()
+        return metadata.progress == null || metadata.progress.isNull()
                 ? null
-                : Json.PAYLOAD.convertValue(facts.progress, type);
+                : Json.PAYLOAD.convertValue(metadata.progress, type);
     }
 
-    /** The method that a task names, {@code demoTask.run}, or null. */
+    /** The method that the task invokes, such as {@code demoTask.run}, or null. */
     public String method() {
         JsonNode call = call();
-        // Workers get a name, callbacks its two parts.
+        // Workers receive a name; callbacks receive the bean and method separately.
         String parts = call.path("bean").asText() + "." + call.path("method").asText();
         String name = call.path("name").asText(parts);
         return call.path("arguments").isArray() && !name.equals(".") ? name : null;
     }
 
-    /** How many arguments that method gets. */
+    /** The number of arguments of the invoked method. */
     public int arguments() {
         return call().path("arguments").size();
     }
 
-    /** Such an argument, from 0. One that is missing or has another type is final. */
+    /**
+     * Returns argument {@code n}, counted from 0. Throws {@link FinalException} if it is missing or of another type.
+     */
     public <T> T argument(int n, Class<T> type) {
         return Arguments.read(call().path("arguments").path(n), n, type);
     }
@@ -133,7 +135,7 @@ public final class Job {
         return Arguments.fits(call().path("arguments").path(n), type);
     }
 
-    /** The object that goes with the method. */
+    /** The parameters passed along with the invocation. */
     public <T> T params(Class<T> type) {
         return Json.PAYLOAD.convertValue(call().path("params"), type);
     }
@@ -143,25 +145,26 @@ public final class Job {
         return call;
     }
 
-    /** Is kept with the task, its first KiB. */
+    /** Sets the result that is stored with the task, truncated to 1 KiB. */
     public void result(Object result) {
         this.result = result;
     }
 
     /**
-     * Shows people how far the work is, and gives it to the next attempt if this one fails: up to 4 KiB of JSON. A callback has
-     * no progress.
+     * Reports progress to operators, and to the next attempt if this one fails: up to 4 KiB of JSON. Callbacks do not
+     * report progress.
      */
     public void report(Object progress) {
         JsonNode json = Json.payload(progress);
         int size = Json.bytes(json).length;
         if (size > PROGRESS_MAX) {
-            throw new IllegalArgumentException("the progress has " + size + " bytes, at most " + PROGRESS_MAX);
+            throw new IllegalArgumentException(
+                    "progress is " + size + " bytes; at most " + PROGRESS_MAX + " are allowed");
         }
-        reports.accept(json);
+        progressListener.accept(json);
     }
 
-    /** Says that the result of a callback follows by {@link Client#done}. */
+    /** Declares that the callback's result will be reported later with {@link Client#done}. */
     public void later() {
         later = true;
     }

@@ -21,9 +21,9 @@ import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
 
-/** JSON as the API has it, and as the objects of a program have it. */
+/** JSON mappers for API objects and for application payloads. */
 final class Json {
-    /** Members in snake case, without those that are null; durations in milliseconds. */
+    /** API objects: snake_case field names, nulls omitted, durations in milliseconds. */
     static final ObjectMapper API = new ObjectMapper()
             .setPropertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE)
             .setVisibility(PropertyAccessor.ALL, Visibility.NONE)
@@ -39,7 +39,7 @@ final class Json {
                     .addSerializer(new Rfc3339())
                     .addDeserializer(Instant.class, new ReadInstant()));
 
-    /** What a program puts into tasks, with the modules that it has, such as that for {@code java.time}. */
+    /** Application payloads. Uses the Jackson modules on the class path, such as the one for {@code java.time}. */
     static final ObjectMapper PAYLOAD = new ObjectMapper()
             .findAndRegisterModules()
             .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
@@ -59,7 +59,7 @@ final class Json {
         }
     }
 
-    /** What is not JSON is as if nothing were there. */
+    /** Parses JSON. Returns a missing node if the input is invalid. */
     static JsonNode read(byte[] text) {
         try {
             return API.readTree(text);
@@ -87,7 +87,7 @@ final class Json {
         }
     }
 
-    /** A duration as the API reads it. What is shorter than a millisecond is rounded up, since none means another thing. */
+    /** Formats a duration in milliseconds. Rounds up, because zero has a different meaning. */
     static String text(Duration value) {
         return value.plusNanos(999_999).toMillis() + "ms";
     }

@@ -1,7 +1,7 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import horolog.Transport.Answer;
+import horolog.Transport.ApiResponse;
 import horolog.Transport.Call;
 import java.lang.System.Logger;
 import java.lang.System.Logger.Level;
@@ -16,57 +16,58 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.BooleanSupplier;
 
-/** What a worker holds, and what it has to tell the server about that. Its lock is the object. */
+/** A worker's active leases and unreported outcomes. Guarded by this object's monitor. */
 final class Leases {
     private static final Logger LOG = System.getLogger(Worker.class.getName());
-    /** The most in one request. */
-    private static final int MAX = 1_000;
+    /** Maximum number of leases in one request. */
+    private static final int LEASES_MAX = 1_000;
 
     private static final long SECOND = Duration.ofSeconds(1).toNanos();
 
     private final Client client;
     private final String worker;
-    private final Map<String, Held> held = new HashMap<>();
+    private final Map<String, ActiveLease> active = new HashMap<>();
     private List<Map<String, Object>> outcomes = new ArrayList<>();
-    /** How many outcomes are on their way. */
+    /** Number of outcomes in flight. */
     private int sending;
-    /** Whether a request for tasks is at the server, and from when on outcomes do not wait for its answer. */
-    private boolean asking;
+    /** Whether a poll is pending. From {@code settleSeparatelyAt} on, outcomes no longer wait for its response. */
+    private boolean polling;
 
-    private long aloneFrom;
+    private long settleSeparatelyAt;
 
     volatile boolean stopping;
-    volatile boolean ended;
+    volatile boolean terminated;
 
     Leases(Client client, String worker) {
         this.client = client;
         this.worker = worker;
     }
 
-    /** A task that is being done. Its times are those of {@link System#nanoTime}. */
-    static final class Held {
+    /** The lease of a running task. Times are from {@link System#nanoTime}. */
+    static final class ActiveLease {
         final String lease;
         Job job;
         private long until;
         private long extendAt;
         private long reportedAt = System.nanoTime() - SECOND;
-        /** The last report. If the attempt fails, its end repeats it: the two may overtake each other. */
+        /** The last report. A failed attempt's outcome repeats it, because the two requests can be reordered. */
         private JsonNode progress;
 
         private boolean progressSent;
         private Thread thread;
         private boolean interrupted;
 
-        private Held(String lease) {
+        private ActiveLease(String lease) {
             this.lease = lease;
         }
 
-        /** Notes how long the lease lasts. */
-        private void extend(JsonNode told, Instant now) {
-            long left = Duration.between(now, Instant.parse(told.path("until").asText()))
+        /** Converts the server's expiry time to local expiry and renewal times. */
+        private void updateExpiry(JsonNode lease, Instant now) {
+            long remaining = Duration.between(
+                            now, Instant.parse(lease.path("until").asText()))
                     .toNanos();
-            until = System.nanoTime() + left;
-            extendAt = System.nanoTime() + left / 3;
+            until = System.nanoTime() + remaining;
+            extendAt = System.nanoTime() + remaining / 3;
         }
 
         private long nextAt() {
@@ -74,9 +75,12 @@ final class Leases {
         }
     }
 
-    /** The server's clock when it answered, by which leases end. It has whole seconds. */
-    static Instant clock(Answer answer) {
-        String date = answer.headers().firstValue("date").orElse("");
+    /**
+     * Returns the server's time at the response, rounded up because the Date header has whole seconds. Leases expire by
+     * the server's clock.
+     */
+    static Instant serverTime(ApiResponse response) {
+        String date = response.headers().firstValue("date").orElse("");
         try {
             return ZonedDateTime.parse(date, DateTimeFormatter.RFC_1123_DATE_TIME)
                     .toInstant()
@@ -86,15 +90,15 @@ final class Leases {
         }
     }
 
-    /** Returns when this holds, or the time is up. */
+    /** Blocks until the condition holds, the timeout expires or the worker has terminated. */
     synchronized void await(Duration atMost, BooleanSupplier condition) {
-        long end = System.nanoTime() + (atMost == null ? 0 : atMost.toNanos());
-        while (!condition.getAsBoolean() && !ended) {
-            long left = (end - System.nanoTime()) / 1_000_000 + 1;
-            if (atMost != null && left <= 0) {
+        long deadline = System.nanoTime() + (atMost == null ? 0 : atMost.toNanos());
+        while (!condition.getAsBoolean() && !terminated) {
+            long remaining = (deadline - System.nanoTime()) / 1_000_000 + 1;
+            if (atMost != null && remaining <= 0) {
                 return;
             }
-            pause(atMost == null ? 0 : left);
+            pause(atMost == null ? 0 : remaining);
         }
     }
 
@@ -102,8 +106,8 @@ final class Leases {
         try {
             wait(ms);
         } catch (InterruptedException e) {
-            // Nobody but the worker has these threads; it ends them by `ended`.
-            LOG.log(Level.DEBUG, "woken", e);
+            // These threads belong to the worker, which stops them through `terminated`.
+            LOG.log(Level.DEBUG, "interrupted while waiting", e);
         }
     }
 
@@ -112,94 +116,94 @@ final class Leases {
         notifyAll();
     }
 
-    synchronized void end() {
-        ended = true;
+    synchronized void terminate() {
+        terminated = true;
         notifyAll();
     }
 
     synchronized boolean isIdle() {
-        return held.isEmpty() && outcomes.isEmpty() && sending == 0;
+        return active.isEmpty() && outcomes.isEmpty() && sending == 0;
     }
 
     synchronized int free(int slots) {
-        return slots - held.size();
+        return slots - active.size();
     }
 
-    /** What the next request for tasks says. */
-    record Turn(int free, List<Map<String, Object>> ended) {}
+    /** The contents of the next poll: free slots and outcomes to report. */
+    record Poll(int free, List<Map<String, Object>> outcomes) {}
 
-    /** Null when no more tasks are to be fetched. */
-    synchronized Turn turn(int slots) {
+    /** Prepares the next poll. Returns null if the worker is stopping. */
+    synchronized Poll nextPoll(int slots) {
         if (stopping) {
             return null;
         }
-        Turn turn = new Turn(Math.min(free(slots), MAX), take());
-        asking = true;
-        // One without outcomes waits for tasks; another is answered soon, unless the server is slow.
-        aloneFrom = System.nanoTime() + (turn.ended.isEmpty() ? 0 : SECOND);
+        Poll poll = new Poll(Math.min(free(slots), LEASES_MAX), takeOutcomes());
+        polling = true;
+        // A poll without outcomes long-polls. One with outcomes returns promptly unless the server is slow.
+        settleSeparatelyAt = System.nanoTime() + (poll.outcomes.isEmpty() ? 0 : SECOND);
         notifyAll();
-        return turn;
+        return poll;
     }
 
-    private List<Map<String, Object>> take() {
+    private List<Map<String, Object>> takeOutcomes() {
         List<Map<String, Object>> all = outcomes;
-        int n = Math.min(all.size(), MAX);
+        int n = Math.min(all.size(), LEASES_MAX);
         outcomes = new ArrayList<>(all.subList(n, all.size()));
         sending += n;
         return List.copyOf(all.subList(0, n));
     }
 
-    /** A request for tasks is over. */
-    synchronized void answered() {
-        asking = false;
+    /** Marks the pending poll as finished. */
+    synchronized void pollFinished() {
+        polling = false;
     }
 
-    void settled(List<Map<String, Object>> sent, JsonNode told) {
-        for (JsonNode lease : told) {
+    void settled(List<Map<String, Object>> sent, JsonNode reply) {
+        for (JsonNode lease : reply) {
             if (lease.path("lost").isTextual()) {
-                LOG.log(Level.WARNING, "an outcome came too late: {0}", lease);
+                LOG.log(Level.WARNING, "an outcome arrived too late: {0}", lease);
             }
         }
         sent(sent, false);
     }
 
-    synchronized void sent(List<Map<String, Object>> sent, boolean again) {
+    synchronized void sent(List<Map<String, Object>> sent, boolean retry) {
         sending -= sent.size();
-        if (again) {
+        if (retry) {
             outcomes.addAll(sent);
         }
         notifyAll();
     }
 
-    /** Null if the worker stops: then the task is given back. */
-    synchronized Held hold(JsonNode task, Instant now) {
-        Held taken = new Held(task.path("lease").asText());
+    /** Starts tracking a lease. If the worker is stopping, releases the task and returns null. */
+    synchronized ActiveLease track(JsonNode task, Instant now) {
+        ActiveLease tracked = new ActiveLease(task.path("lease").asText());
         if (stopping) {
-            outcomes.add(Map.of("lease", taken.lease, "release", true));
+            outcomes.add(Map.of("lease", tracked.lease, "release", true));
             notifyAll();
             return null;
         }
-        taken.extend(task, now);
-        held.put(taken.lease, taken);
+        tracked.updateExpiry(task, now);
+        active.put(tracked.lease, tracked);
         notifyAll();
-        return taken;
+        return tracked;
     }
 
-    /** From now on the thread is interrupted when the task is lost. */
-    synchronized void enter(Held task) throws InterruptedException {
+    /** Registers the current thread, to be interrupted if the lease is lost. */
+    synchronized void attachThread(ActiveLease task) throws InterruptedException {
         if (task.interrupted) {
             throw new InterruptedException();
         }
         task.thread = Thread.currentThread();
     }
 
-    synchronized void leave(Held task) {
+    synchronized void detachThread(ActiveLease task) {
         task.thread = null;
         // The thread may belong to a pool.
         Thread.interrupted();
     }
 
-    private void interrupt(Held task) {
+    private void interrupt(ActiveLease task) {
         task.interrupted = true;
         if (task.thread != null) {
             task.thread.interrupt();
@@ -207,18 +211,18 @@ final class Leases {
     }
 
     synchronized void interruptAll() {
-        held.values().forEach(this::interrupt);
+        active.values().forEach(this::interrupt);
     }
 
-    synchronized boolean interrupted(Held task) {
+    synchronized boolean interrupted(ActiveLease task) {
         return task.interrupted;
     }
 
-    /** Frees the slot, and reports the outcome unless the task is somebody else's by now. */
-    synchronized void end(Held task, Map<String, Object> outcome) {
-        if (held.remove(task.lease, task)) {
+    /** Frees the slot and queues the outcome, unless the lease was lost in the meantime. */
+    synchronized void complete(ActiveLease task, Map<String, Object> outcome) {
+        if (active.remove(task.lease, task)) {
             if (task.progress != null && (outcome.containsKey("ok") || outcome.containsKey("release"))) {
-                // For the next attempt.
+                // Pass the progress on to the next attempt.
                 outcome.put("progress", task.progress);
             }
             outcomes.add(outcome);
@@ -226,59 +230,59 @@ final class Leases {
         notifyAll();
     }
 
-    private synchronized void lose(String lease, String why) {
-        Held lost = held.remove(lease);
+    private synchronized void abandon(String lease, String reason) {
+        ActiveLease lost = active.remove(lease);
         if (lost != null) {
-            LOG.log(Level.WARNING, "the task {0}/{1} is lost: {2}", lost.job.app(), lost.job.id(), why);
+            LOG.log(Level.WARNING, "lost the lease of task {0}/{1}: {2}", lost.job.app(), lost.job.id(), reason);
             interrupt(lost);
             notifyAll();
         }
     }
 
-    synchronized void report(Held task, JsonNode progress) {
+    synchronized void report(ActiveLease task, JsonNode progress) {
         task.progress = progress;
         task.progressSent = false;
         notifyAll();
     }
 
-    /** Reports outcomes while a request for tasks waits at the server; otherwise the next such request has them. */
+    /** Reports outcomes while a long poll is pending. Otherwise they go with the next poll. */
     void settle() {
         while (true) {
             List<Map<String, Object>> sent;
             synchronized (this) {
-                await(null, () -> !outcomes.isEmpty() && (asking || stopping));
+                await(null, () -> !outcomes.isEmpty() && (polling || stopping));
                 if (!stopping) {
-                    Duration rest = Duration.ofNanos(Math.max(0, aloneFrom - System.nanoTime()));
-                    await(rest, () -> !asking || stopping);
+                    Duration rest = Duration.ofNanos(Math.max(0, settleSeparatelyAt - System.nanoTime()));
+                    await(rest, () -> !polling || stopping);
                 }
-                if (ended) {
+                if (terminated) {
                     return;
                 }
-                if (outcomes.isEmpty() || !asking && !stopping) {
+                if (outcomes.isEmpty() || !polling && !stopping) {
                     continue;
                 }
-                sent = take();
+                sent = takeOutcomes();
             }
             Call call = new Call("POST", "/v1/leases/settle", Map.of("leases", sent));
             try {
                 settled(sent, client.transport.send(call).json().path("leases"));
             } catch (HorologException e) {
                 LOG.log(Level.WARNING, "cannot report {0} outcomes: {1}", sent.size(), e.getMessage());
-                sent(sent, call.again(e));
+                sent(sent, call.isRetryable(e));
             }
         }
     }
 
-    /** Keeps the leases of what runs: each when a third of it is over, or there is progress to report. */
+    /** Renews each lease when a third of it has elapsed or there is progress to report. */
     void extend() {
-        while (!ended) {
-            List<Held> due = new ArrayList<>();
+        while (!terminated) {
+            List<ActiveLease> due = new ArrayList<>();
             synchronized (this) {
                 long now = System.nanoTime();
                 long next = now + 20 * SECOND;
-                for (Held task : held.values()) {
+                for (ActiveLease task : active.values()) {
                     long at = task.nextAt();
-                    if (at - now <= 0 && due.size() < MAX) {
+                    if (at - now <= 0 && due.size() < LEASES_MAX) {
                         due.add(task);
                     } else if (at - next < 0) {
                         next = at;
@@ -294,51 +298,51 @@ final class Leases {
         }
     }
 
-    private void extend(List<Held> due) {
-        List<Map<String, Object>> asked = new ArrayList<>();
-        Map<String, Held> known = new HashMap<>();
-        long left = 20 * SECOND;
+    private void extend(List<ActiveLease> due) {
+        List<Map<String, Object>> extensions = new ArrayList<>();
+        Map<String, ActiveLease> byLease = new HashMap<>();
+        long remaining = 20 * SECOND;
         synchronized (this) {
             long now = System.nanoTime();
-            for (Held task : due) {
+            for (ActiveLease task : due) {
                 Map<String, Object> lease = new HashMap<>(Map.of("lease", task.lease));
                 if (task.progress != null && !task.progressSent) {
                     lease.put("progress", task.progress);
                     task.progressSent = true;
                     task.reportedAt = now;
                 }
-                asked.add(lease);
-                known.put(task.lease, task);
-                left = Math.min(left, task.until - now);
+                extensions.add(lease);
+                byLease.put(task.lease, task);
+                remaining = Math.min(remaining, task.until - now);
             }
         }
-        Call call = new Call("POST", "/v1/leases/extend", Map.of("worker", worker, "leases", asked));
-        call.within = Duration.ofNanos(Math.max(left, 1));
-        // A node that hangs must not cost the leases.
-        call.tryWithin = Duration.ofNanos(Math.max(left / 3, SECOND));
+        Call call = new Call("POST", "/v1/leases/extend", Map.of("worker", worker, "leases", extensions));
+        call.timeout = Duration.ofNanos(Math.max(remaining, 1));
+        // Limit each try, so that an unresponsive node does not let the leases expire.
+        call.tryTimeout = Duration.ofNanos(Math.max(remaining / 3, SECOND));
         try {
-            Answer answer = client.transport.send(call);
-            for (JsonNode lease : answer.json().path("leases")) {
-                Held task = known.get(lease.path("lease").asText());
+            ApiResponse response = client.transport.send(call);
+            for (JsonNode lease : response.json().path("leases")) {
+                ActiveLease task = byLease.get(lease.path("lease").asText());
                 if (lease.path("lost").isTextual()) {
-                    lose(lease.path("lease").asText(), lease.path("lost").asText());
+                    abandon(lease.path("lease").asText(), lease.path("lost").asText());
                 } else if (task != null) {
                     synchronized (this) {
-                        task.extend(lease, clock(answer));
+                        task.updateExpiry(lease, serverTime(response));
                     }
                 }
             }
         } catch (HorologException e) {
             LOG.log(Level.WARNING, "cannot extend {0} leases: {1}", due.size(), e.getMessage());
-            for (Held task : due) {
-                boolean over;
+            for (ActiveLease task : due) {
+                boolean expired;
                 synchronized (this) {
                     task.progressSent = false;
                     task.extendAt = System.nanoTime() + SECOND;
-                    over = task.extendAt - task.until > 0;
+                    expired = task.extendAt - task.until > 0;
                 }
-                if (over) {
-                    lose(task.lease, "the lease could not be extended");
+                if (expired) {
+                    abandon(task.lease, "the lease could not be extended");
                 }
             }
         }

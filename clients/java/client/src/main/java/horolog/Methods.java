@@ -9,23 +9,26 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Functions that tasks call by name, with typed arguments: {@code demoTask.run("a", 2L)}. As a {@link Handler} it takes the
- * calls of schedules that have such a target with a URL; {@link Worker#onInvoke} is the same for queues.
+ * A registry of methods that tasks invoke by name with typed arguments: {@code demoTask.run("a", 2L)}. As a
+ * {@link Handler} it serves callbacks from schedules that invoke a method at a URL; {@link Worker#onInvoke} does the
+ * same for queues.
  */
 public final class Methods implements Handler {
-    /** A method of an object. */
+    /** A method bound to its receiver. */
     private record Bound(Object object, Method method) {}
 
     private final Map<String, Handler> handlers = new HashMap<>();
     private final Map<String, List<Bound>> methods = new HashMap<>();
 
-    /** Calls this handler for a name such as {@code demoTask.run}; {@link Job#argument} has the arguments. */
+    /**
+     * Registers a handler under a name such as {@code demoTask.run}. It reads its arguments with {@link Job#argument}.
+     */
     public Methods on(String name, Handler handler) {
         handlers.put(name, handler);
         return this;
     }
 
-    /** Makes the public methods of an object's class known as {@code bean.method}. */
+    /** Registers the public methods declared by the object's class as {@code bean.method}. */
     public Methods bean(String bean, Object object) {
         for (Method method : object.getClass().getDeclaredMethods()) {
             if (Modifier.isPublic(method.getModifiers()) && !method.isSynthetic()) {
@@ -36,8 +39,8 @@ public final class Methods implements Handler {
     }
 
     /**
-     * Makes one method known. It can take a {@link Job} beside the arguments of the task, which are a {@code String},
-     * {@code boolean}, {@code int}, {@code long} or {@code double}. Methods with the same name are told apart by these.
+     * Registers one method. It may take a {@link Job} in addition to the task's arguments, each a {@code String},
+     * {@code boolean}, {@code int}, {@code long} or {@code double}. Overloads are resolved by argument types.
      */
     public Methods method(String name, Object object, Method method) {
         method.setAccessible(true);
@@ -50,7 +53,7 @@ public final class Methods implements Handler {
         methods.putAll(others.methods);
     }
 
-    /** One that does not exist is an error like any other: another version of the program may have it. */
+    /** Calls the job's method. An unknown method is retryable, because another version of the program may have it. */
     @Override
     public void handle(Job job) throws Exception {
         String name = job.method();
@@ -59,12 +62,12 @@ public final class Methods implements Handler {
             handler.handle(job);
             return;
         }
-        List<Bound> named = methods.getOrDefault(name, List.of());
-        if (named.isEmpty()) {
+        List<Bound> overloads = methods.getOrDefault(name, List.of());
+        if (overloads.isEmpty()) {
             throw new IllegalStateException("there is no method " + name + " here");
         }
-        for (Bound bound : named) {
-            if (named.size() == 1 || fits(bound.method, job)) {
+        for (Bound bound : overloads) {
+            if (overloads.size() == 1 || fits(bound.method, job)) {
                 call(bound, job);
                 return;
             }
@@ -94,7 +97,7 @@ public final class Methods implements Handler {
         call(bound.object, bound.method, arguments, job);
     }
 
-    /** A handler that calls a method with the payload of a task, read as what the method takes, and the {@link Job}. */
+    /** Returns a handler that calls the method with the payload, parsed as the parameter type, and the {@link Job}. */
     public static Handler payload(Object object, Method method) {
         method.setAccessible(true);
         return job -> {

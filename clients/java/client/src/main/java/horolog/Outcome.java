@@ -2,7 +2,7 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 
-/** How a task ended whose call was answered with 202. */
+/** The result of a task whose webhook returned 202. */
 public final class Outcome {
     final boolean ok;
     final String error;
@@ -15,7 +15,7 @@ public final class Outcome {
         this.result = Json.payload(result);
     }
 
-    /** It went well. The first KiB of the result is kept; null is none. */
+    /** A successful outcome. The result may be null and is truncated to 1 KiB. */
     public static Outcome success(Object result) {
         return new Outcome(null, result);
     }
@@ -24,7 +24,7 @@ public final class Outcome {
         return new Outcome(error, null);
     }
 
-    /** Means only the attempt with this fence. */
+    /** Restricts the outcome to the attempt with this fencing token. */
     public Outcome ofAttempt(long fence) {
         this.fence = fence;
         return this;

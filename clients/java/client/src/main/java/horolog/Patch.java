@@ -5,7 +5,7 @@ import java.time.Instant;
 import java.util.Map;
 import java.util.TreeMap;
 
-/** Changes of a task that has not begun. What is not set stays; the target is merged likewise. */
+/** A partial update of a task that has not started. Unset fields are left unchanged, including those of the target. */
 public final class Patch {
     Instant dueAt;
     Duration delay;
@@ -59,7 +59,7 @@ public final class Patch {
         return this;
     }
 
-    /** Changes only this version of the task, by {@link Task#etag}. */
+    /** Makes the update conditional on the task still having this {@link Task#etag}. */
     public Patch ifMatch(String etag) {
         ifMatch = etag;
         return this;

@@ -5,12 +5,12 @@ import java.util.HashMap;
 import java.util.Map;
 
 /**
- * How a callback is answered, in terms of HTTP.
+ * The HTTP response to a callback.
  *
- * @param headers beside the status and the body
+ * @param headers the response headers
  */
 public record Reply(int status, Map<String, String> headers, byte[] body) {
-    /** Calls the handler, and tells the scheduler what it says. */
+    /** Calls the handler and maps its outcome to a response. */
     public static Reply of(Handler handler, Job job) {
         try {
             handler.handle(job);
@@ -36,7 +36,7 @@ public record Reply(int status, Map<String, String> headers, byte[] body) {
         return new Reply(status, all, describe(e).getBytes(StandardCharsets.UTF_8));
     }
 
-    /** An exception in a line, for people who look at the task. */
+    /** Summarizes an exception for the task's error field. */
     static String describe(Throwable e) {
         String name = e.getClass().getSimpleName();
         boolean ours = e instanceof FinalException || e instanceof RetryAfterException;

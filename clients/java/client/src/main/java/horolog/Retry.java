@@ -4,7 +4,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 
-/** When a failed task is tried again. */
+/** The retry policy of a task. */
 public final class Retry {
     Integer attempts;
     Map<String, Object> backoff;
@@ -13,7 +13,7 @@ public final class Retry {
 
     private Retry() {}
 
-    /** So many attempts, the first one included. */
+    /** Creates a policy with this maximum number of attempts, including the first. */
     public static Retry attempts(int attempts) {
         Retry retry = new Retry();
         retry.attempts = attempts;
@@ -38,7 +38,7 @@ public final class Retry {
         return this;
     }
 
-    /** These delays, one after the other. */
+    /** An explicit list of delays, used in order. */
     public Retry list(Duration... delays) {
         backoff = Map.of("list", List.of(delays));
         return this;
@@ -50,7 +50,7 @@ public final class Retry {
         return this;
     }
 
-    /** No attempt begins later than this after the due instant. */
+    /** No attempt starts later than this after the due time. */
     public Retry maxAge(Duration maxAge) {
         this.maxAge = maxAge;
         return this;

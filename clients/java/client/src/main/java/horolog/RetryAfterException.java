@@ -2,7 +2,7 @@ package horolog;
 
 import java.time.Duration;
 
-/** Thrown by a handler when the next attempt should come no earlier than this. */
+/** Thrown by a handler to fail the attempt and delay the next one by at least the given duration. */
 public class RetryAfterException extends RuntimeException {
     private final transient Duration after;
 

@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 
-/** When something runs, and what. What is not set takes its default. */
+/** Defines what runs and when. Unset fields take their defaults. */
 public final class Schedule {
     final String id;
     final List<String> crons = new ArrayList<>();
@@ -53,7 +53,7 @@ public final class Schedule {
         return this;
     }
 
-    /** One instant. */
+    /** Runs once, at this time. */
     public Schedule at(Instant at) {
         this.at = at;
         return this;
@@ -83,19 +83,19 @@ public final class Schedule {
         return this;
     }
 
-    /** Missed occurrences: {@code skip} or {@code once}. */
+    /** The policy for missed occurrences: {@code skip} or {@code once}. */
     public Schedule catchUp(String how) {
         catchUp = how;
         return this;
     }
 
-    /** Runs the newest missed occurrences within this time, so many at most. */
+    /** Runs at most {@code max} of the most recent missed occurrences within {@code window}. */
     public Schedule catchUpAll(Duration window, int max, Duration pace) {
         catchUp = Map.of("all", Map.of("window", window, "max", max, "pace", pace));
         return this;
     }
 
-    /** So late may a run begin without being caught up with. */
+    /** How late a run may start before it counts as missed. */
     public Schedule misfire(Duration misfire) {
         this.misfire = misfire;
         return this;
@@ -122,7 +122,7 @@ public final class Schedule {
         return this;
     }
 
-    /** The first instant, and the one before which it ends; null for none. */
+    /** The start (inclusive) and end (exclusive) of the schedule; null for unbounded. */
     public Schedule between(Instant start, Instant end) {
         this.start = start;
         this.end = end;
@@ -140,19 +140,21 @@ public final class Schedule {
         return this;
     }
 
-    /** Whose rules expressions of six and seven fields follow: {@code quartz}, {@code spring} or {@code unix}. */
+    /** The dialect of six- and seven-field expressions: {@code quartz}, {@code spring} or {@code unix}. */
     public Schedule dialect(String dialect) {
         this.dialect = dialect;
         return this;
     }
 
-    /** How the fields for days combine: {@code cron} or {@code either}. */
+    /** How the day-of-month and day-of-week fields combine: {@code cron} or {@code either}. */
     public Schedule dayRule(String rule) {
         dayRule = rule;
         return this;
     }
 
-    /** When the clock changes: {@code skip} or {@code after}, and {@code once} or {@code twice}. */
+    /**
+     * The daylight saving policy: {@code skip} or {@code after} for gaps, {@code once} or {@code twice} for overlaps.
+     */
     public Schedule dst(String gap, String overlap) {
         dst = Map.of("gap", gap, "overlap", overlap);
         return this;
@@ -165,9 +167,9 @@ public final class Schedule {
     }
 
     /**
-     * Observes calendars, shared days and hours on which nothing runs.
+     * Excludes the days and hours of shared calendars.
      *
-     * @param then {@code skip} leaves excluded occurrences out, {@code next_day} moves them
+     * @param then {@code skip} drops excluded occurrences, {@code next_day} moves them
      */
     public Schedule except(String then, String... calendars) {
         this.calendars = Map.of("except", List.of(calendars), "then", then);

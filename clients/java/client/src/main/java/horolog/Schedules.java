@@ -11,22 +11,22 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.stream.Collectors;
 
-/** Schedules that a program declares beside what they run. {@link #apply} makes the cluster's the same. */
+/** Schedules that a program declares next to their handlers. {@link #apply} reconciles the cluster with them. */
 public final class Schedules {
-    /** The label that tells whose a schedule is. */
+    /** The label that records which program owns a schedule. */
     private static final String OWNER = "owner";
 
     private final String owner;
     private final Map<String, Schedule> declared = new LinkedHashMap<>();
-    /** What workers do for them, by the name of the method. */
+    /** The handlers that {@link Worker#serve} registers, by method name. */
     final Map<String, Handler> functions = new LinkedHashMap<>();
 
-    /** The owner is a name for the program: schedules of others stay as they are. */
+    /** Creates an empty set. The owner identifies the program; other owners' schedules are never changed. */
     public Schedules(String owner) {
         this.owner = owner;
     }
 
-    /** What {@link #apply} does to a schedule, or would do. */
+    /** The action that {@link #apply} takes on a schedule, or would take in a dry run. */
     public enum Change {
         CREATE,
         CHANGE,
@@ -34,12 +34,12 @@ public final class Schedules {
         NONE
     }
 
-    /** Declares what runs whenever an expression says so: {@code 0 9 * * 1-5}, {@code @every 90s}. */
+    /** Declares a schedule with an expression such as {@code 0 9 * * 1-5} or {@code @every 90s}. */
     public Schedules every(String expression, Schedule schedule) {
         return add(schedule.cron(expression));
     }
 
-    /** The same for a function, which a worker runs that serves the target's queue. */
+    /** Declares a schedule that runs a handler in a worker that serves the target's queue. */
     public Schedules every(String expression, Schedule schedule, Handler function) {
         String method = schedule.id.replaceAll("[^\\w.]", "_");
         schedule.target.invoke = method + "()";
@@ -47,7 +47,7 @@ public final class Schedules {
         return every(expression, schedule);
     }
 
-    /** Declares a schedule that says itself when it runs. */
+    /** Declares a schedule whose timing is already set. */
     public Schedules add(Schedule schedule) {
         schedule.label(OWNER, owner);
         if (declared.putIfAbsent(schedule.id, schedule) != null) {
@@ -64,18 +64,18 @@ public final class Schedules {
     }
 
     /**
-     * Creates, changes and removes schedules, so that those of this owner are the declared ones. One that has no owner becomes
-     * this one's; one that has another is an error.
+     * Creates, updates and removes this owner's schedules to match the declared ones. Adopts a schedule that has no
+     * owner and fails on one that has another owner.
      *
-     * @param dryRun only says what it would do
+     * @param dryRun only report the changes
      */
     public Map<String, Change> apply(Client client, boolean dryRun) {
-        List<String> known = owned(client);
+        List<String> existing = listOwned(client);
         Map<String, Change> changes = new LinkedHashMap<>();
         for (Schedule schedule : declared.values()) {
             changes.put(schedule.id, apply(client, schedule, dryRun));
         }
-        for (String id : known) {
+        for (String id : existing) {
             if (declared.containsKey(id)) {
                 continue;
             }
@@ -83,7 +83,7 @@ public final class Schedules {
                 try {
                     client.call("DELETE", path(id), null);
                 } catch (NotFound e) {
-                    // Another instance of this program was faster.
+                    // Another instance of this program deleted it first.
                 }
             }
             changes.put(id, Change.REMOVE);
@@ -97,7 +97,7 @@ public final class Schedules {
             return Change.CREATE;
         }
         try {
-            // Of a schedule that exists, this only says whether it is the same.
+            // If the schedule exists, POST only compares the definitions.
             client.call("POST", "/v1/schedules", schedule);
             return exists ? Change.NONE : Change.CREATE;
         } catch (Conflict e) {
@@ -110,24 +110,24 @@ public final class Schedules {
     }
 
     private boolean exists(Client client, String id) {
-        JsonNode known;
+        JsonNode existing;
         try {
-            known = client.call("GET", path(id), null);
+            existing = client.call("GET", path(id), null);
         } catch (NotFound e) {
             return false;
         }
-        // A deleted one can still be read for a while.
-        if (known.path("state").asText().equals("deleted")) {
+        // A deleted schedule remains readable for a while.
+        if (existing.path("state").asText().equals("deleted")) {
             return false;
         }
-        String other = known.path("labels").path(OWNER).asText();
+        String other = existing.path("labels").path(OWNER).asText();
         if (!other.isEmpty() && !other.equals(owner)) {
             throw new IllegalStateException("the schedule " + id + " belongs to " + other);
         }
         return true;
     }
 
-    private List<String> owned(Client client) {
+    private List<String> listOwned(Client client) {
         List<String> ids = new ArrayList<>();
         String cursor = "";
         do {

@@ -5,7 +5,7 @@ import java.time.Instant;
 import java.util.Map;
 import java.util.TreeMap;
 
-/** A task to be done later: at an instant, after a delay, or now. What is not set takes its default. */
+/** A task to run at a given time, after a delay, or immediately. Unset fields take their defaults. */
 public final class Submission {
     String app;
     String id;
@@ -25,21 +25,21 @@ public final class Submission {
 
     private Submission() {}
 
-    /** A task of an application. */
+    /** Creates a task for an application. */
     public static Submission of(String app, Target target) {
         Submission task = next(target);
         task.app = app;
         return task;
     }
 
-    /** A task that another one starts, of the same application. */
+    /** Creates a successor task, which belongs to the same application as its predecessor. */
     public static Submission next(Target target) {
         Submission task = new Submission();
         task.target = target;
         return task;
     }
 
-    /** Makes a repeated submit the same task. The client makes one if it is missing. */
+    /** Sets the id, which makes a repeated submit idempotent. By default the client generates one. */
     public Submission id(String id) {
         this.id = id;
         return this;
@@ -66,19 +66,22 @@ public final class Submission {
         return this;
     }
 
-    /** Dead if no attempt has begun by then. */
+    /** Marks the task dead if no attempt has started by this time. */
     public Submission expiresAt(Instant expiresAt) {
         this.expiresAt = expiresAt;
         return this;
     }
 
-    /** How long {@link Client#done} is awaited after a 202. */
+    /** How long the server waits for {@link Client#done} after a 202 response. */
     public Submission acceptTimeout(Duration acceptTimeout) {
         this.acceptTimeout = acceptTimeout;
         return this;
     }
 
-    /** Which node makes the call: {@code owner}, {@code round_robin}, {@code broadcast} …, or a label, {@code gpu=yes}. */
+    /**
+     * Selects the node that delivers the task: a strategy such as {@code owner}, {@code round_robin} or
+     * {@code broadcast}, or a node label such as {@code gpu=yes}.
+     */
     public Submission placement(String placement) {
         this.placement = placementOf(placement);
         return this;
@@ -88,31 +91,31 @@ public final class Submission {
         return placement.contains("=") ? Map.of("label", placement) : placement;
     }
 
-    /** Starts this task when the other one is done. */
+    /** Starts {@code next} when this task is done. */
     public Submission onSuccess(Submission next) {
         onSuccess = next;
         return this;
     }
 
-    /** Starts this task when the other one is dead. */
+    /** Starts {@code next} when this task is dead. */
     public Submission onFailure(Submission next) {
         onFailure = next;
         return this;
     }
 
-    /** Makes it a group: due when so many tasks have ended that are a part of it. */
+    /** Makes the task a group, which becomes due once this many child tasks have finished. */
     public Submission waitsFor(int tasks) {
         waitsFor = tasks;
         return this;
     }
 
-    /** The id of the group that waits for this task to end. */
+    /** The id of the group that waits for this task to finish. */
     public Submission partOf(String group) {
         partOf = group;
         return this;
     }
 
-    /** Takes the place of a task with this id that has ended. */
+    /** Replaces a finished task with the same id. */
     public Submission replaceFinal() {
         replace = "final";
         return this;

@@ -1,10 +1,10 @@
 package horolog;
 
 /**
- * What became of one task of many.
+ * The result for one task of {@link Client#submitMany}.
  *
- * @param index its position in the log
- * @param isNew false if the same task was there already
- * @param error why it was refused, or null
+ * @param index the task's log index
+ * @param isNew false if the same task already existed
+ * @param error the reason for failure, or null
  */
 public record Submitted(String id, long index, boolean isNew, HorologException error) {}

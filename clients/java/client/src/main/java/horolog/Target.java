@@ -6,7 +6,7 @@ import java.util.Base64;
 import java.util.Map;
 import java.util.TreeMap;
 
-/** What a task calls: a URL, a worker that asks its queue, or a method of a program that embeds a node. */
+/** Where a task runs: a URL, a queue that workers poll, or a method in a program that embeds a node. */
 public final class Target {
     Http http;
     String queue;
@@ -43,7 +43,7 @@ public final class Target {
         return target;
     }
 
-    /** Something for a worker to do. */
+    /** A queue task with a payload for the worker. */
     public static Target queue(String queue, Object payload) {
         Target target = new Target();
         target.queue = queue;
@@ -51,7 +51,7 @@ public final class Target {
         return target;
     }
 
-    /** A method and its arguments, {@code demoTask.run("a", 2L)}, that a worker of the queue calls. */
+    /** A method call, such as {@code demoTask.run("a", 2L)}, made by a worker of the queue. */
     public static Target invoke(String queue, String call) {
         Target target = new Target();
         target.queue = queue;
@@ -59,7 +59,7 @@ public final class Target {
         return target;
     }
 
-    /** In a schedule: a method and its arguments, sent as JSON to a URL. */
+    /** For schedules only: a method call that is sent to a URL as JSON. */
     public static Target invokeAt(String url, String call) {
         Target target = new Target();
         target.url = url;
@@ -94,19 +94,19 @@ public final class Target {
         return this;
     }
 
-    /** Whom a task of a queue is for: keys take turns, and can have limits. */
+    /** The fairness key of a queue task, such as a tenant. Keys are served round-robin and can have limits. */
     public Target key(String key) {
         this.key = key;
         return this;
     }
 
-    /** 0 to 9, for a queue: higher goes first among tasks with the same key. */
+    /** The priority of a queue task, 0 to 9. Higher runs first among tasks with the same key. */
     public Target priority(int priority) {
         this.priority = priority;
         return this;
     }
 
-    /** An object for the method. */
+    /** Parameters passed along with the invocation. */
     public Target params(Object params) {
         this.params = Json.payload(params);
         return this;

@@ -6,9 +6,9 @@ import java.time.Instant;
 import java.util.Map;
 
 /**
- * A task as it is now.
+ * The current state of a task.
  *
- * @param etag names this version, for {@link Patch#ifMatch}
+ * @param etag identifies this version, for {@link Patch#ifMatch}
  */
 public record Task(
         String app,
@@ -33,7 +33,7 @@ public record Task(
         long index,
         String etag) {
 
-    /** How far a task is. */
+    /** The status of a task. */
     public enum Stage {
         @JsonProperty("scheduled")
         SCHEDULED,
@@ -52,12 +52,12 @@ public record Task(
         @JsonProperty("cancelled")
         CANCELLED;
 
-        /** Whether the task has ended. */
+        /** Whether the task has finished. */
         public boolean isFinal() {
             return this == DONE || this == DEAD || this == CANCELLED;
         }
     }
 
-    /** How the tasks ended that a group waits for. */
+    /** Outcome counts of a group's child tasks. */
     public record Group(int tasks, int done, int dead, int cancelled) {}
 }

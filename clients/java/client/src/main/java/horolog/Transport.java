@@ -19,14 +19,14 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.SSLHandshakeException;
 
-/** Sends requests to whichever node answers, again and again as long as that is safe and there is time. */
+/** HTTP transport. Retries with backoff and fails over to other nodes while that is safe and time remains. */
 final class Transport {
-    /** How long one node may take, so that a hanging one costs no more than this. */
-    private static final Duration TRY = Duration.ofSeconds(10);
-    /** The pause between two tries doubles between these. A random part of it is waited. */
-    private static final Duration PAUSE_FIRST = Duration.ofMillis(100);
+    /** Limits one try, which bounds the time lost to an unresponsive node. */
+    private static final Duration TRY_TIMEOUT = Duration.ofSeconds(10);
+    /** The retry delay doubles from the first value to the second, with jitter. */
+    private static final Duration BACKOFF_MIN = Duration.ofMillis(100);
 
-    private static final Duration PAUSE_MAX = Duration.ofSeconds(5);
+    private static final Duration BACKOFF_MAX = Duration.ofSeconds(5);
 
     final List<String> addresses;
     final String token;
@@ -41,19 +41,19 @@ final class Transport {
         this.http = http;
     }
 
-    /** What one call of the API needs. */
+    /** Describes one API call. */
     static final class Call {
         final String method;
         final String path;
         final byte[] body;
         String contentType = "application/json";
         String ifMatch;
-        /** How long the server waits before it answers. */
-        Duration patience = Duration.ZERO;
-        /** What one node may take besides. */
-        Duration tryWithin = TRY;
-        /** What all tries may take, if it is not the client's timeout. */
-        Duration within;
+        /** How long the server may hold the request before it responds. */
+        Duration longPoll = Duration.ZERO;
+        /** Timeout for one try, on top of {@code longPoll}. */
+        Duration tryTimeout = TRY_TIMEOUT;
+        /** Total timeout including retries; null for the client's timeout. */
+        Duration timeout;
 
         Call(String method, String path, Object body) {
             this.method = method;
@@ -61,64 +61,64 @@ final class Transport {
             this.body = body instanceof byte[] bytes ? bytes : body == null ? null : Json.bytes(body);
         }
 
-        /** Whether the same request can help. */
-        boolean again(HorologException failure) {
+        /** Whether resending the request is safe and may help. */
+        boolean isRetryable(HorologException failure) {
             if (failure instanceof Unavailable) {
                 return !"feature-level".equals(failure.type())
                         && !(failure.getCause() instanceof SSLHandshakeException);
             }
-            return passes(failure) && (!(failure instanceof OutcomeUnknown) || ifMatch == null);
+            return isTransient(failure) && (!(failure instanceof OutcomeUnknown) || ifMatch == null);
         }
     }
 
-    private static boolean passes(HorologException failure) {
+    private static boolean isTransient(HorologException failure) {
         return failure instanceof TooFast || failure instanceof Overloaded || failure instanceof OutcomeUnknown;
     }
 
-    record Answer(int status, HttpHeaders headers, byte[] body) {
+    record ApiResponse(int status, HttpHeaders headers, byte[] body) {
         JsonNode json() {
             return Json.read(body);
         }
     }
 
-    Answer send(Call call) {
-        Duration all = (call.within == null ? timeout : call.within).plus(call.patience);
-        long end = System.nanoTime() + all.toNanos();
-        // The first try that may have had an effect: no later refusal can tell that it had none.
-        HorologException unsure = null;
+    ApiResponse send(Call call) {
+        Duration total = (call.timeout == null ? timeout : call.timeout).plus(call.longPoll);
+        long deadline = System.nanoTime() + total.toNanos();
+        // The first try that may have taken effect. A later rejection does not prove that it did not.
+        HorologException unknown = null;
         for (int tries = 1; ; tries++) {
-            int now = current.get();
+            int index = current.get();
             try {
-                return attempt(addresses.get(Math.floorMod(now, addresses.size())), call, end);
+                return attempt(addresses.get(Math.floorMod(index, addresses.size())), call, deadline);
             } catch (HorologException failure) {
-                if (unsure == null && failure instanceof OutcomeUnknown) {
-                    unsure = failure;
+                if (unknown == null && failure instanceof OutcomeUnknown) {
+                    unknown = failure;
                 }
-                if (Thread.currentThread().isInterrupted() || !call.again(failure)) {
+                if (Thread.currentThread().isInterrupted() || !call.isRetryable(failure)) {
                     throw failure;
                 }
-                Duration pause = pause(tries, failure);
+                Duration pause = backoff(tries, failure);
                 if (!(failure instanceof TooFast || failure instanceof Overloaded)) {
-                    current.compareAndSet(now, now + 1);
+                    current.compareAndSet(index, index + 1);
                     if (tries % addresses.size() != 0) {
                         pause = Duration.ZERO;
                     }
                 }
-                if (end - System.nanoTime() <= pause.toNanos() || !sleep(pause)) {
-                    throw unsure == null ? failure : unsure;
+                if (deadline - System.nanoTime() <= pause.toNanos() || !sleep(pause)) {
+                    throw unknown == null ? failure : unknown;
                 }
             }
         }
     }
 
-    private Answer attempt(String address, Call call, long end) {
-        Duration left = Duration.ofNanos(Math.max(1, end - System.nanoTime()));
-        Duration within = call.tryWithin.plus(call.patience);
+    private ApiResponse attempt(String address, Call call, long deadline) {
+        Duration remaining = Duration.ofNanos(Math.max(1, deadline - System.nanoTime()));
+        Duration limit = call.tryTimeout.plus(call.longPoll);
         HttpRequest.BodyPublisher body = call.body == null
                 ? HttpRequest.BodyPublishers.noBody()
                 : HttpRequest.BodyPublishers.ofByteArray(call.body);
         HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(address.replaceAll("/+$", "") + call.path))
-                .timeout(within.compareTo(left) < 0 ? within : left)
+                .timeout(limit.compareTo(remaining) < 0 ? limit : remaining)
                 .method(call.method, body);
         if (call.body != null) {
             request.header("content-type", call.contentType);
@@ -134,17 +134,17 @@ final class Transport {
             if (response.statusCode() >= 400) {
                 throw HorologException.of(response.statusCode(), Json.read(response.body()));
             }
-            return new Answer(response.statusCode(), response.headers(), response.body());
+            return new ApiResponse(response.statusCode(), response.headers(), response.body());
         } catch (IOException e) {
-            throw broken(address, call, e);
+            throw networkError(address, call, e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            throw broken(address, call, e);
+            throw networkError(address, call, e);
         }
     }
 
-    /** A request without an answer. If it only reads, or never left, nothing has happened. */
-    private static HorologException broken(String address, Call call, Exception e) {
+    /** Classifies a request that got no response. A read or an unsent request had no effect. */
+    private static HorologException networkError(String address, Call call, Exception e) {
         String detail = address + ": " + (e.getMessage() == null ? e.getClass().getSimpleName() : e.getMessage());
         boolean unsent = e instanceof ConnectException
                 || e instanceof HttpConnectTimeoutException
@@ -154,16 +154,16 @@ final class Transport {
                 : new OutcomeUnknown(0, "", detail, null, e);
     }
 
-    /** How long to wait after so many tries. */
-    static Duration pause(int tries, HorologException failure) {
-        long most = Math.min(PAUSE_FIRST.toMillis() << Math.min(tries - 1, 10), PAUSE_MAX.toMillis());
+    /** Returns the delay after the given number of tries. */
+    static Duration backoff(int tries, HorologException failure) {
+        long ceiling = Math.min(BACKOFF_MIN.toMillis() << Math.min(tries - 1, 10), BACKOFF_MAX.toMillis());
         Duration pause =
-                Duration.ofMillis(most / 2 + ThreadLocalRandom.current().nextLong(most / 2));
+                Duration.ofMillis(ceiling / 2 + ThreadLocalRandom.current().nextLong(ceiling / 2));
         Duration after = failure.retryAfter();
         return after == null || after.compareTo(pause) < 0 ? pause : after;
     }
 
-    /** False if the thread was interrupted, which it stays. */
+    /** Sleeps. Returns false if interrupted, leaving the interrupt flag set. */
     static boolean sleep(Duration pause) {
         try {
             Thread.sleep(pause.toMillis());

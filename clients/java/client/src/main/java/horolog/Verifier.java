@@ -15,11 +15,11 @@ import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
 /**
- * Checks that callbacks come from the scheduler, by the Standard Webhooks signature. It covers the message id, the time and the
- * body, not the {@code Horolog-*} headers: use HTTPS.
+ * Authenticates callbacks by their Standard Webhooks signature. The signature covers the message id, timestamp and
+ * body, but not the {@code Horolog-*} headers, so use HTTPS.
  */
 public final class Verifier {
-    /** How far the clocks of scheduler and receiver may be apart. */
+    /** Maximum clock skew between scheduler and receiver. */
     private static final Duration CLOCK_TOLERANCE = Duration.ofMinutes(5);
 
     private static final String ALGORITHM = "HmacSHA256";
@@ -27,7 +27,7 @@ public final class Verifier {
     private final List<SecretKeySpec> secrets = new ArrayList<>();
     private final Clock clock;
 
-    /** Takes the application's secrets, {@code whsec_…}; several while they are changed. */
+    /** Takes the application's signing secret ({@code whsec_…}), or several during rotation. */
     public Verifier(List<String> secrets) {
         this(secrets, Clock.systemUTC());
     }
@@ -41,7 +41,8 @@ public final class Verifier {
                 key = new byte[0];
             }
             if (key.length == 0) {
-                throw new IllegalArgumentException("secret " + (this.secrets.size() + 1) + " is not whsec_ and base64");
+                throw new IllegalArgumentException(
+                        "secret " + (this.secrets.size() + 1) + " must be whsec_ followed by base64");
             }
             this.secrets.add(new SecretKeySpec(key, ALGORITHM));
         }
@@ -51,7 +52,7 @@ public final class Verifier {
         this.clock = clock;
     }
 
-    /** A callback that cannot be trusted. */
+    /** Thrown when a callback fails verification. */
     public static final class SignatureException extends Exception {
         private SignatureException(String message) {
             super(message);
@@ -59,10 +60,10 @@ public final class Verifier {
     }
 
     /**
-     * Checks a callback.
+     * Authenticates a callback.
      *
-     * @param header finds a header by its name, in any case; null if there is none
-     * @param body as it was received: JSON that was read and written again has another signature
+     * @param header looks up a header case-insensitively; returns null if it is absent
+     * @param body the raw body; re-serialized JSON has a different signature
      */
     public Job verify(UnaryOperator<String> header, byte[] body) throws SignatureException {
         String id = header.apply("webhook-id");
@@ -73,13 +74,13 @@ public final class Verifier {
         }
         Duration age = Duration.between(Instant.ofEpochSecond(Long.parseLong(at)), clock.instant());
         if (age.abs().compareTo(CLOCK_TOLERANCE) > 0) {
-            throw new SignatureException("the signature is " + age.toSeconds() + " s old; is a clock wrong?");
+            throw new SignatureException("the signature is " + age.toSeconds() + " s old; check for clock skew");
         }
         for (SecretKeySpec secret : secrets) {
             byte[] expected = sign(secret, id + "." + at + ".", body);
             for (String signature : signatures.split(" ")) {
                 if (MessageDigest.isEqual(expected, signature.getBytes(StandardCharsets.UTF_8))) {
-                    return called(header, id, body);
+                    return jobFromHeaders(header, id, body);
                 }
             }
         }
@@ -94,15 +95,18 @@ public final class Verifier {
             String signature = Base64.getEncoder().encodeToString(mac.doFinal(body));
             return ("v1," + signature).getBytes(StandardCharsets.UTF_8);
         } catch (GeneralSecurityException e) {
-            throw new IllegalStateException("every Java has " + ALGORITHM, e);
+            throw new IllegalStateException("every JVM must support " + ALGORITHM, e);
         }
     }
 
-    /** Reads what the headers say about a task. What is missing stays zero: they are not signed, and can be lost on the way. */
-    private static Job called(UnaryOperator<String> header, String messageId, byte[] body) {
+    /**
+     * Builds a job from a callback's headers. Missing values stay zero or null: these headers are not signed and may be
+     * stripped in transit.
+     */
+    private static Job jobFromHeaders(UnaryOperator<String> header, String messageId, byte[] body) {
         String attempt = header.apply("horolog-attempt");
         String fence = header.apply("horolog-fence");
-        Job.Facts facts = new Job.Facts(
+        Job.Metadata metadata = new Job.Metadata(
                 header.apply("horolog-app"),
                 header.apply("horolog-task"),
                 null,
@@ -115,7 +119,7 @@ public final class Verifier {
                 header.apply("horolog-schedule"),
                 instant(header.apply("horolog-planned-at")),
                 header.apply("traceparent"));
-        return new Job(facts, body, progress -> {});
+        return new Job(metadata, body, progress -> {});
     }
 
     private static Instant instant(String text) {

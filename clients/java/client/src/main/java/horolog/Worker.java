@@ -2,7 +2,7 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import horolog.Transport.Answer;
+import horolog.Transport.ApiResponse;
 import horolog.Transport.Call;
 import java.lang.System.Logger;
 import java.lang.System.Logger.Level;
@@ -16,13 +16,13 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.Executor;
 
-/** Fetches tasks from queues and does them, each in a thread. */
+/** Fetches tasks from queues and runs each in a thread. */
 public final class Worker implements AutoCloseable {
     private static final Logger LOG = System.getLogger(Worker.class.getName());
-    /** How long a request for tasks waits at the server. */
-    private static final Duration WAIT = Duration.ofSeconds(20);
-    /** How long a handler that was interrupted has to return, and the goodbye may take. */
-    private static final Duration GOODBYE = Duration.ofSeconds(5);
+    /** Long-poll timeout of a request for tasks. */
+    private static final Duration LONG_POLL_WAIT = Duration.ofSeconds(20);
+    /** Bounds each shutdown step: waiting for interrupted handlers, and deregistering. */
+    private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(5);
 
     private final Client client;
     private final Map<String, Handler> handlers = new HashMap<>();
@@ -35,70 +35,73 @@ public final class Worker implements AutoCloseable {
     private final String id = Client.newId();
     private final Leases leases;
     private Thread main;
-    private volatile HorologException refused;
+    private volatile HorologException rejection;
 
     public Worker(Client client) {
         this.client = client;
         this.leases = new Leases(client, id);
     }
 
-    /** How many tasks run at once; 10 by default. */
+    /** Sets the maximum number of concurrent tasks; 10 by default. */
     public Worker slots(int slots) {
         this.slots = slots;
         return this;
     }
 
-    /** Queues to ask besides those of {@link #on}: for tasks that name a method. */
+    /** Adds queues to poll besides those passed to {@link #on}, for tasks that invoke a method. */
     public Worker queues(Collection<String> queues) {
         this.queues.addAll(queues);
         return this;
     }
 
-    /** How long running tasks may go on when the worker stops; 30 s by default. */
+    /** Sets how long running tasks may continue when the worker stops; 30 s by default. */
     public Worker grace(Duration grace) {
         this.grace = grace;
         return this;
     }
 
-    /** Runs the handlers, such as {@code Executors.newVirtualThreadPerTaskExecutor()}; by default a thread for each task. */
+    /**
+     * Sets the executor for handlers, such as {@code Executors.newVirtualThreadPerTaskExecutor()}. By default each task
+     * gets a new thread.
+     */
     public Worker executor(Executor executor) {
         this.executor = executor;
         return this;
     }
 
-    /** Does the tasks of a queue. */
+    /** Registers the handler for a queue. */
     public Worker on(String queue, Handler handler) {
         queues.add(queue);
         handlers.put(queue, handler);
         return this;
     }
 
-    /** Does the tasks that name this method, such as {@code stock.take}, whatever queue they come from. */
+    /** Registers the handler for tasks that invoke {@code method}, such as {@code stock.take}, from any queue. */
     public Worker onInvoke(String method, Handler handler) {
         methods.on(method, handler);
         return this;
     }
 
-    /** Does the tasks that name a public method of this object, {@code bean.method}, with typed arguments. */
+    /** Registers the object's public methods as {@code bean.method}, called with typed arguments. */
     public Worker onInvoke(String bean, Object object) {
         methods.bean(bean, object);
         return this;
     }
 
-    /** Does the tasks that name one of these methods. */
+    /** Registers all of these methods. */
     public Worker onInvoke(Methods methods) {
         this.methods.addAll(methods);
         return this;
     }
 
-    /** Does what the functions of these schedules are for. */
+    /** Registers the handlers and queues of these schedules. */
     public Worker serve(Schedules schedules) {
         schedules.functions.forEach(methods::on);
         queues.addAll(schedules.queues());
         return this;
     }
 
-    /** Works until {@link #close} or a signal such as SIGTERM. Throws if the server refuses the worker. */
+    /** Runs until {@link #close} or a signal such as SIGTERM. Throws if the server rejects the worker. */
     public void run() throws InterruptedException {
         Thread hook = new Thread(this::close, "horolog-stop");
         Runtime.getRuntime().addShutdownHook(hook);
@@ -107,26 +110,26 @@ public final class Worker implements AutoCloseable {
         try {
             Runtime.getRuntime().removeShutdownHook(hook);
         } catch (IllegalStateException e) {
-            // It is running.
+            // The JVM is already shutting down.
         }
-        if (refused != null) {
-            throw refused;
+        if (rejection != null) {
+            throw rejection;
         }
     }
 
-    /** Works in the background until {@link #close}. */
+    /** Runs in the background until {@link #close}. */
     public synchronized void start() {
         if (queues.isEmpty()) {
             throw new IllegalStateException("the worker has no queue: call on(…) or queues(…)");
         }
         if (main != null) {
-            throw new IllegalStateException("a worker works once");
+            throw new IllegalStateException("a worker can only be started once");
         }
-        main = new Thread(this::live, "horolog-worker");
+        main = new Thread(this::supervise, "horolog-worker");
         main.start();
     }
 
-    /** Fetches no more tasks, waits for those that run, and gives back what does not end within the grace. */
+    /** Stops fetching, waits for running tasks, and releases those that exceed the grace period. */
     @Override
     public void close() {
         leases.stop();
@@ -143,25 +146,25 @@ public final class Worker implements AutoCloseable {
         }
     }
 
-    private void live() {
+    private void supervise() {
         Thread fetching = daemon("horolog-fetch", this::fetch);
         daemon("horolog-settle", leases::settle);
         daemon("horolog-extend", leases::extend);
         leases.await(null, () -> leases.stopping);
         leases.await(grace, leases::isIdle);
         leases.interruptAll();
-        leases.await(GOODBYE, leases::isIdle);
-        Call goodbye = new Call("DELETE", "/v1/workers/" + id, null);
-        goodbye.within = GOODBYE;
+        leases.await(SHUTDOWN_TIMEOUT, leases::isIdle);
+        Call deregister = new Call("DELETE", "/v1/workers/" + id, null);
+        deregister.timeout = SHUTDOWN_TIMEOUT;
         try {
-            client.transport.send(goodbye);
-            // The server ends the request that waits for tasks. What that brings nevertheless is given back.
-            fetching.join(GOODBYE.toMillis());
-            leases.await(GOODBYE, leases::isIdle);
+            client.transport.send(deregister);
+            // Deregistering ends the pending long poll. Any tasks that it still returns are released.
+            fetching.join(SHUTDOWN_TIMEOUT.toMillis());
+            leases.await(SHUTDOWN_TIMEOUT, leases::isIdle);
         } catch (HorologException | InterruptedException e) {
-            LOG.log(Level.WARNING, "cannot say goodbye: {0}", e.getMessage());
+            LOG.log(Level.WARNING, "cannot deregister the worker: {0}", e.getMessage());
         }
-        leases.end();
+        leases.terminate();
         fetching.interrupt();
     }
 
@@ -172,102 +175,102 @@ public final class Worker implements AutoCloseable {
         return thread;
     }
 
-    /** Asks for as many tasks as there are free slots, again and again. */
+    /** Polls in a loop, requesting one task per free slot. */
     private void fetch() {
-        // The same id after a lost answer brings the same tasks.
+        // Reusing the id after a lost response returns the same tasks.
         String request = Client.newId();
         while (true) {
             leases.await(null, () -> leases.stopping || leases.free(slots) > 0);
-            Leases.Turn turn = leases.turn(slots);
-            if (turn == null) {
+            Leases.Poll poll = leases.nextPoll(slots);
+            if (poll == null) {
                 return;
             }
-            // What has ended is to be confirmed at once, so only a request without it waits.
-            Duration wait = turn.ended().isEmpty() ? WAIT : Duration.ZERO;
+            // Outcomes need prompt confirmation, so only a request without outcomes long-polls.
+            Duration wait = poll.outcomes().isEmpty() ? LONG_POLL_WAIT : Duration.ZERO;
             Call call = new Call(
                     "POST",
                     "/v1/leases",
                     Map.of(
                             "worker", id,
                             "queues", queues,
-                            "max", turn.free(),
+                            "max", poll.free(),
                             "wait", wait,
                             "request", request,
-                            "settle", turn.ended()));
-            call.patience = wait;
+                            "settle", poll.outcomes()));
+            call.longPoll = wait;
             try {
-                Answer answer = client.transport.send(call);
-                leases.answered();
+                ApiResponse response = client.transport.send(call);
+                leases.pollFinished();
                 request = Client.newId();
-                JsonNode told = answer.json();
-                leases.settled(turn.ended(), told.path("settled"));
-                for (JsonNode task : told.path("tasks")) {
-                    begin(task, Leases.clock(answer));
+                JsonNode reply = response.json();
+                leases.settled(poll.outcomes(), reply.path("settled"));
+                for (JsonNode task : reply.path("tasks")) {
+                    startTask(task, Leases.serverTime(response));
                 }
             } catch (HorologException e) {
-                leases.answered();
-                leases.sent(turn.ended(), true);
+                leases.pollFinished();
+                leases.sent(poll.outcomes(), true);
                 if (leases.stopping) {
                     return;
                 }
                 LOG.log(Level.WARNING, "cannot fetch tasks: {0}", e.getMessage());
-                if (!call.again(e)) {
-                    refused = e;
+                if (!call.isRetryable(e)) {
+                    rejection = e;
                     leases.stop();
                 }
             }
         }
     }
 
-    private void begin(JsonNode task, Instant now) {
+    private void startTask(JsonNode task, Instant now) {
         JsonNode run = task.path("run_of");
         ((ObjectNode) task).set("schedule", run.get("schedule"));
         ((ObjectNode) task).set("planned_at", run.get("planned"));
-        Job.Facts facts = Json.as(task, Job.Facts.class);
+        Job.Metadata metadata = Json.as(task, Job.Metadata.class);
         JsonNode payload = task.get("payload");
-        boolean named = task.path("invoke").isObject();
-        if (named) {
+        boolean invokesMethod = task.path("invoke").isObject();
+        if (invokesMethod) {
             payload = ((ObjectNode) task.get("invoke")).set("params", payload);
         }
-        Leases.Held held = leases.hold(task, now);
-        if (held == null) {
+        Leases.ActiveLease active = leases.track(task, now);
+        if (active == null) {
             return;
         }
-        held.job = new Job(facts, Json.bytes(payload), progress -> leases.report(held, progress));
-        Handler handler = named ? methods : handlers.getOrDefault(facts.queue(), Worker::unnamed);
-        executor.execute(() -> leases.end(held, outcome(handler, held)));
+        active.job = new Job(metadata, Json.bytes(payload), progress -> leases.report(active, progress));
+        Handler handler = invokesMethod ? methods : handlers.getOrDefault(metadata.queue(), Worker::missingHandler);
+        executor.execute(() -> leases.complete(active, outcome(handler, active)));
     }
 
-    private static void unnamed(Job job) {
+    private static void missingHandler(Job job) {
         throw new IllegalStateException(
                 "this worker does tasks of the queue " + job.queue() + " only if they name a method");
     }
 
-    /** Does a task. The answer is what the scheduler is told. */
-    private Map<String, Object> outcome(Handler handler, Leases.Held held) {
+    /** Runs the handler and returns the outcome to report. */
+    private Map<String, Object> outcome(Handler handler, Leases.ActiveLease active) {
         Map<String, Object> outcome = new LinkedHashMap<>();
-        outcome.put("lease", held.lease);
+        outcome.put("lease", active.lease);
         Throwable failure = null;
         try {
-            leases.enter(held);
-            handler.handle(held.job);
+            leases.attachThread(active);
+            handler.handle(active.job);
         } catch (Exception | LinkageError | StackOverflowError | AssertionError e) {
             failure = e;
         } finally {
-            leases.leave(held);
+            leases.detachThread(active);
         }
         if (failure == null) {
-            JsonNode result = held.job.result();
+            JsonNode result = active.job.result();
             if (result != null) {
                 outcome.put("result", result);
             }
             return outcome;
         }
-        if (leases.interrupted(held)) {
+        if (leases.interrupted(active)) {
             outcome.put("release", true);
             return outcome;
         }
-        LOG.log(Level.WARNING, () -> "the task " + held.job.app() + "/" + held.job.id() + " failed", failure);
+        LOG.log(Level.WARNING, () -> "the task " + active.job.app() + "/" + active.job.id() + " failed", failure);
         outcome.put("ok", false);
         outcome.put("error", Reply.describe(failure));
         if (failure instanceof FinalException) {

@@ -26,18 +26,18 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.Test;
 
-/** The client against a node. */
+/** Tests the client against a real node. */
 class ContractTest {
-    private static final Duration PATIENCE = Duration.ofSeconds(30);
+    private static final Duration TIMEOUT = Duration.ofSeconds(30);
     private static final Duration HOUR = Duration.ofHours(1);
-    private static final String NOBODY = "http://127.0.0.1:9/";
+    private static final String UNREACHABLE_URL = "http://127.0.0.1:9/";
 
     private final Client client = Node.client();
 
     record Order(long order, String note) {}
 
     @Test
-    void aTaskIsCalled() throws Exception {
+    void deliversWebhook() throws Exception {
         BlockingQueue<String> received = new LinkedBlockingQueue<>();
         try (Receiver receiver = new Receiver((request, body) -> {
             received.add(request.getRequestHeaders().getFirst("horolog-task") + " " + body);
@@ -49,15 +49,15 @@ class ContractTest {
             assertEquals(
                     task.id() + " {\"order\":4611686018427387905,\"note\":\"a < b & c\"}",
                     received.poll(30, TimeUnit.SECONDS));
-            Task ended = client.await("shop", task.id(), PATIENCE);
+            Task ended = client.await("shop", task.id(), TIMEOUT);
             assertEquals(Stage.DONE, ended.stage());
             assertEquals(Map.of("order", "20"), ended.labels());
         }
     }
 
     @Test
-    void aTaskIsChangedAndCancelled() {
-        Target target = Target.post(NOBODY, new byte[] {0, -1}).timeout(Duration.ofMillis(1500));
+    void changesAndCancelsTask() {
+        Target target = Target.post(UNREACHABLE_URL, new byte[] {0, -1}).timeout(Duration.ofMillis(1500));
         Submission task = Submission.of("shop", target)
                 .id("java-1")
                 .after(HOUR)
@@ -65,7 +65,7 @@ class ContractTest {
                 .retry(Retry.attempts(3)
                         .list(Duration.ofSeconds(1), Duration.ofHours(36))
                         .jitter(0))
-                .onFailure(Submission.next(Target.post(NOBODY, "text")).after(HOUR));
+                .onFailure(Submission.next(Target.post(UNREACHABLE_URL, "text")).after(HOUR));
         Task first = client.submit(task);
         assertEquals(first.index(), client.submit(task).index());
         assertEquals("AP8=", first.target().at("/http/body_base64").asText());
@@ -85,10 +85,10 @@ class ContractTest {
     }
 
     @Test
-    void manyAreSubmittedAndEachHasAnAnswer() {
+    void submitManyReportsEachResult() {
         List<Submission> tasks = new ArrayList<>();
         for (int i = 0; i < 2_500; i++) {
-            tasks.add(Submission.of("many", Target.post(i == 1_200 ? "no address" : NOBODY, i))
+            tasks.add(Submission.of("many", Target.post(i == 1_200 ? "no address" : UNREACHABLE_URL, i))
                     .after(HOUR));
         }
         List<Submitted> results = client.submitMany(tasks);
@@ -99,7 +99,7 @@ class ContractTest {
     }
 
     @Test
-    void aTaskIsDoneFromOutside() throws Exception {
+    void completesTaskExternally() throws Exception {
         BlockingQueue<Long> fences = new LinkedBlockingQueue<>();
         try (Receiver receiver = new Receiver((request, body) -> {
             fences.add(Long.parseLong(request.getRequestHeaders().getFirst("horolog-fence")));
@@ -120,7 +120,8 @@ class ContractTest {
         Schedules schedules = new Schedules(owner);
         for (String id : ids) {
             schedules.every(
-                    "0 9 * * 1-5", Schedule.of(id, Target.post(NOBODY, null)).zone("Europe/Berlin"));
+                    "0 9 * * 1-5",
+                    Schedule.of(id, Target.post(UNREACHABLE_URL, null)).zone("Europe/Berlin"));
         }
         return schedules;
     }
@@ -136,7 +137,7 @@ class ContractTest {
         Schedules next = declared("a b", "j.two")
                 .every(
                         "@every 90s",
-                        Schedule.of("j.one", Target.post(NOBODY, null))
+                        Schedule.of("j.one", Target.post(UNREACHABLE_URL, null))
                                 .jitter(Duration.ofSeconds(1))
                                 .catchUpAll(HOUR, 10, Duration.ofSeconds(1))
                                 .exclude(List.of("12-25"), List.of("SUN"))
@@ -155,18 +156,18 @@ class ContractTest {
         assertEquals(again, declared("c", "j.one", "j.three").apply(client, false));
 
         Schedules others = declared("a b", "j.three");
-        String why = assertThrows(IllegalStateException.class, () -> others.apply(client, false))
+        String reason = assertThrows(IllegalStateException.class, () -> others.apply(client, false))
                 .getMessage();
-        assertTrue(why.contains("belongs to c"), why);
+        assertTrue(reason.contains("belongs to c"), reason);
     }
 
-    /** The server knows each member of the models, and they have each that is required. */
+    /** The server's schemas must contain every model field, and the models every required field. */
     @Test
-    void modelsAreTheServers() {
+    void modelsMatchOpenApiSchemas() {
         JsonNode schemas = client.call("GET", "/openapi.json", null).at("/components/schemas");
         ((ObjectNode) schemas.at("/TargetDto/properties"))
                 .setAll((ObjectNode) schemas.at("/ScheduleTarget/properties"));
-        // It takes these, but does not say so.
+        // The server accepts these fields, but its schema omits them.
         ((ObjectNode) schemas.at("/Patch/properties")).put("due_at", "").put("delay", "");
         Map<String, Class<?>> models = Map.of(
                 "Submission", Submission.class,
@@ -180,20 +181,20 @@ class ContractTest {
                 "ScheduleDto", Schedule.class);
         List<String> wrong = new ArrayList<>();
         models.forEach((name, model) -> {
-            List<String> members = Arrays.stream(model.getDeclaredFields())
+            List<String> fields = Arrays.stream(model.getDeclaredFields())
                     .filter(field -> (field.getModifiers() & (Modifier.STATIC | Modifier.TRANSIENT)) == 0)
                     .map(field -> field.getName().replaceAll("([A-Z])", "_$1").toLowerCase())
-                    .filter(member -> !member.equals("etag"))
+                    .filter(field -> !field.equals("etag"))
                     .toList();
-            JsonNode known = schemas.path(name);
-            for (String member : members) {
-                if (!known.path("properties").has(member)) {
-                    wrong.add(name + "." + member + " is unknown to the server");
+            JsonNode schema = schemas.path(name);
+            for (String field : fields) {
+                if (!schema.path("properties").has(field)) {
+                    wrong.add(name + "." + field + " is unknown to the server");
                 }
             }
-            for (JsonNode required : known.path("required")) {
-                if (!members.contains(required.asText())) {
-                    wrong.add(name + "." + required.asText() + " is missing here");
+            for (JsonNode required : schema.path("required")) {
+                if (!fields.contains(required.asText())) {
+                    wrong.add(name + "." + required.asText() + " is missing from the model");
                 }
             }
         });

@@ -14,7 +14,7 @@ class MethodsTest {
     private static final String ALL = TEXT
             + "{'type':'bool','value':true},{'type':'long','value':9007199254740993},{'type':'double','value':3.0},";
 
-    /** As it was for Quartz. */
+    /** A job class as it would be written for Quartz. */
     public static class DemoTask {
         public String demoMethod(String text, boolean flag, Long big, double real, Integer small, Job job) {
             return text + flag + big + real + small + job.id();
@@ -37,7 +37,7 @@ class MethodsTest {
         String call = "{'bean':'%s','method':'%s','arguments':[%s],'params':{'a':1}}"
                 .formatted(parts[0], parts[1], arguments);
         Job job = new Job(
-                new Job.Facts("shop", "7", "q", null, 1, 1, null, null, null, null, null, null),
+                new Job.Metadata("shop", "7", "q", null, 1, 1, null, null, null, null, null, null),
                 call.replace('\'', '"').getBytes(StandardCharsets.UTF_8),
                 progress -> {});
         new Methods()
@@ -56,19 +56,19 @@ class MethodsTest {
     }
 
     @Test
-    void whatDoesNotFitIsFinal() {
-        refused("demoTask.demoMethod", ALL.replaceAll(",$", ""), "argument 5 is missing; wanted is a Integer");
-        refused("demoTask.demoMethod", ALL + "{'type':'long','value':4}", "argument 5 is a long");
-        refused("demoTask.demoMethod", ALL + INT + "," + INT, "takes 5 arguments, not 6");
-        refused("demoTask.take", "{'type':'bool','value':true}", "no method demoTask.take takes these arguments");
+    void mismatchedArgumentsAreFinal() {
+        assertFinal("demoTask.demoMethod", ALL.replaceAll(",$", ""), "argument 5 is missing; wanted is a Integer");
+        assertFinal("demoTask.demoMethod", ALL + "{'type':'long','value':4}", "argument 5 is a long");
+        assertFinal("demoTask.demoMethod", ALL + INT + "," + INT, "takes 5 arguments, not 6");
+        assertFinal("demoTask.take", "{'type':'bool','value':true}", "no method demoTask.take takes these arguments");
         assertThrows(IOException.class, () -> call("demoTask.take", INT.replace('4', '0')));
         Exception missing = assertThrows(IllegalStateException.class, () -> call("demoTask.other", ""));
         assertTrue(missing.getMessage().contains("no method demoTask.other"), missing.getMessage());
     }
 
-    private static void refused(String name, String arguments, String why) {
+    private static void assertFinal(String name, String arguments, String reason) {
         String message =
                 assertThrows(FinalException.class, () -> call(name, arguments)).getMessage();
-        assertTrue(message.contains(why), message);
+        assertTrue(message.contains(reason), message);
     }
 }

@@ -10,10 +10,10 @@ import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** A node of the real binary, {@code HOROLOG_BIN}. All tests of a run share it; it ends with them. */
+/** A real node ({@code HOROLOG_BIN}), shared by all tests of a run and stopped when they end. */
 public final class Node {
-    /** Runs a node until its input ends: whatever happens to the tests, nothing of it stays behind. */
-    private static final String WHILE_IT_READS =
+    /** Runs a node until stdin closes, so that nothing is left behind however the tests end. */
+    private static final String RUN_UNTIL_EOF =
             "dir=$(mktemp -d) && { \"$@\" --dir \"$dir\" </dev/null & cat; kill -9 $!; rm -rf \"$dir\"; }";
 
     private static final Pattern STARTED = Pattern.compile("takes part .*http=(\\S+)");
@@ -21,13 +21,13 @@ public final class Node {
 
     private Node() {}
 
-    /** Its address. */
+    /** Returns the node's address, starting the node on first use. */
     public static synchronized String address() {
         try {
             address = address == null ? start() : address;
             return address;
         } catch (IOException e) {
-            throw new UncheckedIOException("build the server, or say where it is in HOROLOG_BIN", e);
+            throw new UncheckedIOException("build the server, or set HOROLOG_BIN", e);
         }
     }
 
@@ -43,8 +43,8 @@ public final class Node {
         }
         String any = "127.0.0.1:0";
         ProcessBuilder builder = new ProcessBuilder(
-                "sh", "-c", WHILE_IT_READS, "sh", binary, "serve", "--id", "1", "--http", any, "--peer", any);
-        // Settings of whoever runs the tests are not settings of the node.
+                "sh", "-c", RUN_UNTIL_EOF, "sh", binary, "serve", "--id", "1", "--http", any, "--peer", any);
+        // The node would read every HOROLOG_* variable as a setting.
         builder.environment().keySet().removeIf(name -> name.startsWith("HOROLOG_"));
         Process node = builder.redirectErrorStream(true).start();
         BufferedReader output = node.inputReader();
@@ -57,6 +57,6 @@ public final class Node {
                 return "http://" + started.group(1);
             }
         }
-        throw new IOException("the node has ended");
+        throw new IOException("the node exited before it was ready");
     }
 }

@@ -18,23 +18,23 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 
-/** Workers of a node. */
+/** Tests workers against a real node. */
 class QueueTest {
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
     private final Client client = Node.client();
 
     private Task waitFor(Task task) throws Exception {
-        return client.await(task.app(), task.id(), PATIENCE);
+        return client.await(task.app(), task.id(), TIMEOUT);
     }
 
     @Test
-    void aWorkerEmptiesAQueue() throws Exception {
+    void workerDrainsQueue() throws Exception {
         int tasks = 500;
         client.submitMany(IntStream.range(0, tasks)
                 .mapToObj(n -> Submission.of("numbers", Target.queue("numbers", n)))
                 .toList());
-        // A task can come more than once.
+        // Delivery is at least once.
         Set<Integer> done = ConcurrentHashMap.newKeySet();
         try (Worker worker = new Worker(client).slots(50)) {
             worker.on("numbers", job -> done.add(job.payload(Integer.class)));
@@ -49,7 +49,7 @@ class QueueTest {
         assertEquals(tasks, done.size());
     }
 
-    /** As it was for Quartz. */
+    /** A job class as it would be written for Quartz. */
     public static class DemoTask {
         public String demoMethod(Job job, String text, boolean flag, long big, double real, int small) {
             if (job.attempt() == 1) {
@@ -61,7 +61,7 @@ class QueueTest {
     }
 
     @Test
-    void aMethodIsCalledAndTheNextAttemptKnowsTheProgress() throws Exception {
+    void invokePassesProgressToNextAttempt() throws Exception {
         try (Worker worker = new Worker(client).queues(List.of("jobs")).onInvoke("demoTask", new DemoTask())) {
             worker.start();
             String call = "demoTask.demoMethod(\"a\", true, 9007199254740993L, 3D, 4)";
@@ -79,24 +79,24 @@ class QueueTest {
     }
 
     @Test
-    void aLeaseLastsAsLongAsTheWorkAndNoLonger() throws Exception {
-        BlockingQueue<String> said = new LinkedBlockingQueue<>();
+    void leaseIsExtendedUntilTaskFinishes() throws Exception {
+        BlockingQueue<String> events = new LinkedBlockingQueue<>();
         try (Worker worker = new Worker(client).on("long", job -> {
-            said.add("began");
+            events.add("began");
             try {
                 // Longer than the first lease.
                 Thread.sleep(job.payload(int.class));
             } catch (InterruptedException e) {
-                said.add("interrupted");
+                events.add("interrupted");
             }
         })) {
             worker.start();
             Task outlasts = client.submit(Submission.of("queue", Target.queue("long", 12_000)));
-            assertEquals("began", said.poll(60, TimeUnit.SECONDS));
+            assertEquals("began", events.poll(60, TimeUnit.SECONDS));
             Task ended = client.submit(Submission.of("queue", Target.queue("long", 600_000)));
-            assertEquals("began", said.poll(60, TimeUnit.SECONDS));
+            assertEquals("began", events.poll(60, TimeUnit.SECONDS));
             client.done("queue", ended.id(), Outcome.success(null));
-            assertEquals("interrupted", said.poll(60, TimeUnit.SECONDS));
+            assertEquals("interrupted", events.poll(60, TimeUnit.SECONDS));
             Task done = waitFor(outlasts);
             assertEquals(Stage.DONE, done.stage());
             assertEquals(1, done.attempt());
@@ -104,11 +104,11 @@ class QueueTest {
     }
 
     @Test
-    void anotherWorkerGetsWhatOneGivesBack() throws Exception {
+    void releasedTaskGoesToAnotherWorker() throws Exception {
         AtomicInteger runs = new AtomicInteger();
-        CountDownLatch began = new CountDownLatch(1);
+        CountDownLatch started = new CountDownLatch(1);
         Handler handler = job -> {
-            began.countDown();
+            started.countDown();
             if (runs.incrementAndGet() == 1) {
                 Thread.sleep(600_000);
             }
@@ -117,7 +117,7 @@ class QueueTest {
                 Submission.of("queue", Target.queue("moved", null)).retry(Retry.attempts(1)));
         try (Worker first = new Worker(client).grace(Duration.ofMillis(1)).on("moved", handler)) {
             first.start();
-            assertTrue(began.await(60, TimeUnit.SECONDS));
+            assertTrue(started.await(60, TimeUnit.SECONDS));
         }
         try (Worker second = new Worker(client).on("moved", handler)) {
             second.start();
@@ -126,7 +126,7 @@ class QueueTest {
     }
 
     @Test
-    void aFunctionRunsOnItsSchedule() throws Exception {
+    void scheduledHandlerRuns() throws Exception {
         BlockingQueue<Job> ran = new LinkedBlockingQueue<>();
         Schedules schedules = new Schedules("java-worker")
                 .every("@every 1s", Schedule.of("queue.tick-tock", Target.queue("ticks", null)), ran::add);

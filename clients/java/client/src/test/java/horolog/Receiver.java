@@ -10,18 +10,18 @@ import java.nio.charset.StandardCharsets;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 
-/** An HTTP server whose answers are what a test says. */
+/** A mock HTTP server with scripted responses. */
 public final class Receiver implements AutoCloseable {
-    /** Answers a request: "status body", or null to break the connection. */
+    /** Returns a response as "status body", or null to drop the connection. */
     @FunctionalInterface
-    public interface Answers {
-        String to(HttpExchange request, String body) throws IOException;
+    public interface Responder {
+        String respond(HttpExchange request, String body) throws IOException;
     }
 
     private final HttpServer server;
     private final ExecutorService threads = Executors.newCachedThreadPool();
 
-    public Receiver(Answers answers) {
+    public Receiver(Responder responder) {
         try {
             server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
         } catch (IOException e) {
@@ -30,11 +30,11 @@ public final class Receiver implements AutoCloseable {
         server.setExecutor(threads);
         server.createContext("/", exchange -> {
             String body = new String(exchange.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
-            String answer = answers.to(exchange, body);
-            if (answer != null) {
-                byte[] text = answer.substring(4).getBytes(StandardCharsets.UTF_8);
+            String response = responder.respond(exchange, body);
+            if (response != null) {
+                byte[] text = response.substring(4).getBytes(StandardCharsets.UTF_8);
                 exchange.sendResponseHeaders(
-                        Integer.parseInt(answer.substring(0, 3)), text.length == 0 ? -1 : text.length);
+                        Integer.parseInt(response.substring(0, 3)), text.length == 0 ? -1 : text.length);
                 exchange.getResponseBody().write(text);
             }
             exchange.close();

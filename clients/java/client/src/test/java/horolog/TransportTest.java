@@ -20,27 +20,27 @@ import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 
-/** What the client does when requests fail. */
+/** Tests retries, failover and error mapping. */
 class TransportTest {
     private static final String TASK = " {\"app\":\"shop\",\"id\":\"1\",\"stage\":\"scheduled\"}";
     private static final String NO_LEADER = "503 {\"type\":\"/problems/no-leader\",\"retry_after\":1}";
 
     private final List<String> bodies = Collections.synchronizedList(new ArrayList<>());
 
-    /** Answers one after the other; the last one stays. */
-    private Receiver answering(String... answers) {
+    /** Serves the responses in order and repeats the last one. */
+    private Receiver responding(String... responses) {
         bodies.clear();
         return new Receiver((request, body) -> {
             bodies.add(body);
-            return answers[Math.min(bodies.size(), answers.length) - 1];
+            return responses[Math.min(bodies.size(), responses.length) - 1];
         });
     }
 
     private static final Submission ANY = Submission.of("shop", Target.post("http://a", null));
 
     @Test
-    void aSubmitIsRepeatedWithItsFirstId() {
-        try (Receiver node = answering(null, NO_LEADER, "504 {}", "201" + TASK)) {
+    void submitRetriesWithSameId() {
+        try (Receiver node = responding(null, NO_LEADER, "504 {}", "201" + TASK)) {
             Client.to(node.address()).submit(ANY);
             assertEquals(4, bodies.size());
             assertEquals(1, bodies.stream().distinct().count());
@@ -49,9 +49,9 @@ class TransportTest {
     }
 
     @Test
-    void whatMayHaveHappenedStaysUnknown() {
-        // The requested pause exceeds the timeout, so the client gives up at once.
-        try (Receiver node = answering(null, "503 {\"type\":\"/problems/no-leader\",\"retry_after\":60}")) {
+    void unknownOutcomeSurvivesLaterRejection() {
+        // The requested delay exceeds the timeout, so the client gives up immediately.
+        try (Receiver node = responding(null, "503 {\"type\":\"/problems/no-leader\",\"retry_after\":60}")) {
             Client client = Client.to(node.address()).withTimeout(Duration.ofSeconds(30));
             assertThrows(OutcomeUnknown.class, () -> client.submit(ANY));
             assertThrows(Unavailable.class, () -> client.submit(ANY));
@@ -60,23 +60,23 @@ class TransportTest {
 
     @Test
     void retryAfterIsHonoured() {
-        try (Receiver node = answering("429 {\"type\":\"/problems/too-fast\",\"retry_after\":1}", "200" + TASK)) {
-            long began = System.nanoTime();
+        try (Receiver node = responding("429 {\"type\":\"/problems/too-fast\",\"retry_after\":1}", "200" + TASK)) {
+            long started = System.nanoTime();
             Client.to(node.address()).get("shop", "1");
-            assertTrue(System.nanoTime() - began >= 1_000_000_000, "it waited");
+            assertTrue(System.nanoTime() - started >= 1_000_000_000, "the client must wait for retry_after");
         }
-        try (Receiver node = answering("429 {\"type\":\"/problems/too-fast\",\"retry_after\":100}")) {
-            TooFast refused =
+        try (Receiver node = responding("429 {\"type\":\"/problems/too-fast\",\"retry_after\":100}")) {
+            TooFast rejection =
                     assertThrows(TooFast.class, () -> Client.to(node.address()).get("shop", "1"));
-            assertEquals(Duration.ofSeconds(100), refused.retryAfter());
+            assertEquals(Duration.ofSeconds(100), rejection.retryAfter());
         }
     }
 
     @Test
-    void theNextAddressIsTriedAtOnceAndKept() {
-        Receiver gone = answering("200" + TASK);
+    void failsOverToNextAddress() {
+        Receiver gone = responding("200" + TASK);
         gone.close();
-        try (Receiver node = answering("200" + TASK)) {
+        try (Receiver node = responding("200" + TASK)) {
             Client client = Client.to(gone.address(), node.address());
             for (int i = 0; i < 3; i++) {
                 client.get("shop", "1");
@@ -86,36 +86,36 @@ class TransportTest {
     }
 
     @Test
-    void refusalsAreNotRepeated() {
-        Map<String, Class<?>> refusals = Map.of(
+    void permanentErrorsAreNotRetried() {
+        Map<String, Class<?>> rejections = Map.of(
                 "409 {\"type\":\"/problems/content-differs\",\"detail\":\"the task exists\"}", Conflict.class,
                 "412 {\"type\":\"/problems/changed\"}", Changed.class,
                 "422 {\"type\":\"/problems/invalid\"}", Invalid.class,
                 "401 {\"type\":\"/problems/unauthorized\"}", Denied.class,
                 "503 {\"type\":\"/problems/feature-level\"}", Unavailable.class,
                 "404 <html>", NotFound.class);
-        refusals.forEach((answer, type) -> {
-            try (Receiver node = answering(answer)) {
+        rejections.forEach((response, type) -> {
+            try (Receiver node = responding(response)) {
                 Client client = Client.to(node.address());
                 assertInstanceOf(type, assertThrows(HorologException.class, () -> client.cancel("shop", "1")));
-                assertEquals(1, bodies.size(), answer);
+                assertEquals(1, bodies.size(), response);
             }
         });
-        try (Receiver node = answering((String) null)) {
+        try (Receiver node = responding((String) null)) {
             Patch patch = new Patch().after(Duration.ZERO).ifMatch("\"1-1\"");
             assertThrows(OutcomeUnknown.class, () -> Client.to(node.address()).change("shop", "1", patch));
-            assertEquals(1, bodies.size(), "a change of one version cannot be repeated");
+            assertEquals(1, bodies.size(), "a conditional update must not be retried");
         }
     }
 
     @Test
-    void onlyOpenLinesOfABatchAreRepeated() {
+    void batchResendsOnlyPendingTasks() {
         String first = """
                 200 {"status":201,"id":"a","index":5}
                 {"type":"/problems/too-fast","status":429,"detail":"slow down"}
                 {"type":"/problems/invalid","status":422,"detail":"no"}""";
         String second = "200 {\"status\":200,\"id\":\"b\",\"index\":6}\n{\"status\":201,\"id\":\"d\",\"index\":7}";
-        try (Receiver node = answering(first, second)) {
+        try (Receiver node = responding(first, second)) {
             List<Submission> tasks = List.of("a", "b", "c", "d").stream()
                     .map(id -> Submission.of("shop", Target.queue("q", null)).id(id))
                     .toList();

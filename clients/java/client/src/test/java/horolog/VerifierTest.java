@@ -23,7 +23,7 @@ class VerifierTest {
 
     record Vector(String secret, String id, long at, String body, String signature) {}
 
-    /** The first two are those of the reference libraries. */
+    /** The first two vectors come from the Standard Webhooks reference libraries. */
     private static final List<Vector> VECTORS = List.of(
             new Vector(
                     SECRET,
@@ -65,10 +65,10 @@ class VerifierTest {
     }
 
     @Test
-    void signaturesOfTheStandard() throws SignatureException {
+    void verifiesStandardWebhooksVectors() throws SignatureException {
         for (Vector vector : VECTORS) {
             assertEquals(3, verify(vector, 299, vector.body, vector.secret).attempt());
-            // Both keys while they are changed, the other one first.
+            // Secret rotation: both keys are configured.
             Job job = verify(vector, -299, vector.body, NEW_SECRET, SECRET);
             assertArrayEquals(vector.body.getBytes(StandardCharsets.UTF_8), job.body());
 
@@ -86,13 +86,13 @@ class VerifierTest {
 
     private static Job job(String messageId, long fence) {
         return new Job(
-                new Job.Facts("a", "b", null, null, 1, fence, null, null, messageId, null, null, null),
+                new Job.Metadata("a", "b", null, null, 1, fence, null, null, messageId, null, null, null),
                 "{}".getBytes(StandardCharsets.UTF_8),
                 progress -> {});
     }
 
     @Test
-    void anOldFenceIsRefused() {
+    void rejectsStaleFence() {
         Fences fences = new Fences();
         assertTrue(fences.raise(job("a", 2)));
         assertTrue(fences.raise(job("a", 2)));
@@ -102,7 +102,7 @@ class VerifierTest {
     }
 
     @Test
-    void handlersAnswerCallbacks() {
+    void handlerOutcomesMapToResponses() {
         Map<String, Handler> handlers = new HashMap<>();
         handlers.put("200 {} \"3\"", job -> job.result("3"));
         handlers.put("202 {} ", Job::later);

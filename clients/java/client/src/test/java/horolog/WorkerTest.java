@@ -21,27 +21,27 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
 
-/** Workers against a server of the test, with short leases. */
+/** Tests workers against a mock server with short leases. */
 class WorkerTest {
     private static final int SHORT = 5;
 
     private final Deque<ObjectNode> ready = new ArrayDeque<>();
     private final Map<String, Instant> held = new TreeMap<>();
-    /** What workers have said, each thing once. */
-    private final TreeSet<String> said = new TreeSet<>();
+    /** The distinct events that workers have reported. */
+    private final TreeSet<String> events = new TreeSet<>();
 
-    /** How long leases last, in seconds. */
+    /** Lease duration in seconds. */
     private int lease = 60;
 
     private int settled;
     private boolean lost;
     private boolean broken;
 
-    private void add(int n, String members) {
+    private void add(int n, String fields) {
         for (int i = 0; i < n; i++) {
             String lease = "l" + (ready.size() + held.size());
             String task = "{'lease':'%s','queue':'mail','app':'shop','id':'1','fence':'4294967297','attempt':1,%s}";
-            ready.add((ObjectNode) json(task.formatted(lease, members)));
+            ready.add((ObjectNode) json(task.formatted(lease, fields)));
         }
     }
 
@@ -49,21 +49,21 @@ class WorkerTest {
         return Json.read(text.replace('\'', '"').getBytes(StandardCharsets.UTF_8));
     }
 
-    private synchronized String answer(HttpExchange request, String text) {
+    private synchronized String respond(HttpExchange request, String text) {
         JsonNode body = json(text);
-        ObjectNode answer = Json.API.createObjectNode();
+        ObjectNode response = Json.API.createObjectNode();
         if (broken) {
             return null;
         }
         switch (request.getRequestURI().getPath()) {
             case "/v1/leases" -> {
                 settle(body.path("settle"));
-                answer.putArray("settled");
+                response.putArray("settled");
                 long end = System.nanoTime() + (body.path("wait").asText().equals("0ms") ? 0 : 300_000_000);
                 while (ready.isEmpty() && System.nanoTime() < end) {
                     pause();
                 }
-                ArrayNode tasks = answer.putArray("tasks");
+                ArrayNode tasks = response.putArray("tasks");
                 for (int n = body.path("max").asInt(); n > 0 && !ready.isEmpty(); n--) {
                     tasks.add(hold(ready.remove()));
                 }
@@ -71,7 +71,7 @@ class WorkerTest {
             case "/v1/leases/extend" -> {
                 for (JsonNode lease : body.path("leases")) {
                     if (lease.has("progress")) {
-                        said.add("progress " + lease.path("progress"));
+                        events.add("progress " + lease.path("progress"));
                     }
                     if (lost) {
                         ((ObjectNode) lease).put("lost", "cancelled");
@@ -79,12 +79,12 @@ class WorkerTest {
                         hold((ObjectNode) lease);
                     }
                 }
-                answer.set("leases", body.path("leases"));
+                response.set("leases", body.path("leases"));
             }
             case "/v1/leases/settle" -> settle(body.path("leases"));
-            default -> said.add(request.getRequestMethod() + " " + held.size() + " left");
+            default -> events.add(request.getRequestMethod() + " " + held.size() + " left");
         }
-        return "200 " + answer;
+        return "200 " + response;
     }
 
     private void pause() {
@@ -104,13 +104,13 @@ class WorkerTest {
     private void settle(JsonNode leases) {
         for (JsonNode lease : leases) {
             Instant until = held.remove(((ObjectNode) lease).remove("lease").asText());
-            said.add(lease + (until == null || Instant.now().isAfter(until) ? " too late" : ""));
+            events.add(lease + (until == null || Instant.now().isAfter(until) ? " too late" : ""));
             settled++;
         }
     }
 
     private synchronized void awaitMessage(String message) throws InterruptedException {
-        while (!said.contains(message)) {
+        while (!events.contains(message)) {
             wait(10);
         }
     }
@@ -119,9 +119,9 @@ class WorkerTest {
         return settled;
     }
 
-    /** Runs a worker until so many tasks have ended. */
+    /** Runs a worker until the wanted number of tasks have finished. */
     private String work(int wanted, Duration grace, Consumer<Worker> prepare) throws Exception {
-        try (Receiver node = new Receiver(this::answer)) {
+        try (Receiver node = new Receiver(this::respond)) {
             Worker worker = new Worker(Client.to(node.address())).slots(4).grace(grace);
             prepare.accept(worker);
             worker.start();
@@ -130,35 +130,35 @@ class WorkerTest {
             }
             worker.close();
         }
-        return String.join("\n", said);
+        return String.join("\n", events);
     }
 
     @Test
-    void aWorkerDoesWhatIsInItsQueue() throws Exception {
+    void runsTasksWithinSlotLimit() throws Exception {
         add(100, "'payload':{'to':'a'}");
         AtomicInteger running = new AtomicInteger();
-        AtomicInteger most = new AtomicInteger();
-        String said = work(
+        AtomicInteger peak = new AtomicInteger();
+        String events = work(
                 100,
                 Duration.ofSeconds(5),
                 worker -> worker.on("mail", job -> {
-                    most.accumulateAndGet(running.incrementAndGet(), Math::max);
+                    peak.accumulateAndGet(running.incrementAndGet(), Math::max);
                     Thread.sleep(5);
                     running.decrementAndGet();
                     job.result(job.payload(JsonNode.class).path("to"));
                 }));
-        assertEquals("DELETE 0 left\n{\"result\":\"a\"}", said);
-        assertTrue(most.get() > 1 && most.get() <= 4, most.toString());
+        assertEquals("DELETE 0 left\n{\"result\":\"a\"}", events);
+        assertTrue(peak.get() > 1 && peak.get() <= 4, peak.toString());
         assertEquals(100, settled);
     }
 
     @Test
-    void outcomesSayWhatTheHandlerSaid() throws Exception {
+    void settlementsReflectHandlerOutcomes() throws Exception {
         for (int i = 1; i <= 4; i++) {
             add(1, "'payload':" + i);
         }
         add(1, "'invoke':{'name':'stock.take','arguments':[{'type':'long','value':'3'}]},'payload':{'order':17}");
-        String said = work(
+        String events = work(
                 5,
                 Duration.ofSeconds(5),
                 worker -> worker.onInvoke(
@@ -179,14 +179,14 @@ class WorkerTest {
                 {"ok":false,"error":"later","retry_after":"60000ms"}
                 {"ok":false,"error":"no","final":true}
                 {"result":4}
-                {}""", said);
+                {}""", events);
     }
 
     @Test
-    void aLongTaskKeepsItsLeaseAndReportsProgress() throws Exception {
+    void longTaskKeepsLeaseAndReportsProgress() throws Exception {
         lease = SHORT;
         add(1, "'progress':{'row':7}");
-        String said = work(
+        String events = work(
                 1,
                 Duration.ofSeconds(5),
                 worker -> worker.on("mail", job -> {
@@ -198,32 +198,32 @@ class WorkerTest {
                 }));
         assertEquals(
                 "DELETE 0 left\nprogress 70\n{\"ok\":false,\"error\":\"IllegalStateException: broke down\",\"progress\":71}",
-                said);
+                events);
     }
 
-    private synchronized void change(boolean broken, String said) {
+    private synchronized void change(boolean broken, String events) {
         this.broken = broken;
-        if (said != null) {
-            this.said.add(said);
+        if (events != null) {
+            this.events.add(events);
             settled++;
         }
     }
 
     @Test
-    void aTaskThatTheServerCallsLostIsInterrupted() throws Exception {
+    void interruptsTaskWhenLeaseIsLost() throws Exception {
         lost = true;
         workUntilInterrupted(false);
     }
 
     @Test
-    void aTaskIsInterruptedWhenItsLeaseCannotBeExtended() throws Exception {
+    void interruptsTaskWhenLeaseCannotBeExtended() throws Exception {
         workUntilInterrupted(true);
     }
 
     private void workUntilInterrupted(boolean breaks) throws Exception {
         lease = SHORT;
         add(1, "'payload':1");
-        String said = work(
+        String events = work(
                 1,
                 Duration.ofSeconds(5),
                 worker -> worker.on("mail", job -> {
@@ -234,25 +234,25 @@ class WorkerTest {
                         change(false, "interrupted");
                     }
                 }));
-        assertEquals("DELETE 1 left\ninterrupted", said);
+        assertEquals("DELETE 1 left\ninterrupted", events);
     }
 
     @Test
-    void aWorkerThatStopsGivesBackWhatDoesNotEnd() throws Exception {
+    void shutdownReleasesUnfinishedTasks() throws Exception {
         add(1, "'payload':1");
         add(1, "'payload':1000");
         add(1, "'payload':60000");
-        String said = work(
+        String events = work(
                 1,
                 Duration.ofSeconds(5),
                 worker -> worker.on("mail", job -> {
                     Thread.sleep(job.payload(long.class));
                 }));
-        assertEquals("DELETE 0 left\n{\"release\":true}\n{}", said);
+        assertEquals("DELETE 0 left\n{\"release\":true}\n{}", events);
     }
 
     @Test
-    void aWorkerSaysWhyItCannotWork() {
+    void runThrowsIfRejectedOrWithoutQueue() {
         assertThrows(IllegalStateException.class, () -> new Worker(Client.to("http://a")).run());
         try (Receiver node = new Receiver((request, body) -> "401 {\"type\":\"/problems/unauthorized\"}")) {
             Worker worker = new Worker(Client.to(node.address())).on("mail", job -> {});

@@ -11,7 +11,7 @@ import org.springframework.boot.context.properties.EnableConfigurationProperties
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 
-/** A client, a worker for the annotated methods, and a filter for callbacks. */
+/** Configures a client, a worker for the annotated methods, and a callback filter. */
 @AutoConfiguration
 @EnableConfigurationProperties(HorologProperties.class)
 public class HorologAutoConfiguration {

@@ -24,14 +24,14 @@ import java.nio.charset.StandardCharsets;
 import org.springframework.web.filter.OncePerRequestFilter;
 
 /**
- * Lets only valid callbacks through to what is below its path, and none that a later attempt has overtaken. Controllers get the
- * task as {@code @RequestAttribute("horolog.job")}.
+ * Verifies callbacks below the configured path and rejects those superseded by a later attempt. Controllers get the job
+ * as {@code @RequestAttribute("horolog.job")}.
  */
 public class HorologFilter extends OncePerRequestFilter {
-    /** The request attribute that has the {@link Job}. */
+    /** The request attribute that holds the {@link Job}. */
     public static final String JOB = "horolog.job";
 
-    /** More than a task can have. */
+    /** Exceeds the largest body that a task can have. */
     private static final int BODY_MAX = 2 << 20;
 
     private final HorologProperties.Callbacks settings;
@@ -72,14 +72,14 @@ public class HorologFilter extends OncePerRequestFilter {
         if (!fences.raise(job)) {
             response.sendError(409, "a later attempt of this task has begun");
         } else if (path(request).equals(settings.path() + settings.invoke())) {
-            answer(response, Reply.of(methods, job));
+            writeReply(response, Reply.of(methods, job));
         } else {
             request.setAttribute(JOB, job);
-            handle(new Received(request, body), response, chain, job);
+            handle(new BufferedRequest(request, body), response, chain, job);
         }
     }
 
-    /** What a controller throws means the same as in a worker. */
+    /** Runs the chain. FinalException and RetryAfterException from a controller mean the same as in a worker. */
     private static void handle(HttpServletRequest request, HttpServletResponse response, FilterChain chain, Job job)
             throws ServletException, IOException {
         try {
@@ -87,7 +87,7 @@ public class HorologFilter extends OncePerRequestFilter {
         } catch (ServletException e) {
             if (e.getCause() instanceof FinalException || e.getCause() instanceof RetryAfterException) {
                 RuntimeException cause = (RuntimeException) e.getCause();
-                answer(
+                writeReply(
                         response,
                         Reply.of(
                                 failed -> {
@@ -100,17 +100,17 @@ public class HorologFilter extends OncePerRequestFilter {
         }
     }
 
-    private static void answer(HttpServletResponse response, Reply reply) throws IOException {
+    private static void writeReply(HttpServletResponse response, Reply reply) throws IOException {
         response.setStatus(reply.status());
         reply.headers().forEach(response::setHeader);
         response.getOutputStream().write(reply.body());
     }
 
-    /** The request, with the body that was read already. */
-    private static final class Received extends HttpServletRequestWrapper {
+    /** Replays the body that the filter has already read. */
+    private static final class BufferedRequest extends HttpServletRequestWrapper {
         private final ByteArrayInputStream body;
 
-        Received(HttpServletRequest request, byte[] body) {
+        BufferedRequest(HttpServletRequest request, byte[] body) {
             super(request);
             this.body = new ByteArrayInputStream(body);
         }
@@ -140,7 +140,7 @@ public class HorologFilter extends OncePerRequestFilter {
 
                 @Override
                 public void setReadListener(ReadListener listener) {
-                    throw new IllegalStateException("the body is there already");
+                    throw new IllegalStateException("the body has already been read");
                 }
             };
         }

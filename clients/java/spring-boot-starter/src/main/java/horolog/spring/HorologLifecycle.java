@@ -12,7 +12,7 @@ import org.slf4j.LoggerFactory;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.util.StringValueResolver;
 
-/** Applies the declared schedules and runs the worker, from the start of the application to its end. */
+/** Applies the declared schedules at startup and runs the worker until the application stops. */
 final class HorologLifecycle implements SmartLifecycle {
     private static final Logger LOG = LoggerFactory.getLogger(HorologLifecycle.class);
 
@@ -31,7 +31,7 @@ final class HorologLifecycle implements SmartLifecycle {
     }
 
     private String app() {
-        return properties.app().isEmpty() ? text("${spring.application.name:application}") : properties.app();
+        return properties.app().isEmpty() ? resolve("${spring.application.name:application}") : properties.app();
     }
 
     private String queue() {
@@ -40,7 +40,7 @@ final class HorologLifecycle implements SmartLifecycle {
 
     @Override
     public synchronized void start() {
-        if (!methods.any) {
+        if (!methods.hasHandlers) {
             return;
         }
         if (properties.schedules() != HorologProperties.Schedules.IGNORE) {
@@ -53,11 +53,11 @@ final class HorologLifecycle implements SmartLifecycle {
                 .grace(properties.grace())
                 .queues(List.of(queue()))
                 .onInvoke(methods.methods);
-        methods.queues.forEach((queue, handler) -> worker.on(text(queue), handler));
+        methods.queues.forEach((queue, handler) -> worker.on(resolve(queue), handler));
         worker.start();
     }
 
-    private String text(String value) {
+    private String resolve(String value) {
         return placeholders.resolveStringValue(value);
     }
 
@@ -65,14 +65,14 @@ final class HorologLifecycle implements SmartLifecycle {
         Schedules schedules = new Schedules(app());
         for (HorologMethods.Scheduled method : methods.scheduled) {
             HorologSchedule declared = method.schedule();
-            String id = declared.id().isEmpty() ? app() + "." + method.name() : text(declared.id());
-            String call = method.name() + "(" + text(declared.arguments()) + ")";
+            String id = declared.id().isEmpty() ? app() + "." + method.name() : resolve(declared.id());
+            String call = method.name() + "(" + resolve(declared.arguments()) + ")";
             Schedule schedule = Schedule.of(id, Target.invoke(queue(), call));
             for (String cron : declared.cron()) {
-                schedule.cron(text(cron));
+                schedule.cron(resolve(cron));
             }
             if (!declared.zone().isEmpty()) {
-                schedule.zone(text(declared.zone()));
+                schedule.zone(resolve(declared.zone()));
             }
             if (!declared.overlap().isEmpty()) {
                 schedule.overlap(declared.overlap());

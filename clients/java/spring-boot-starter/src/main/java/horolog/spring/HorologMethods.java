@@ -15,15 +15,15 @@ import org.springframework.core.MethodIntrospector;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.AnnotationUtils;
 
-/** Collects the methods that do tasks, while the beans are made. */
+/** Collects annotated task methods as beans are initialized. */
 final class HorologMethods implements BeanPostProcessor {
-    /** A method with a schedule, and the name that tasks call it by. */
+    /** A scheduled method and the name by which tasks invoke it. */
     record Scheduled(String name, HorologSchedule schedule) {}
 
     final Methods methods = new Methods();
     final Map<String, Handler> queues = new HashMap<>();
     final List<Scheduled> scheduled = new ArrayList<>();
-    boolean any;
+    boolean hasHandlers;
 
     @Override
     public Object postProcessAfterInitialization(Object bean, String beanName) {
@@ -46,15 +46,14 @@ final class HorologMethods implements BeanPostProcessor {
     }
 
     private void add(Object bean, String beanName, Method method) {
-        // That of the proxy, if the bean is one: transactions and the like stay around it.
+        // Invoke through the proxy, if there is one, so that transactions and other advice still apply.
         Method invocable = AopUtils.selectInvocableMethod(method, bean.getClass());
         String name = beanName + "." + method.getName();
         HorologWorker worker = AnnotatedElementUtils.findMergedAnnotation(method, HorologWorker.class);
-        any = true;
+        hasHandlers = true;
         if (worker != null && !worker.queue().isEmpty()) {
             if (queues.put(worker.queue(), Methods.payload(bean, invocable)) != null) {
-                throw new IllegalStateException(
-                        "two methods do the tasks of the queue " + worker.queue() + "; one is " + name);
+                throw new IllegalStateException("two methods handle the queue " + worker.queue() + "; one is " + name);
             }
         } else {
             methods.method(name, bean, invocable);

@@ -6,17 +6,17 @@ import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 
 /**
- * Settings of the client.
+ * Client settings.
  *
- * @param addresses nodes of the cluster
+ * @param addresses the cluster's nodes
  * @param token the API token
- * @param timeout for all tries of one request together
- * @param app the application that schedules belong to, and their owner; by default {@code spring.application.name}
- * @param queue which the tasks come from that name a method; by default the application
- * @param slots how many tasks run at once
- * @param grace how long running tasks may go on when the application stops
- * @param schedules what happens at the start with those that are declared
- * @param callbacks calls that the cluster makes
+ * @param timeout total timeout of a request, including retries
+ * @param app the application and owner of the schedules; defaults to {@code spring.application.name}
+ * @param queue the queue for tasks that invoke a method; defaults to the application
+ * @param slots maximum number of concurrent tasks
+ * @param grace how long running tasks may continue when the application stops
+ * @param schedules what to do with declared schedules at startup
+ * @param callbacks settings for webhooks from the cluster
  */
 @ConfigurationProperties("horolog")
 public record HorologProperties(
@@ -32,20 +32,20 @@ public record HorologProperties(
 
     /** What to do with declared schedules. */
     public enum Schedules {
-        /** Make the cluster's the same. */
+        /** Reconcile the cluster with the declared schedules. */
         APPLY,
         /** Only log what would change. */
         DRY_RUN,
-        /** Nothing. */
+        /** Leave the cluster's schedules unchanged. */
         IGNORE
     }
 
     /**
-     * Settings for callbacks.
+     * Callback settings.
      *
-     * @param secrets of the application, {@code whsec_…}; several while they are changed
-     * @param path calls below it are verified
-     * @param invoke takes the calls of methods, below {@code path}
+     * @param secrets the application's signing secret ({@code whsec_…}), or several during rotation
+     * @param path requests below this path are verified
+     * @param invoke the route for method invocations, relative to {@code path}
      */
     public record Callbacks(
             @DefaultValue List<String> secrets,

@@ -5,7 +5,7 @@ import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
-/** Runs a method on a schedule of the cluster: once for each occurrence, wherever the application runs. */
+/** Runs a method on a cluster schedule: once per occurrence, however many instances of the application run. */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
 public @interface HorologSchedule {
@@ -15,18 +15,18 @@ public @interface HorologSchedule {
     /** An IANA name; UTC by default. */
     String zone() default "";
 
-    /** What the method gets: {@code 'a', true, 2L, 3D, 4}. */
+    /** The method's arguments, such as {@code 'a', true, 2L, 3D, 4}. */
     String arguments() default "";
 
-    /** What happens if the run before is unfinished: {@code allow}, {@code skip}, {@code queue_one} … */
+    /** The policy when the previous run is unfinished, such as {@code allow}, {@code skip} or {@code queue_one}. */
     String overlap() default "";
 
-    /** What happens with missed occurrences: {@code once} or {@code skip}. */
+    /** The policy for missed occurrences: {@code once} or {@code skip}. */
     String catchUp() default "";
 
-    /** Calendars with days and hours on which it does not run. */
+    /** Calendars whose days and hours are excluded. */
     String[] except() default {};
 
-    /** {@code group.name}; by default the application, the bean and the method. */
+    /** The schedule id, {@code group.name}; defaults to {@code application.bean.method}. */
     String id() default "";
 }

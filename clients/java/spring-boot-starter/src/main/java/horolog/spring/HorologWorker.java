@@ -6,13 +6,13 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
 /**
- * Marks a method that does tasks, or all public methods of a class. Tasks call it by the names of the bean and the method, with
- * typed arguments: {@code demoTask.run("a", 2L)}. With a queue it does all tasks of that queue, and takes their payload; in both
- * cases it can take a {@link horolog.Job} as well.
+ * Marks a method, or all public methods of a class, as a task handler. Tasks invoke it by bean and method name with
+ * typed arguments: {@code demoTask.run("a", 2L)}. With {@link #queue}, it instead handles all tasks of that queue and
+ * receives their payload. In both cases it may also take a {@link horolog.Job}.
  */
 @Target({ElementType.TYPE, ElementType.METHOD})
 @Retention(RetentionPolicy.RUNTIME)
 public @interface HorologWorker {
-    /** The queue whose tasks a method does. */
+    /** The queue that the method handles. */
     String queue() default "";
 }

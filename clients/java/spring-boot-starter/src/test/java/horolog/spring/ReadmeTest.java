@@ -14,12 +14,12 @@ import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** The examples of the README, by themselves in a folder. */
+/** Compiles and runs the README examples in an empty directory. */
 class ReadmeTest {
     private static final Pattern EXAMPLE = Pattern.compile("```java\n(.*?class (\\w+).*?)```", Pattern.DOTALL);
 
     @Test
-    void examplesRunAsTheyAre(@TempDir Path dir) throws Exception {
+    void examplesCompileAndRun(@TempDir Path dir) throws Exception {
         Matcher examples = EXAMPLE.matcher(Files.readString(Path.of("../README.md")));
         List<String> files = new ArrayList<>(List.of("-parameters", "-d", dir.toString()));
         while (examples.find()) {

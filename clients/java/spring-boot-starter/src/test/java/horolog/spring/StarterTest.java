@@ -37,11 +37,11 @@ import org.springframework.web.bind.annotation.RequestAttribute;
 import org.springframework.web.bind.annotation.RequestBody;
 import org.springframework.web.bind.annotation.RestController;
 
-/** An application with the starter, against a node. */
+/** Tests an application that uses the starter against a real node. */
 class StarterTest {
-    private static final Duration PATIENCE = Duration.ofMinutes(1);
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final String SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
-    private static final Set<String> SAID = ConcurrentHashMap.newKeySet();
+    private static final Set<String> EVENTS = ConcurrentHashMap.newKeySet();
 
     private static ConfigurableApplicationContext application;
     private static Client client;
@@ -49,7 +49,7 @@ class StarterTest {
     @EnableAutoConfiguration
     static class Application {}
 
-    /** As it was for Quartz. */
+    /** A job class as it would be written for Quartz. */
     @Component("demoTask")
     @HorologWorker
     public static class DemoTask {
@@ -59,7 +59,7 @@ class StarterTest {
 
         @HorologSchedule(cron = "${tick}", arguments = "'tick', 2L", overlap = "skip")
         public void tick(String text, long count, Job job) {
-            SAID.add(text + count + " " + job.schedule());
+            EVENTS.add(text + count + " " + job.schedule());
         }
 
         @HorologSchedule(cron = "0 9 * * 1-5", zone = "Europe/Berlin", id = "reports.daily")
@@ -72,7 +72,7 @@ class StarterTest {
     static class Mails {
         @HorologWorker(queue = "mail")
         void send(Mail mail, Job job) {
-            SAID.add(mail.to + job.attempt());
+            EVENTS.add(mail.to + job.attempt());
         }
     }
 
@@ -107,20 +107,20 @@ class StarterTest {
         application.close();
     }
 
-    /** Whether a method says this in time. */
-    private static boolean said(String what) throws InterruptedException {
-        for (int i = 0; i < 6_000 && !SAID.contains(what); i++) {
+    /** Returns whether a handler records this event before the timeout. */
+    private static boolean awaitEvent(String event) throws InterruptedException {
+        for (int i = 0; i < 6_000 && !EVENTS.contains(event); i++) {
             Thread.sleep(10);
         }
-        return SAID.contains(what);
+        return EVENTS.contains(event);
     }
 
     @Test
-    void aMethodMovesOverWithItsNameAndArguments() throws Exception {
+    void invokesQuartzStyleMethod() throws Exception {
         String call = "demoTask.multipleParams('ry', true, 2000L, 316.50D, 100)";
         Task task =
                 client.submit(Submission.of("shop", Target.invoke("demo", call)).retry(Retry.attempts(1)));
-        Task done = client.await("shop", task.id(), PATIENCE);
+        Task done = client.await("shop", task.id(), TIMEOUT);
         assertEquals(Stage.DONE, done.stage(), done.toString());
         JsonNode attempts = client.call("GET", "/v1/tasks/shop/" + task.id() + "/attempts", null);
         assertEquals("rytrue2000316.5100", attempts.at("/attempts/0/answer").asText());
@@ -128,17 +128,17 @@ class StarterTest {
 
     @Test
     void schedulesAreAppliedAndRun() throws Exception {
-        assertTrue(said("tick2 demo.demoTask.tick"));
+        assertTrue(awaitEvent("tick2 demo.demoTask.tick"));
         JsonNode daily = client.call("GET", "/v1/schedules/reports.daily", null);
         assertEquals("Europe/Berlin", daily.path("zone").asText());
         assertEquals("demo", daily.at("/labels/owner").asText());
     }
 
     @Test
-    void aMethodTakesThePayloadsOfAQueue() throws Exception {
+    void queueMethodReceivesPayload() throws Exception {
         Task task = client.submit(Submission.of("shop", Target.queue("mail", new Mail("a@example.org"))));
-        assertEquals(Stage.DONE, client.await("shop", task.id(), PATIENCE).stage());
-        assertTrue(said("a@example.org1"));
+        assertEquals(Stage.DONE, client.await("shop", task.id(), TIMEOUT).stage());
+        assertTrue(awaitEvent("a@example.org1"));
     }
 
     private static String url(String path) {
@@ -146,7 +146,7 @@ class StarterTest {
     }
 
     @Test
-    void callsOfTheClusterAreTaken() throws Exception {
+    void acceptsSignedCallbacks() throws Exception {
         client.call("POST", "/v1/apps/hooks/keys", Map.of("secret", SECRET));
         Task later = client.submit(Submission.of("hooks", Target.post(url("/horolog/orders"), new Order(5))));
         while (client.get("hooks", later.id()).stage() != Stage.ACCEPTED) {
@@ -155,17 +155,17 @@ class StarterTest {
         client.done("hooks", later.id(), Outcome.success(null));
 
         Task dead = client.submit(Submission.of("hooks", Target.post(url("/horolog/orders"), new Order(0))));
-        assertEquals(Stage.DEAD, client.await("hooks", dead.id(), PATIENCE).stage());
+        assertEquals(Stage.DEAD, client.await("hooks", dead.id(), TIMEOUT).stage());
 
         Target method = Target.invokeAt(url("/horolog/invoke"), "demoTask.tick('called', 7L)");
         Schedules schedules = new Schedules("test").every("@every 1s", Schedule.of("hooks.invoke", method));
         schedules.apply(client, false);
-        assertTrue(said("called7 hooks.invoke"));
+        assertTrue(awaitEvent("called7 hooks.invoke"));
         new Schedules("test").apply(client, false);
     }
 
     @Test
-    void othersAreRefused() throws Exception {
+    void rejectsUnsignedCallbacks() throws Exception {
         HttpRequest request = HttpRequest.newBuilder(URI.create(url("/horolog/orders")))
                 .POST(HttpRequest.BodyPublishers.ofString("{}"))
                 .build();
