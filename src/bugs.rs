@@ -168,7 +168,7 @@ bugs! {
     /// A target's circuit breaker never opens, however many deliveries fail.
     BreakerNeverOpens = "breaker-never-opens",
     /// A remote attempt is sent to another node without its owner's epoch.
-    ErrandWithoutEpoch = "errand-without-epoch",
+    RemoteAttemptWithoutEpoch = "errand-without-epoch",
     /// A jump of the wall clock is trusted immediately.
     ClockBelieved = "clock-believed",
 }
@@ -180,10 +180,10 @@ pub const fn on(_: Bug) -> bool {
     false
 }
 
+#[cfg(not(feature = "seeded-bugs"))]
+pub use disabled::*;
 #[cfg(feature = "seeded-bugs")]
 pub use enabled::*;
-#[cfg(not(feature = "seeded-bugs"))]
-pub use without::*;
 
 /// Stubs for normal builds, in which no seeded bug is ever enabled.
 #[cfg(not(feature = "seeded-bugs"))]

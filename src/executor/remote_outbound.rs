@@ -69,7 +69,7 @@ impl Inner {
         }
         let spec = prepared.spec.as_ref().ok();
         let mut fence = prepared.dispatch.fence;
-        if bugs::on(Bug::ErrandWithoutEpoch) {
+        if bugs::on(Bug::RemoteAttemptWithoutEpoch) {
             fence.epoch = Default::default();
         }
         let attempt = RemoteAttempt {

@@ -90,7 +90,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::MoreMoves => &[Tests("raft::shards::balance")],
         Bug::PausedAppCalled => &[Tests("executor::core"), SIMULATED],
         Bug::BreakerNeverOpens => &[Tests("executor::flow_control::circuit_breaker")],
-        Bug::ErrandWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
+        Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // No task is purged during a harness run.
         Bug::RetireDropsPending => &[STATE_MACHINE],
         Bug::LeaseGrantedTwice => &[RESTARTS, Harness(15, "restart")],
