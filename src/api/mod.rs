@@ -45,6 +45,7 @@ mod tests;
 pub use admin::{bridges, metrics};
 pub use base::merge_patch::{MergeScope, RawObject, merge};
 pub use base::problem::{Kind, Problem};
+pub use base::stored_text::{display_outcome, display_text};
 pub use feed::{FeedEvent, Filter as FeedFilter};
 pub use legacy::task_format::{SEND_METHOD, to_legacy_record, to_v1_submission};
 pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};

@@ -283,7 +283,7 @@ fn lease_expires_without_heartbeats() {
     let path = format!("/v1/tasks/{queue}/a/explain");
     let explanation = shared().get(&path).expect(200).text();
     assert!(
-        explanation.contains("w-1 has fallen silent"),
+        explanation.contains("w-1 stopped sending heartbeats"),
         "{explanation}"
     );
 }

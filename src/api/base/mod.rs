@@ -6,6 +6,7 @@ pub(crate) mod openapi_schemas;
 pub(crate) mod problem;
 pub(crate) mod request_body;
 pub(crate) mod secret_headers;
+pub(crate) mod stored_text;
 pub(crate) mod task_request;
 pub(crate) mod task_response;
 pub(crate) mod task_target;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::phrases::{DelayCause, ExecutorKind, describe_result};
+use crate::api::base::stored_text::display_text;
 use crate::api::tasks::explain::attempt_lateness;
 use crate::executor::target_of;
 use crate::model::limits::LATE_AFTER;
@@ -228,7 +229,7 @@ impl Incident {
 
     fn cause(&self) -> String {
         match self {
-            Incident::Failed(error) => error.to_string(),
+            Incident::Failed(error) => display_text(error).into_owned(),
             Incident::Late(delay) => delay.reason().to_owned(),
             Incident::Redispatched(cause) => redispatch_reason(cause).to_owned(),
             Incident::Waiting => "they have not started yet".to_owned(),

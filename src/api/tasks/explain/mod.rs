@@ -15,6 +15,7 @@ use self::current_status::describe_current_status;
 use self::phrases::{
     ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
 };
+use crate::api::base::stored_text::display_text;
 use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
@@ -109,7 +110,7 @@ impl<'a> Narrator<'a> {
                         "It started the follow-up task {child}, due at {}.",
                         row.until
                     ),
-                    Some(reason) => format!("Follow-up task {child}: {reason}."),
+                    Some(reason) => format!("Follow-up task {child}: {}.", display_text(reason)),
                 });
             }
             RowKind::Gathered => {
@@ -257,7 +258,11 @@ impl<'a> Narrator<'a> {
 
     fn retried(&mut self, row: &Row) {
         let failure = match (&row.end, &row.error) {
-            (None, Some(error)) => format!("Attempt {} failed: {error}. ", row.fence.attempt),
+            (None, Some(error)) => format!(
+                "Attempt {} failed: {}. ",
+                row.fence.attempt,
+                display_text(error)
+            ),
             _ => String::new(),
         };
         self.due = row.until;
@@ -271,7 +276,7 @@ impl<'a> Narrator<'a> {
     }
 
     fn died(&mut self, row: &Row) {
-        let error = row.error.as_deref().unwrap_or("no reason was given");
+        let error = display_text(row.error.as_deref().unwrap_or("no reason was given"));
         self.push(format!(
             "It failed permanently at {}{}: {error}{}.",
             row.at,

@@ -1,6 +1,7 @@
 //! Describes a task's status at a past time, using only its history rows.
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
+use crate::api::base::stored_text::display_text;
 use crate::model::{Row, RowKind, Span, Stage, Task, Time};
 
 /// Describes what the task was doing at time `at`.
@@ -23,7 +24,7 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
             describe_attempt(last, after, at)
         }
         RowKind::Retry => {
-            let reason = last.error.as_deref().unwrap_or("it failed");
+            let reason = display_text(last.error.as_deref().unwrap_or("it failed"));
             format!(
                 "it was waiting for a retry, no earlier than {}, because attempt {} had failed \
                  at {}: {reason}.",
@@ -41,7 +42,7 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
             by_suffix(last)
         ),
         _ => {
-            let reason = last.error.as_deref().unwrap_or("no reason was given");
+            let reason = display_text(last.error.as_deref().unwrap_or("no reason was given"));
             format!("it had finished: dead at {}: {reason}.", last.at)
         }
     }

@@ -1,5 +1,6 @@
 //! Phrases shared by explanations: lateness by cause, attempt outcomes and principals.
 
+use crate::api::base::stored_text::display_text;
 use crate::model::{AttemptEnd, Paused, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
@@ -239,10 +240,10 @@ pub fn describe_result(end: &AttemptEnd, executor: ExecutorKind) -> String {
         0 => String::from("no response"),
         status => format!("HTTP {status}"),
     };
-    match end.error.as_deref() {
+    match end.error.as_deref().map(display_text) {
         None => status,
         // An error about an HTTP status already starts with that status.
-        Some(error) if error.starts_with(&status) => error.to_owned(),
+        Some(error) if error.starts_with(&status) => error.into_owned(),
         Some(error) => format!("{status}, {error}"),
     }
 }
