@@ -171,7 +171,7 @@ fn enforces_queue_and_per_key_limits() {
     let fourth = json!({ "app": queue, "target": { "queue": queue, "key": "big" } });
     let detail = shared().post("/v1/tasks", &fourth).problem(429);
     assert!(
-        detail.contains("has reached its limit of waiting tasks"),
+        detail.contains(r#"key "big" of queue q-limits has reached its limit of waiting tasks"#),
         "{detail}"
     );
 

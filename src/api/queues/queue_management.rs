@@ -285,7 +285,10 @@ impl Api {
                 is_full(key_limit, ready),
             ) {
                 (true, _) => Some(format!("queue {}", work.queue)),
-                (_, true) => Some(format!("key {:?} of queue {}", lane.1, work.queue)),
+                (_, true) => Some(match &work.key {
+                    Some(key) => format!("key {key:?} of queue {}", work.queue),
+                    None => format!("queue {} (tasks without a key)", work.queue),
+                }),
                 _ => None,
             }
         });

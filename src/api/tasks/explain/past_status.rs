@@ -2,14 +2,19 @@
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
 use crate::api::base::stored_text::display_text;
-use crate::model::{Row, RowKind, Span, Stage, Task, Time};
+use crate::model::{Row, RowKind, Span, Spec, Stage, Task, Time};
 
 /// Describes what the task was doing at time `at`.
 pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
     let (before, after) = rows.split_at(rows.partition_point(|row| row.at <= at));
     // These rows are informational and do not change the task's stage.
     let changes_stage = |row: &&Row| {
-        let informational = [RowKind::Stale, RowKind::Followed, RowKind::Gathered];
+        let informational = [
+            RowKind::Stale,
+            RowKind::Followed,
+            RowKind::Gathered,
+            RowKind::Progress,
+        ];
         !informational.contains(&row.kind)
     };
     let Some(last) = before.iter().rev().find(changes_stage) else {
@@ -21,7 +26,8 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
     match last.kind {
         RowKind::Submitted | RowKind::Changed => describe_waiting(last, at),
         RowKind::Triggered | RowKind::Redispatched | RowKind::Run | RowKind::Started => {
-            describe_attempt(last, after, at)
+            let executor = ExecutorKind::from_spec(Spec::decode(&task.spec).ok().as_ref());
+            describe_attempt(last, after, at, executor)
         }
         RowKind::Retry => {
             let reason = display_text(last.error.as_deref().unwrap_or("it failed"));
@@ -60,7 +66,7 @@ fn describe_waiting(last: &Row, at: Time) -> String {
 
 /// Describes an attempt that was assigned to a node at time `at`, using its end row for the
 /// outcome.
-fn describe_attempt(last: &Row, after: &[Row], at: Time) -> String {
+fn describe_attempt(last: &Row, after: &[Row], at: Time, executor: ExecutorKind) -> String {
     let (attempt, node) = (last.fence.attempt, last.node);
     let end_row = after
         .iter()
@@ -68,7 +74,7 @@ fn describe_attempt(last: &Row, after: &[Row], at: Time) -> String {
     let Some((row, end)) = end_row.and_then(|row| Some((row, row.end.as_deref()?))) else {
         return format!("attempt {attempt} was assigned to node {node}.");
     };
-    let outcome = describe_attempt_end(row, end, ExecutorKind::Receiver);
+    let outcome = describe_attempt_end(row, end, executor);
     match end.started {
         Time(0) => format!("attempt {attempt} was assigned to node {node}, and was never sent."),
         started if started > at => {
@@ -141,6 +147,21 @@ mod tests {
             row(21_000, RowKind::Triggered, 2, 21_000),
             done,
         ]
+    }
+
+    #[test]
+    fn queue_task_that_reported_progress_is_still_running() {
+        let task = crate::api::base::task_response::tests::task(
+            r#"{"app":"a","target":{"queue":"mail"}}"#,
+        );
+        let mut rows = rows();
+        rows.insert(3, row(12_000, RowKind::Progress, 1, 0));
+        let sentence = describe_status_at(&task, &rows, Time(15_000));
+        assert!(
+            sentence.starts_with("attempt 1 had been running"),
+            "{sentence}"
+        );
+        assert!(sentence.contains("the worker took"), "{sentence}");
     }
 
     #[test]
