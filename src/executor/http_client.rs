@@ -103,7 +103,7 @@ impl HttpDelivery {
     /// The error names the setting, the file and the problem. The previous certificates stay in
     /// use.
     pub fn load_ca_certificates(&self) -> Result<(), String> {
-        self.trust.reload()
+        self.trust.reload().map_err(|e| e.to_string())
     }
 }
 

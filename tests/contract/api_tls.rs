@@ -127,3 +127,50 @@ fn serves_https_and_reloads_certificate() {
             .contains("reloaded the CA certificates for https receivers")
     );
 }
+
+#[test]
+fn system_store_follows_ssl_cert_variables() {
+    let dir = tempfile::tempdir().unwrap();
+    certs(dir.path(), &[]);
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    let (ca, missing) = (path("ca.pem"), path("missing"));
+    let (store, bundle) = (path("store"), path("store/bundle.pem"));
+    let malformed = "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n";
+    let pem = std::fs::read_to_string(&ca).unwrap();
+    std::fs::create_dir(&store).unwrap();
+    std::fs::write(&bundle, format!("# Own\n{malformed}{pem}")).unwrap();
+    let node = Node::single(&[
+        ("HOROLOG_API_TLS_CERT", &path("api.pem")),
+        ("HOROLOG_API_TLS_KEY", &path("api-key.pem")),
+        ("HOROLOG_CA", &ca),
+        ("SSL_CERT_FILE", &bundle),
+    ]);
+    let url = node.url();
+
+    // The node delivers to itself, with no `callbacks.ca_file`.
+    let own = format!("{url}/livez");
+    let submit = [
+        "task", "submit", "--app", "c-tls", "--id", "own", "--method", "GET",
+    ];
+    let created = node.cli(&[&submit[..], &["--url", &own, "--delay", "1h"]].concat());
+    assert_eq!(created.code, Some(0), "{created:?}");
+    let output = node.cli(&["task", "run", "c-tls", "own", "--wait", "30s"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+
+    let status = |file: &str, dir: &str, extra: &[&str]| {
+        let args = [&["cluster", "status", "--server", &url], extra].concat();
+        cli(&args, &[("SSL_CERT_FILE", file), ("SSL_CERT_DIR", dir)])
+    };
+    for output in [
+        status(&bundle, &missing, &[]),
+        status(&missing, &store, &[]),
+        // A missing or unreadable system store does not affect the other roots.
+        status(&missing, &missing, &["--ca", &ca]),
+        status(&store, &bundle, &["--ca", &ca]),
+    ] {
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
+    let untrusted = status(&missing, &missing, &[]);
+    assert_eq!(untrusted.code, Some(1), "{untrusted:?}");
+    assert!(untrusted.stderr.contains("--ca"), "{untrusted:?}");
+}

@@ -126,7 +126,8 @@ impl Connector {
         let bare = host.trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(bare)
             .map_err(|_| ConnectError::new(format!("{host} is no name for TLS")))?;
-        let connector = self.trust.connector().map_err(ConnectError::new)?;
+        let connector = self.trust.connector();
+        let connector = connector.map_err(|e| ConnectError::new(e.to_string()))?;
         let connected = connector.connect(name, stream).await;
         let stream =
             connected.map_err(|e| ConnectError::new(self.trust.describe_tls_error(host, &e)))?;
@@ -178,7 +179,8 @@ impl Connector {
     /// addresses, so all must be allowed.
     async fn check_proxied_host(&self, proxy: &Proxy, host: &str) -> Result<(), ConnectError> {
         if proxy.resolves {
-            return self.guard.check_host(host).map_err(ConnectError::denied);
+            let checked = self.guard.check_host(host);
+            return checked.map_err(|e| ConnectError::denied(e.to_string()));
         }
         let hint = |text: String| {
             format!(

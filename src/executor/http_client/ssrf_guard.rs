@@ -7,6 +7,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
+
 use super::special_addresses::{AddressKind, classify_address, embedded_ipv4, parse_legacy_ipv4};
 use crate::model::Http;
 
@@ -32,13 +34,9 @@ impl Rule {
             None => (text, None),
         };
         if let Ok(base) = head.trim_matches(['[', ']']).parse::<IpAddr>() {
-            let width = if base.is_ipv4() { 32 } else { 128 };
-            let bits = bits.unwrap_or(width);
-            return if bits <= width {
-                Ok(Rule::Block { base, bits })
-            } else {
-                Err(invalid())
-            };
+            let bits = bits.unwrap_or(IpNet::from(base).prefix_len());
+            IpNet::new(base, bits).map_err(|_| invalid())?;
+            return Ok(Rule::Block { base, bits });
         }
         let name = |host: &str| {
             let is_valid_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -53,30 +51,14 @@ impl Rule {
     }
 
     pub(super) fn matches_address(&self, ip: IpAddr) -> bool {
-        match (self, ip) {
-            (
-                Rule::Block {
-                    base: IpAddr::V4(base),
-                    bits,
-                },
-                IpAddr::V4(ip),
-            ) => {
-                let shift = 32 - u32::from(*bits);
-                let head = |ip: Ipv4Addr| u32::from(ip).checked_shr(shift).unwrap_or(0);
-                head(*base) == head(ip)
-            }
-            (
-                Rule::Block {
-                    base: IpAddr::V6(base),
-                    bits,
-                },
-                IpAddr::V6(ip),
-            ) => {
-                let shift = 128 - u32::from(*bits);
-                let head = |ip: u128| ip.checked_shr(shift).unwrap_or(0);
-                head(u128::from(*base)) == head(u128::from(ip))
-            }
-            _ => false,
+        let Rule::Block { base, bits } = *self else {
+            return false;
+        };
+        match IpNet::new(base, bits) {
+            Ok(range) => range.contains(&ip),
+            // Only a rule built without `parse` can have too long a prefix. It covers its whole
+            // address family, so that a mistake in `deny` does not let traffic through.
+            Err(_) => base.is_ipv4() == ip.is_ipv4(),
         }
     }
 
@@ -90,6 +72,19 @@ impl Rule {
                 .is_some_and(|head| head.ends_with('.')),
         }
     }
+}
+
+/// The reason why the guard rejects a host or an address.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GuardError {
+    #[error("{0} is denied by callbacks.deny")]
+    DeniedHost(String),
+    #[error("address {0} is denied by callbacks.deny")]
+    DeniedAddress(IpAddr),
+    #[error("{0} is a loopback name; allow its address with the setting callbacks.allow")]
+    LoopbackName(String),
+    #[error("address {ip} is {kind}; allow the address with the setting callbacks.allow")]
+    NonPublicAddress { ip: IpAddr, kind: AddressKind },
 }
 
 /// A node's allow and deny rules for deliveries.
@@ -136,27 +131,29 @@ impl Guard {
         let host = uri
             .host()
             .ok_or_else(|| format!("{:?} has no host", target.url))?;
-        self.check_host(host)
+        self.check_host(host).map_err(|e| e.to_string())
     }
 
     /// Checks a host as far as possible without resolving it.
-    pub(super) fn check_host(&self, host: &str) -> Result<(), String> {
+    pub(super) fn check_host(&self, host: &str) -> Result<(), GuardError> {
         if let Some(ip) = parse_ip_literal(host) {
-            return self.check_addr(host, ip);
+            return self.check_connection(host, ip);
         }
         let host = normalise_host(host);
         self.check_denied_host(&host)?;
         let local = host == "localhost" || host.ends_with(".localhost");
         if local && !self.open && !self.allows_loopback() {
-            return Err(format!(
-                "{host} is a loopback name; allow its address with the setting callbacks.allow"
-            ));
+            return Err(GuardError::LoopbackName(host));
         }
         Ok(())
     }
 
     /// Checks whether a connection to `ip` is allowed for `host`.
     pub fn check_addr(&self, host: &str, ip: IpAddr) -> Result<(), String> {
+        self.check_connection(host, ip).map_err(|e| e.to_string())
+    }
+
+    fn check_connection(&self, host: &str, ip: IpAddr) -> Result<(), GuardError> {
         let host = normalise_host(host);
         self.check_denied_host(&host)?;
         let inner: Vec<IpAddr> = embedded_ipv4(ip).into_iter().map(IpAddr::V4).collect();
@@ -164,7 +161,7 @@ impl Guard {
         if candidates()
             .any(|candidate| self.deny.iter().any(|rule| rule.matches_address(candidate)))
         {
-            return Err(format!("address {ip} is denied by callbacks.deny"));
+            return Err(GuardError::DeniedAddress(ip));
         }
         let host_allowed = self.allows_host(&host);
         let opened = |kind: AddressKind| {
@@ -181,15 +178,13 @@ impl Guard {
         };
         match candidates().find_map(blocked_kind) {
             None => Ok(()),
-            Some(kind) => Err(format!(
-                "address {ip} is {kind}; allow the address with the setting callbacks.allow"
-            )),
+            Some(kind) => Err(GuardError::NonPublicAddress { ip, kind }),
         }
     }
 
-    fn check_denied_host(&self, host: &str) -> Result<(), String> {
+    fn check_denied_host(&self, host: &str) -> Result<(), GuardError> {
         if self.deny.iter().any(|rule| rule.matches_host(host)) {
-            return Err(format!("{host} is denied by callbacks.deny"));
+            return Err(GuardError::DeniedHost(host.into()));
         }
         Ok(())
     }
@@ -391,6 +386,16 @@ mod tests {
             none.check_addr("x", "2606:4700::1111".parse().unwrap())
                 .is_ok()
         );
+    }
+
+    #[test]
+    fn overlong_prefix_matches_its_address_family() {
+        let rule = Rule::Block {
+            base: Ipv4Addr::LOCALHOST.into(),
+            bits: 33,
+        };
+        assert!(rule.matches_address(Ipv4Addr::BROADCAST.into()));
+        assert!(!rule.matches_address(Ipv6Addr::LOCALHOST.into()));
     }
 
     #[test]

@@ -2,27 +2,28 @@
 //! operator's CA file.
 //!
 //! All three are combined. A standalone binary can therefore reach public receivers, and a company
-//! CA works wherever the system already trusts it.
+//! CA works wherever the system already trusts it. If `SSL_CERT_FILE` or `SSL_CERT_DIR` is set, the
+//! certificates there replace the system store.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{CertificateError, ClientConfig, Error, OtherError, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use crate::model::Time;
 use crate::raft::add_ca_certificates;
 
-/// Locations of the system CA bundle on Debian, Red Hat, SUSE and Alpine.
-const BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+/// A failure to load the trusted certificates.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TrustError {
+    /// The CA file is unusable. The message names the setting, the file and the problem.
+    #[error("{0}")]
+    CaFile(String),
+    #[error(transparent)]
+    Tls(#[from] Error),
+}
 
 /// The trusted CA certificates, loaded on first use.
 pub(crate) struct TrustStore {
@@ -47,20 +48,20 @@ impl TrustStore {
     /// # Errors
     /// The error names the setting, the file and the problem. The previous certificates stay in
     /// use.
-    pub fn reload(&self) -> Result<(), String> {
+    pub fn reload(&self) -> Result<(), TrustError> {
         self.load_config().map(drop)
     }
 
-    fn load_config(&self) -> Result<Arc<ClientConfig>, String> {
+    fn load_config(&self) -> Result<Arc<ClientConfig>, TrustError> {
         let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        roots.add_parsable_certificates(first_bundle(&BUNDLES));
+        // Errors are ignored: the system store is optional, and may be missing or partly malformed.
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if let Some(file) = &self.file {
-            add_ca_certificates(&mut roots, self.setting, file)?;
+            add_ca_certificates(&mut roots, self.setting, file).map_err(TrustError::CaFile)?;
         }
         let ring = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(ring)
-            .with_safe_default_protocol_versions()
-            .map_err(|e| e.to_string())?;
+        let config =
+            ClientConfig::builder_with_provider(ring).with_safe_default_protocol_versions()?;
         let mut config = config.with_root_certificates(roots).with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let config = Arc::new(config);
@@ -69,7 +70,7 @@ impl TrustStore {
     }
 
     /// Returns a TLS connector with the current certificates, loading them if necessary.
-    pub(super) fn connector(&self) -> Result<TlsConnector, String> {
+    pub(super) fn connector(&self) -> Result<TlsConnector, TrustError> {
         let cached = {
             let config = self.config.read().unwrap_or_else(PoisonError::into_inner);
             config.clone()
@@ -98,13 +99,6 @@ impl TrustStore {
     }
 }
 
-/// Returns the certificates in the first readable file, skipping malformed ones.
-fn first_bundle(paths: &[impl AsRef<Path>]) -> Vec<CertificateDer<'static>> {
-    let found = paths.iter().find_map(|path| std::fs::read(path).ok());
-    let found = found.unwrap_or_default();
-    CertificateDer::pem_slice_iter(&found).flatten().collect()
-}
-
 /// Describes a certificate error, as the continuation of "its certificate ...".
 fn describe_certificate_error(reason: &CertificateError, setting: &str) -> String {
     let at = |time: &rustls::pki_types::UnixTime| Time(time.as_secs().saturating_mul(1000));
@@ -129,22 +123,5 @@ fn describe_certificate_error(reason: &CertificateError, setting: &str) -> Strin
         }
         // Includes host name mismatches, for which the message lists the names.
         other => format!("is not good: {other}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn uses_first_existing_system_bundle() {
-        let dir = tempfile::tempdir().unwrap();
-        let paths = ["none", "bundle", "other"].map(|name| dir.path().join(name));
-        assert!(first_bundle(&paths).is_empty(), "a machine without one");
-        let ca = include_str!("../tests/tls/ca.pem");
-        let malformed = "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n";
-        std::fs::write(&paths[1], format!("# Own\n{malformed}{ca}")).unwrap();
-        std::fs::write(&paths[2], [ca, ca].concat()).unwrap();
-        assert_eq!(first_bundle(&paths).len(), 1);
     }
 }
