@@ -2,11 +2,11 @@
 //! operator's CA file.
 //!
 //! All three are combined. A standalone binary can therefore reach public receivers, and a company
-//! CA works wherever the system already trusts it. If `SSL_CERT_FILE` or `SSL_CERT_DIR` is set, the
-//! certificates there replace the system store.
+//! CA works wherever the system already trusts it. `SSL_CERT_FILE` and `SSL_CERT_DIR` add to the
+//! system store.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::{CertificateError, ClientConfig, Error, OtherError, RootCertStore};
@@ -14,6 +14,9 @@ use tokio_rustls::TlsConnector;
 
 use crate::model::Time;
 use crate::raft::add_ca_certificates;
+
+/// Directories of the system CA store on the common Linux distributions.
+const SYSTEM_CA_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
 /// A failure to load the trusted certificates.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +59,16 @@ impl TrustStore {
         let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
         // Errors are ignored: the system store is optional, and may be missing or partly malformed.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        // With these variables `load_native_certs` skips the system store. They may have been set
+        // for another program, so they must not remove trust.
+        #[allow(clippy::disallowed_methods)] // A convention of the system, not a horolog setting.
+        let is_set = |name| std::env::var_os(name).is_some();
+        if is_set("SSL_CERT_FILE") || is_set("SSL_CERT_DIR") {
+            for dir in SYSTEM_CA_DIRS.map(Path::new) {
+                let system = rustls_native_certs::load_certs_from_paths(None, Some(dir));
+                roots.add_parsable_certificates(system.certs);
+            }
+        }
         if let Some(file) = &self.file {
             add_ca_certificates(&mut roots, self.setting, file).map_err(TrustError::CaFile)?;
         }
