@@ -149,6 +149,8 @@ pub(super) fn parse_legacy_ipv4(host: &str) -> Option<Ipv4Addr> {
 
 fn parse_legacy_number(text: &str) -> Option<u64> {
     let (digits, radix) = match text.as_bytes() {
+        // URL parsers that follow WHATWG, as a proxy may, read a bare `0x` as zero.
+        [b'0', b'x' | b'X'] => return Some(0),
         [b'0', b'x' | b'X', ..] => (&text[2..], 16),
         [b'0', _, ..] => (&text[1..], 8),
         _ => (text, 10),
@@ -238,6 +240,7 @@ mod tests {
         ] {
             assert_eq!(parse_legacy_ipv4(host), Some(Ipv4Addr::LOCALHOST), "{host}");
         }
+        assert_eq!(parse_legacy_ipv4("127.0x.0.1"), Some(Ipv4Addr::LOCALHOST));
         for host in [
             "",
             ".",
@@ -245,7 +248,7 @@ mod tests {
             "256.1.1.1",
             "4294967296",
             "a",
-            "0x",
+            "0xg",
             "08.1",
             "+1",
             "1.",
