@@ -180,10 +180,10 @@ pub const fn on(_: Bug) -> bool {
     false
 }
 
+#[cfg(not(feature = "seeded-bugs"))]
+pub use disabled::*;
 #[cfg(feature = "seeded-bugs")]
 pub use enabled::*;
-#[cfg(not(feature = "seeded-bugs"))]
-pub use without::*;
 
 /// Stubs for normal builds, in which no seeded bug is ever enabled.
 #[cfg(not(feature = "seeded-bugs"))]

@@ -11,6 +11,7 @@ mod contract {
     pub mod task_helpers;
 
     mod access_control;
+    mod api_models;
     mod api_tls;
     mod archived_history;
     mod async_completion;

@@ -25,6 +25,7 @@
 //! ```
 //!
 //! `routes.rs` registers every handler, and `openapi.rs` completes the OpenAPI document.
+//! [`models`] exports the response types for clients.
 
 mod admin;
 mod base;
@@ -32,6 +33,7 @@ mod feed;
 #[cfg(any(test, fuzzing))]
 mod fuzz;
 mod legacy;
+pub mod models;
 mod openapi;
 mod queues;
 mod request;

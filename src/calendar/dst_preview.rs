@@ -1,6 +1,6 @@
 //! Previews how daylight saving time (DST) transitions affect a plan.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::OCCURRENCES_LISTED_MAX;
 use super::cron::{Cron, LocalSeconds, to_datetime};
@@ -12,7 +12,7 @@ use crate::model::{Span, Time};
 const MAX_LISTED_TIMES: usize = 4;
 
 /// The effect of a DST transition on occurrences in the skipped or repeated local times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
     /// The times fall in a gap and do not fire.

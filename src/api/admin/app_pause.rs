@@ -1,7 +1,7 @@
 //! Routes to pause and resume an application's deliveries, and to list paused applications.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -16,27 +16,27 @@ use crate::model::{Event, Key, Outcome, PauseApp, Paused, ResumeApp, Time};
 use crate::raft::ProposalClass;
 
 /// An application.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = App)]
 pub struct AppView {
-    app: String,
-    paused: bool,
+    pub app: String,
+    pub paused: bool,
     /// When the application was paused. Like `by`, `reason` and `index`, only present while it is
     /// paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    since: Option<Time>,
+    pub since: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    by: Option<String>,
+    pub by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
+    pub reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    index: Option<u64>,
+    pub index: Option<u64>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Apps {
-    apps: Vec<AppView>,
+    pub apps: Vec<AppView>,
 }
 
 impl AppView {

@@ -72,17 +72,17 @@ pub struct BridgePause {
 }
 
 /// A bridge's name and status.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Named)]
-struct NamedBridge {
-    name: String,
+pub struct NamedBridge {
+    pub name: String,
     #[serde(flatten)]
-    standing: BridgeStatus,
+    pub standing: BridgeStatus,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Bridges {
-    bridges: Vec<NamedBridge>,
+    pub bridges: Vec<NamedBridge>,
 }
 
 /// A seek request: the position from which a bridge should continue.

@@ -1,7 +1,8 @@
 //! `GET /v1/cluster`: this node's view of the cluster.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -12,99 +13,99 @@ use crate::api::request::propose::json;
 use crate::model::{NodeId, Time};
 use crate::raft::{Cluster, NodeView, ShardView};
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Cluster)]
 pub struct ClusterDto {
     /// The feature level that all nodes support, which determines the available features. Level 1
     /// has tasks; level 2 adds schedules, shard sets and paused applications. It rises
     /// automatically once every member supports a higher level.
-    feature_level: u16,
-    leader: Option<NodeId>,
-    term: u64,
-    nodes: Vec<NodeDto>,
-    shards: ShardsDto,
+    pub feature_level: u16,
+    pub leader: Option<NodeId>,
+    pub term: u64,
+    pub nodes: Vec<NodeDto>,
+    pub shards: ShardsDto,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Node)]
-struct NodeDto {
-    id: NodeId,
-    http: String,
-    peer: String,
+pub struct NodeDto {
+    pub id: NodeId,
+    pub http: String,
+    pub peer: String,
     /// `leader`, `follower` or `learner`.
-    role: &'static str,
-    alive: bool,
+    pub role: Cow<'static, str>,
+    pub alive: bool,
     /// The node's load, from 0 to 1.
-    load: f64,
+    pub load: f64,
     /// How long the oldest attempt waiting for a target has been due, in milliseconds.
-    queue_age_ms: u64,
+    pub queue_age_ms: u64,
     /// Whether the node is draining, so that it should own no shards: it was drained, is shutting
     /// down, is or recently was stalled, or has clock skew.
-    resigns: bool,
+    pub resigns: bool,
     /// Why the node cannot append or apply the log; null if it can.
-    stalled: Option<String>,
+    pub stalled: Option<String>,
     /// The node's `raft.timing`; null if it has not reported it.
-    timing: Option<&'static str>,
-    last_applied: u64,
-    checkpoint: u64,
-    clock_skew_ms: i64,
-    version: String,
+    pub timing: Option<Cow<'static, str>>,
+    pub last_applied: u64,
+    pub checkpoint: u64,
+    pub clock_skew_ms: i64,
+    pub version: String,
     /// The highest feature level that the node supports, capped by its `cluster.feature_level`.
-    feature_level: u16,
+    pub feature_level: u16,
     /// The node's configured labels, matched by label `placement`.
-    labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// The handlers registered by the program that embeds this node, available to `invoke` targets.
-    handlers: BTreeSet<String>,
-    state_hashes: Vec<StateHash>,
-    scrub: ScrubDto,
+    pub handlers: BTreeSet<String>,
+    pub state_hashes: Vec<StateHash>,
+    pub scrub: ScrubDto,
 }
 
 /// Progress of the background scan for corruption in a node's log and store, since the node
 /// started.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Scrub)]
-struct ScrubDto {
+pub struct ScrubDto {
     /// The number of complete passes that found no corruption.
-    passes: u64,
+    pub passes: u64,
     /// When the last pass finished.
     #[schema(value_type = Option<String>)]
-    finished_at: Option<Time>,
-    findings: u64,
+    pub finished_at: Option<Time>,
+    pub findings: u64,
     /// Bytes read in the current pass, or in the last one.
-    bytes: u64,
+    pub bytes: u64,
     /// The current scan position. Only reported for the responding node, and only during a pass.
-    place: Option<String>,
+    pub place: Option<String>,
 }
 
 /// A hash of the replicated state. All nodes must have the same hash at the same index.
-#[derive(Debug, Serialize, ToSchema)]
-struct StateHash {
-    index: u64,
-    hash: String,
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct StateHash {
+    pub index: u64,
+    pub hash: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Shards)]
-struct ShardsDto {
-    total: u16,
+pub struct ShardsDto {
+    pub total: u16,
     /// The number of shards that each node owns, by node ID.
-    owned: BTreeMap<String, u64>,
+    pub owned: BTreeMap<String, u64>,
     /// The progress of each shard, ordered by shard number.
-    progress: Vec<ShardProgressDto>,
+    pub progress: Vec<ShardProgressDto>,
 }
 
 /// The unfinished tasks of one shard. `committed` is a lower bound: it may lag by a few
 /// neighbouring log positions, but is never ahead.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardProgress)]
-struct ShardProgressDto {
-    shard: u16,
-    owner: Option<NodeId>,
-    epoch: u64,
+pub struct ShardProgressDto {
+    pub shard: u16,
+    pub owner: Option<NodeId>,
+    pub epoch: u64,
     /// The number of tasks that are not done, dead or cancelled.
-    open: u64,
+    pub open: u64,
     /// Every task of this shard submitted at or below this log index has finished.
-    committed: u64,
+    pub committed: u64,
 }
 
 /// Returns the nodes, the leader and the shards, as seen by the responding node.
@@ -161,13 +162,13 @@ impl NodeDto {
             id: node.id,
             http: node.http,
             peer: node.peer,
-            role: node.role,
+            role: node.role.into(),
             alive: node.alive,
             load: node.load.clamp(0.0, 1.0),
             queue_age_ms: node.queue_age_ms,
             resigns: node.draining,
             stalled: cluster.stall_of(node.id),
-            timing: cluster.timing_of(node.id),
+            timing: cluster.timing_of(node.id).map(Cow::Borrowed),
             last_applied: node.last_applied,
             checkpoint: node.checkpoint,
             clock_skew_ms: node.clock_skew_ms,

@@ -1,7 +1,7 @@
 //! `POST /v1/cluster/check`: runs the consistency check on demand.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -12,31 +12,31 @@ use crate::model::NodeId;
 use crate::raft::{CheckFinding, CheckReport};
 
 /// The result of a consistency check.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ConsistencyCheck)]
 pub struct CheckView {
     /// The node whose state was checked.
-    node: NodeId,
+    pub node: NodeId,
     /// The last log index that the node had applied.
-    index: u64,
+    pub index: u64,
     /// The number of schedules checked.
-    schedules: u64,
+    pub schedules: u64,
     /// The number of tasks checked: all tasks in memory, and overdue tasks on disk.
-    tasks: u64,
-    findings: Vec<FindingView>,
+    pub tasks: u64,
+    pub findings: Vec<FindingView>,
     /// The check stopped early because there were too many findings; run it again.
-    more: bool,
+    pub more: bool,
     /// The duration of the check in milliseconds.
-    took_ms: f64,
+    pub took_ms: f64,
 }
 
 /// An inconsistency found by the check.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ConsistencyFinding)]
-struct FindingView {
-    what: String,
+pub struct FindingView {
+    pub what: String,
     /// Whether the inconsistency was repaired. If not, an operator must investigate.
-    mended: bool,
+    pub mended: bool,
 }
 
 impl From<CheckReport> for CheckView {

@@ -3,11 +3,20 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::request::Api;
 use crate::api::request::propose::json;
+
+/// The response of a node that is ready.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Readiness {
+    pub ready: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
 
 /// Liveness probe: succeeds whenever the process can respond.
 #[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "The process is alive")))]
@@ -28,17 +37,17 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> ApiResult {
         ..Problem::new(Kind::NotReady, reason)
     })?;
     let (free, low) = cluster.disk();
-    Ok(json(&match low {
-        false => serde_json::json!({ "ready": true }),
-        // Stay ready: everything except submits still works, and all other nodes may be low on
-        // space too.
-        true => serde_json::json!({
-            "ready": true,
-            "warning": format!(
-                "the disk is nearly full ({free} bytes free): new tasks are rejected until space \
-                 is freed"
-            ),
-        }),
+    // Stay ready: everything except submits still works, and all other nodes may be low on space
+    // too.
+    let warning = low.then(|| {
+        format!(
+            "the disk is nearly full ({free} bytes free): new tasks are rejected until space \
+             is freed"
+        )
+    });
+    Ok(json(&Readiness {
+        ready: true,
+        warning,
     }))
 }
 

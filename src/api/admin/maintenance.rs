@@ -1,7 +1,8 @@
 //! `POST /v1/lifecycle/{duty}`: runs a periodic maintenance job on demand.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -13,28 +14,28 @@ use crate::model::NodeId;
 use crate::raft::{JobResult, MaintenanceJob};
 
 /// The result of one run of a maintenance job.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = LifecycleRun)]
 pub struct MaintenanceRunView {
     /// The maintenance job: `load`, `watchdog`, `retire` or `checkpoint`.
-    duty: &'static str,
+    pub duty: Cow<'static, str>,
     /// The node that ran the job.
-    node: NodeId,
+    pub node: NodeId,
     /// The last log index that the node had applied. For a checkpoint, the index up to which its
     /// store is complete.
-    index: u64,
+    pub index: u64,
     /// The number of tasks examined.
-    examined: u64,
+    pub examined: u64,
     /// The number of tasks loaded, redispatched, purged or written to the store.
-    handled: u64,
+    pub handled: u64,
     /// The duration of the job in milliseconds.
-    took_ms: f64,
+    pub took_ms: f64,
 }
 
 impl MaintenanceRunView {
     fn new(duty: MaintenanceJob, report: JobResult) -> MaintenanceRunView {
         MaintenanceRunView {
-            duty: duty.name(),
+            duty: duty.name().into(),
             node: report.node,
             index: report.index,
             examined: report.examined,

@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -16,11 +16,11 @@ use crate::api::request::revocation::Grant;
 use crate::model::Time;
 
 /// A temporary credential that stands in for a token.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Session {
     /// The value to send in `Authorization: Bearer`.
-    session: String,
-    until: Time,
+    pub session: String,
+    pub until: Time,
 }
 
 /// Creates a session for the request's token.

@@ -26,37 +26,37 @@ use crate::state::TaskFilter;
 const PAGES_MAX: usize = 32;
 
 /// The current state of a shard set.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardSet)]
 pub struct SetView {
-    name: String,
+    pub name: String,
     /// The number of shards that tasks are partitioned into, starting with the next fill.
-    total: u16,
-    fill: Option<FillView>,
+    pub total: u16,
+    pub fill: Option<FillView>,
     /// The shard of the task given by the `app` and `id` parameters.
     #[serde(skip_serializing_if = "Option::is_none")]
-    shard: Option<u16>,
+    pub shard: Option<u16>,
 }
 
 /// The most recent fill of a shard set.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardFill)]
-struct FillView {
+pub struct FillView {
     /// The log index of the fill.
-    index: u64,
+    pub index: u64,
     /// The number of shards in this fill.
-    total: u16,
+    pub total: u16,
     /// The fill includes tasks that are due up to this time.
-    until: Time,
+    pub until: Time,
     /// The next shard to pop; equal to `total` once all have been popped.
-    next: u16,
+    pub next: u16,
 }
 
 /// All shard sets, starting with `default`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardSets)]
 pub struct SetsView {
-    sets: Vec<SetView>,
+    pub sets: Vec<SetView>,
 }
 
 /// The size of a shard set.
@@ -77,16 +77,16 @@ pub struct NewFill {
 }
 
 /// A popped shard and its tasks.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = PoppedShard)]
 pub struct PoppedView {
-    set: String,
-    total: u16,
+    pub set: String,
+    pub total: u16,
     /// The shard number; null if all shards of this fill have been popped.
-    shard: Option<u16>,
-    tasks: Vec<TaskView>,
+    pub shard: Option<u16>,
+    pub tasks: Vec<TaskView>,
     /// If the shard has more tasks, pass this as `cursor` together with `shard`.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 impl From<&ShardSet> for SetView {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use crate::api::base::lenient::OpenEnum;
 use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::base::request_body::JsonOrDefault;
 use crate::api::base::url_params::{Params, Path};
@@ -32,28 +33,29 @@ pub struct NewKey {
 }
 
 /// A signing key, without its secret.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = SigningKey)]
-struct KeyView {
+pub struct KeyView {
     /// The key ID, derived from the secret.
-    id: String,
-    state: KeyState,
+    pub id: String,
+    #[schema(value_type = KeyState)]
+    pub state: OpenEnum<KeyState>,
     /// When the key expires and stops signing.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    ends: Option<Time>,
+    pub ends: Option<Time>,
     /// When the key was created.
     #[schema(value_type = String)]
-    made: Time,
+    pub made: Time,
     /// The principal that created the key.
-    by: String,
+    pub by: String,
     /// Whether the key is stored encrypted with this node's first `callbacks.master_key`.
-    encrypted: bool,
+    pub encrypted: bool,
 }
 
-#[derive(Clone, Copy, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum KeyState {
+pub enum KeyState {
     /// The key signs deliveries and has no expiry.
     Active,
     /// The key signs deliveries until it expires.
@@ -61,18 +63,18 @@ enum KeyState {
 }
 
 /// A new signing key, including its secret.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = MadeKey)]
 pub struct CreatedKey {
     #[serde(flatten)]
-    key: KeyView,
+    pub key: KeyView,
     /// The secret that receivers use to verify signatures. It is only returned in this response.
-    secret: String,
+    pub secret: String,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Keys {
-    keys: Vec<KeyView>,
+    pub keys: Vec<KeyView>,
 }
 
 /// Lists the signing keys of an application.
@@ -237,8 +239,8 @@ impl Api {
         KeyView {
             id: key.id.clone(),
             state: match key.ends {
-                None => KeyState::Active,
-                Some(_) => KeyState::Retiring,
+                None => KeyState::Active.into(),
+                Some(_) => KeyState::Retiring.into(),
             },
             ends: key.ends,
             made: key.made,

@@ -2,7 +2,8 @@
 //! node.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -14,34 +15,34 @@ use crate::executor::{BreakerState, TargetView};
 use crate::model::{NodeId, Span};
 
 /// A target that this node is delivering to, or recently delivered to.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Target)]
 pub struct TargetStatusDto {
     /// `scheme://host:port`, or `handler:bean.method`
-    target: String,
+    pub target: String,
     /// The circuit breaker state. `closed`: normal operation. `open`: the target failed too often,
     /// so due attempts wait. `half_open`: a few probe deliveries are allowed.
-    breaker: &'static str,
+    pub breaker: Cow<'static, str>,
     /// The time until an open circuit breaker allows probe deliveries.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    tried_again_in: Option<Span>,
+    pub tried_again_in: Option<Span>,
     /// The number of deliveries that finished within the circuit breaker's window; `failed` counts
     /// the failures among them.
-    calls: u32,
-    failed: u32,
+    pub calls: u32,
+    pub failed: u32,
     /// The target's current concurrency limit.
-    places: usize,
-    in_flight: usize,
+    pub places: usize,
+    pub in_flight: usize,
     /// The number of due attempts waiting for this target.
-    queued: usize,
+    pub queued: usize,
 }
 
 /// The targets of one node. Each node tracks them independently, based on its own deliveries.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Targets {
-    node: NodeId,
-    targets: Vec<TargetStatusDto>,
+    pub node: NodeId,
+    pub targets: Vec<TargetStatusDto>,
 }
 
 impl TargetStatusDto {
@@ -52,7 +53,7 @@ impl TargetStatusDto {
         };
         TargetStatusDto {
             target: view.target,
-            breaker: view.breaker.name(),
+            breaker: view.breaker.name().into(),
             tried_again_in,
             calls: view.calls,
             failed: view.failed,

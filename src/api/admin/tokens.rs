@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use crate::api::base::lenient::OpenEnum;
 use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::base::request_body::Json;
 use crate::api::base::url_params::{Params, Path};
@@ -16,7 +17,7 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::permissions::{Role, Token, token_memo_name};
 use crate::api::request::propose::{json, write_memo};
-use crate::model::Key;
+use crate::model::{Key, Time};
 use crate::raft::Busy;
 
 /// Prefix of every token, so that secret scanners can detect a leaked one.
@@ -37,29 +38,55 @@ pub struct NewToken {
 }
 
 /// A new token, including its secret.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = MadeToken)]
 pub struct CreatedToken {
     #[serde(flatten)]
-    about: Token,
+    #[schema(value_type = Token)]
+    pub about: TokenView,
     /// The secret to send in `Authorization: Bearer`. It is only returned in this response.
-    token: String,
+    pub token: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Tokens {
-    tokens: Vec<Token>,
+    #[schema(value_type = Vec<Token>)]
+    pub tokens: Vec<TokenView>,
+}
+
+/// A [`Token`] in a response, where the role may be unknown to the client.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TokenView {
+    pub name: String,
+    pub role: OpenEnum<Role>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apps: Vec<String>,
+    pub made: Time,
+    pub by: String,
+}
+
+impl From<Token> for TokenView {
+    fn from(token: Token) -> TokenView {
+        TokenView {
+            name: token.name,
+            role: token.role.into(),
+            apps: token.apps,
+            made: token.made,
+            by: token.by,
+        }
+    }
 }
 
 /// The authenticated caller.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Me)]
 pub struct CallerView {
     /// The name that the caller's requests are attributed to.
-    principal: String,
-    role: Role,
+    pub principal: String,
+    #[schema(value_type = Role)]
+    pub role: OpenEnum<Role>,
     /// The applications that the caller may write to. Empty means all applications.
-    apps: Vec<String>,
+    pub apps: Vec<String>,
 }
 
 /// Returns the caller's identity and permissions.
@@ -78,7 +105,7 @@ pub async fn me(
     let principal = by.to_string();
     Ok(json(&CallerView {
         principal,
-        role,
+        role: role.into(),
         apps,
     }))
 }
@@ -88,8 +115,8 @@ pub async fn me(
     responses((status = 200, description = "The tokens, sorted by name", body = Tokens)))]
 pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
     api.read_barrier(false).await?;
-    let tokens = api.tokens()?.into_iter().map(|(.., token)| token);
-    let mut tokens: Vec<Token> = tokens.collect();
+    let tokens = api.tokens()?.into_iter().map(|(.., token)| token.into());
+    let mut tokens: Vec<TokenView> = tokens.collect();
     tokens.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(json(&Tokens { tokens }))
 }
@@ -137,6 +164,7 @@ pub async fn create(
         write_memo(cluster, memo, version, None).await?;
         return Err(name_taken(&about.name));
     }
+    let about = about.into();
     Ok((StatusCode::CREATED, json(&CreatedToken { about, token })).into_response())
 }
 

@@ -1,6 +1,7 @@
 //! Building blocks for all handlers: body and parameter parsing, error responses, and the JSON
 //! types for tasks.
 
+pub(crate) mod lenient;
 pub(crate) mod merge_patch;
 pub(crate) mod openapi_schemas;
 pub(crate) mod problem;

@@ -8,7 +8,8 @@
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 use crate::model::{IdError, Key, Refusal, SpecError};
 use crate::raft::Busy;
@@ -107,31 +108,31 @@ pub struct Problem {
 }
 
 /// An error response in RFC 9457 problem details format.
-#[derive(Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = Problem)]
 pub struct ProblemView<'a> {
     /// A stable relative URI that identifies the problem type.
     #[schema(example = "/problems/unknown-task")]
-    r#type: String,
-    title: &'a str,
-    status: u16,
-    detail: &'a str,
+    pub r#type: String,
+    pub title: Cow<'a, str>,
+    pub status: u16,
+    pub detail: Cow<'a, str>,
     /// Seconds to wait before retrying; also sent in the `Retry-After` header.
     #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after: Option<u64>,
+    pub retry_after: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    app: Option<&'a str>,
+    pub app: Option<Cow<'a, str>>,
     /// The ID of the task whose outcome is unknown, or that a batch line referred to.
     #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<&'a str>,
+    pub id: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    index: Option<u64>,
+    pub index: Option<u64>,
     /// The oldest position from which the change feed can be read.
     #[serde(skip_serializing_if = "Option::is_none")]
-    oldest: Option<&'a str>,
+    pub oldest: Option<Cow<'a, str>>,
     /// The current end position of the change feed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    now: Option<&'a str>,
+    pub now: Option<Cow<'a, str>>,
 }
 
 impl Problem {
@@ -197,15 +198,15 @@ impl Problem {
         let (status, slug, title) = self.kind.parts();
         let view = ProblemView {
             r#type: format!("/problems/{slug}"),
-            title,
+            title: title.into(),
             status,
-            detail: &self.detail,
+            detail: Cow::Borrowed(&self.detail),
             retry_after: self.retry_after,
-            app: self.key.as_ref().map(|key| &*key.app),
-            id: self.key.as_ref().map(|key| &*key.id),
+            app: self.key.as_ref().map(|key| Cow::Borrowed(&*key.app)),
+            id: self.key.as_ref().map(|key| Cow::Borrowed(&*key.id)),
             index: self.index,
-            oldest: self.feed.as_ref().map(|feed| &*feed.0),
-            now: self.feed.as_ref().map(|feed| &*feed.1),
+            oldest: self.feed.as_ref().map(|feed| Cow::Borrowed(&*feed.0)),
+            now: self.feed.as_ref().map(|feed| Cow::Borrowed(&*feed.1)),
         };
         serde_json::to_vec(&view).unwrap_or_default()
     }

@@ -85,7 +85,7 @@ pub enum ReplacePolicy {
 }
 
 /// A follow-up task, submitted when the preceding task finishes.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[schema(as = NextTask)]
 #[serde(deny_unknown_fields)]
 pub struct TemplateDto {
@@ -124,7 +124,7 @@ pub struct TemplateDto {
 }
 
 /// The retry policy for failed attempts.
-#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RetryDto {
     /// Maximum number of attempts, including the first; 10 by default.
@@ -137,7 +137,7 @@ pub struct RetryDto {
 }
 
 /// The backoff strategy, which determines the delay before the next attempt.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "lowercase")]
 pub enum BackoffDto {
     Exponential { first: Span, factor: f64, max: Span },

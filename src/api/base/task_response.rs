@@ -2,8 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -11,6 +12,7 @@ use utoipa::ToSchema;
 use super::problem::{Kind, Problem};
 use super::task_request::{BackoffDto, RetryDto, TemplateDto};
 use super::task_target::{HttpDto, TargetDto};
+use crate::api::base::lenient::lenient;
 use crate::model::limits::JITTER_DEFAULT_MILLI;
 use crate::model::{
     Backoff, Body, Group, Http, Next, NodeId, Placement, Retry, Spec, Target, Task, Template, Time,
@@ -21,57 +23,62 @@ use crate::model::{
 pub use crate::model::MASK;
 
 /// The current state of a task, with defaults filled in.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Task)]
 pub struct TaskView {
     #[schema(value_type = String)]
-    app: Arc<str>,
+    pub app: Arc<str>,
     #[schema(value_type = String)]
-    id: Arc<str>,
+    pub id: Arc<str>,
     /// The task's status: `scheduled`, `triggered` (queued for dispatch), `running`, `accepted`
     /// (awaiting completion), `retrying`, `done`, `dead` or `cancelled`.
-    stage: &'static str,
-    due_at: Time,
+    pub stage: Cow<'static, str>,
+    pub due_at: Time,
     /// The number of attempts started so far.
-    attempt: u32,
-    created_at: Time,
-    finished_at: Option<Time>,
+    pub attempt: u32,
+    pub created_at: Time,
+    pub finished_at: Option<Time>,
     #[schema(value_type = Option<String>)]
-    outcome: Option<Arc<str>>,
+    pub outcome: Option<Arc<str>>,
     #[schema(value_type = Option<String>)]
-    error: Option<Arc<str>>,
-    shard: u16,
+    pub error: Option<Arc<str>>,
+    pub shard: u16,
     /// The node responsible for the latest attempt.
-    owner: Option<NodeId>,
+    pub owner: Option<NodeId>,
     /// Log index of the last change.
-    index: u64,
-    labels: BTreeMap<String, String>,
-    target: TargetDto,
-    retry: RetryDto,
+    pub index: u64,
+    pub labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "lenient")]
+    pub target: TargetDto,
+    #[serde(deserialize_with = "lenient")]
+    pub retry: RetryDto,
     /// Which node executes the task; null means the nodes' configured default.
-    placement: Option<Placement>,
+    #[serde(default, deserialize_with = "lenient")]
+    pub placement: Option<Placement>,
     /// The follow-up task submitted when this task is done.
     #[serde(skip_serializing_if = "Option::is_none")]
-    on_success: Option<Box<TemplateDto>>,
+    #[serde(default, deserialize_with = "lenient")]
+    pub on_success: Option<Box<TemplateDto>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    on_failure: Option<Box<TemplateDto>>,
+    #[serde(default, deserialize_with = "lenient")]
+    pub on_failure: Option<Box<TemplateDto>>,
     /// The ID of the parent task that waits for this task to finish.
     #[serde(skip_serializing_if = "Option::is_none")]
-    part_of: Option<String>,
+    pub part_of: Option<String>,
     /// For a parent task, the progress of its child tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<GroupView>,
+    pub group: Option<GroupView>,
 }
 
 /// The number of child tasks that a parent task waits for, and how many have finished in each
 /// stage.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Group)]
 pub struct GroupView {
-    tasks: u32,
-    done: u32,
-    dead: u32,
-    cancelled: u32,
+    pub tasks: u32,
+    pub done: u32,
+    pub dead: u32,
+    pub cancelled: u32,
 }
 
 impl From<Group> for GroupView {
@@ -86,7 +93,7 @@ impl From<Group> for GroupView {
 }
 
 /// One page of tasks.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TaskPage {
     pub tasks: Vec<TaskView>,
     /// Pass as `cursor` to get the next page; null on the last page.
@@ -103,7 +110,7 @@ impl TaskView {
         Ok(TaskView {
             app: task.key.app.clone(),
             id: task.key.id.clone(),
-            stage: task.stage.name(),
+            stage: task.stage.name().into(),
             due_at: task.due,
             attempt: task.fence.attempt,
             created_at: task.created,

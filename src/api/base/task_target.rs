@@ -14,7 +14,7 @@ use crate::model::{Body, Handled, Http, Span, SpecError, Target, Work};
 
 /// What a task does: send an HTTP request (`http`), call a handler (`invoke`), or wait in a `queue`
 /// for a worker.
-#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TargetDto {
     #[serde(default, deserialize_with = "optional_object")]
@@ -51,7 +51,7 @@ pub struct TargetDto {
 }
 
 /// An HTTP callback. A string `body` is sent as plain text; any other JSON value is sent verbatim.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HttpDto {
     /// `POST` by default.

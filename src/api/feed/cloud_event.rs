@@ -1,10 +1,12 @@
 //! The JSON form of a change feed event: a CloudEvent (version 1.0.2).
 
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize, de};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use crate::api::base::lenient::FieldReader;
 use crate::api::base::task_response::TaskView;
 use crate::api::tasks::history::{EventView, event_view};
 use crate::feed::FeedPosition;
@@ -17,76 +19,94 @@ pub fn cluster_id(cluster: &Cluster) -> String {
 }
 
 /// A change feed event or a bookmark, as a CloudEvent.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct FeedEvent {
     #[schema(example = "1.0")]
-    specversion: &'static str,
+    pub specversion: Cow<'static, str>,
     /// The cluster ID and feed position, separated by `/`.
-    id: String,
-    source: String,
+    pub id: String,
+    pub source: String,
     /// The event type, such as `horolog.task.done.v1`, where `done` is the event kind.
     #[schema(example = "horolog.task.done.v1")]
-    r#type: String,
+    pub r#type: String,
     /// The task's `app/id`, or the schedule's ID.
     #[serde(skip_serializing_if = "Option::is_none")]
-    subject: Option<String>,
+    pub subject: Option<String>,
     #[schema(value_type = String)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    time: Option<Time>,
+    pub time: Option<Time>,
     /// The feed position. It is the same on every node and sorts lexicographically.
-    sequence: String,
+    pub sequence: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<FeedData>,
+    pub data: Option<FeedData>,
 }
 
 /// The task history event, and the state of the task after it.
-#[derive(Debug, Default, Serialize, ToSchema)]
-struct FeedData {
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+pub struct FeedData {
     #[serde(flatten)]
-    event: Option<EventView>,
+    pub event: Option<EventView>,
     #[serde(flatten)]
-    state: Option<TaskState>,
+    pub state: Option<TaskState>,
     #[serde(flatten)]
-    notice: Option<NoticeData>,
+    pub notice: Option<NoticeData>,
     /// The full task, if requested with `payload=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<TaskView>,
+    pub task: Option<TaskView>,
     /// In a reset event, the oldest position that can still be read.
     #[serde(skip_serializing_if = "Option::is_none")]
-    oldest: Option<String>,
+    pub oldest: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-struct TaskState {
+impl<'de> Deserialize<'de> for FeedData {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<FeedData, D::Error> {
+        let mut fields = FieldReader::deserialize(from)?;
+        let task = fields.field("task").map_err(de::Error::custom)?;
+        let oldest = fields.field("oldest").map_err(de::Error::custom)?;
+        let state: Option<TaskState> = fields.flatten("state").ok();
+        // A task event can have a `by` too, which is all that a notice requires.
+        let notice = fields.flatten("notice").ok().filter(|_| state.is_none());
+        Ok(FeedData {
+            event: fields.flatten("event").ok(),
+            state,
+            notice,
+            task,
+            oldest,
+        })
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct TaskState {
     #[schema(value_type = String)]
-    app: Arc<str>,
+    pub app: Arc<str>,
     #[schema(value_type = String)]
-    id: Arc<str>,
-    stage: &'static str,
-    due_at: Time,
-    created_at: Time,
-    finished_at: Option<Time>,
+    pub id: Arc<str>,
+    pub stage: Cow<'static, str>,
+    pub due_at: Time,
+    pub created_at: Time,
+    pub finished_at: Option<Time>,
     #[schema(value_type = Option<String>)]
-    outcome: Option<Arc<str>>,
-    labels: BTreeMap<String, String>,
+    pub outcome: Option<Arc<str>>,
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A change to a schedule or an application.
-#[derive(Debug, Serialize, ToSchema)]
-struct NoticeData {
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct NoticeData {
     /// The schedule's version.
     #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u32>,
+    pub version: Option<u32>,
     #[schema(value_type = Option<String>)]
-    reason: Option<Arc<str>>,
+    pub reason: Option<Arc<str>>,
     #[schema(value_type = String)]
-    by: Arc<str>,
+    pub by: Arc<str>,
 }
 
 impl FeedEvent {
     fn without_data(cluster: &str, position: FeedPosition, kind: &str) -> FeedEvent {
         FeedEvent {
-            specversion: "1.0",
+            specversion: "1.0".into(),
             id: format!("{cluster}/{position}"),
             source: format!("/horolog/{cluster}"),
             r#type: format!("horolog.{kind}.v1"),
@@ -171,7 +191,7 @@ fn task_data(task: &Task, shards: Option<u16>) -> FeedData {
     let state = TaskState {
         app: task.key.app.clone(),
         id: task.key.id.clone(),
-        stage: task.stage.name(),
+        stage: task.stage.name().into(),
         due_at: task.due,
         created_at: task.created,
         finished_at: task.finished,

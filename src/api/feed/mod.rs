@@ -2,7 +2,7 @@
 //!
 //! `cloud_event.rs` defines the event format, and `stream.rs` serves one connection.
 
-mod cloud_event;
+pub(crate) mod cloud_event;
 mod stream;
 
 use axum::extract::State;

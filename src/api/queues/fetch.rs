@@ -5,6 +5,7 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json as value};
+use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -49,62 +50,82 @@ pub struct FetchRequest {
     settle: Vec<Settlement>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Fetched)]
 pub struct FetchResponse {
     /// One result per entry of `settle`, in the same order.
-    settled: Vec<SettleResult>,
-    tasks: Vec<LeasedTask>,
+    pub settled: Vec<SettleResult>,
+    pub tasks: Vec<LeasedTask>,
 }
 
 /// A task leased to a worker.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LeasedTask {
-    lease: String,
+    pub lease: String,
     #[schema(value_type = String)]
-    app: Arc<str>,
+    pub app: Arc<str>,
     #[schema(value_type = String)]
-    id: Arc<str>,
-    queue: String,
-    key: Option<String>,
-    priority: u8,
-    attempt: u32,
+    pub id: Arc<str>,
+    pub queue: String,
+    pub key: Option<String>,
+    pub priority: u8,
+    pub attempt: u32,
     /// The fencing token, which increases with every attempt of the task.
-    fence: String,
-    due_at: Time,
+    pub fence: String,
+    pub due_at: Time,
     #[schema(value_type = Option<AnyJson>)]
-    payload: Option<Box<RawValue>>,
+    pub payload: Option<Box<RawValue>>,
     /// The handler to call, with typed arguments. If present, `payload` holds the handler's
     /// parameters.
     #[serde(skip_serializing_if = "Option::is_none")]
-    invoke: Option<InvokeView>,
+    pub invoke: Option<InvokeView>,
     /// The last progress reported by the previous attempt.
     #[schema(value_type = Option<AnyJson>)]
-    progress: Option<Box<RawValue>>,
+    pub progress: Option<Box<RawValue>>,
     /// When the lease expires unless it is extended.
-    until: Time,
+    pub until: Time,
     /// The maximum total duration of the attempt.
-    timeout: Span,
+    pub timeout: Span,
     /// The schedule occurrence that this task is the run of.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
-    run_of: Option<RunOf>,
+    pub run_of: Option<RunOfView>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<GroupView>,
+    pub group: Option<GroupView>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    traceparent: Option<String>,
+    pub traceparent: Option<String>,
+}
+
+/// The schedule occurrence that a task runs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RunOfView {
+    pub schedule: String,
+    pub version: u32,
+    pub planned: Time,
+    pub cause: Cow<'static, str>,
+}
+
+impl From<RunOf> for RunOfView {
+    fn from(value: RunOf) -> RunOfView {
+        RunOfView {
+            schedule: value.schedule,
+            version: value.version,
+            planned: value.planned,
+            cause: value.cause.name().into(),
+        }
+    }
 }
 
 /// A parsed handler call, such as `demoTask.run("a", 2L)`.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Invocation)]
 pub struct InvokeView {
     #[schema(example = "demoTask.run")]
-    name: String,
+    pub name: String,
     /// The arguments, each like `{"type": "long", "value": "2"}`. The type is text, bool, int, long
     /// or double. A long is encoded as a string, because JavaScript numbers cannot represent it.
     #[schema(value_type = Vec<Object>)]
-    arguments: Vec<Value>,
+    pub arguments: Vec<Value>,
 }
 
 impl InvokeView {
@@ -280,7 +301,7 @@ impl Api {
                 .transpose()?,
             until: granted.expires_at,
             timeout,
-            run_of: work.run_of,
+            run_of: work.run_of.map(RunOfView::from),
             group: granted.group.map(GroupView::from),
             traceparent: work.trace,
         })

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use crate::api::base::lenient::OpenEnum;
+use crate::api::base::lenient::lenient;
 use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::base::request_body::{Json, JsonOrDefault};
 use crate::api::base::url_params::Path;
@@ -24,7 +26,7 @@ use crate::state::{QueueIndex, State as StateMachine};
 const MAX_CAS_ATTEMPTS: usize = 5;
 
 /// What blocks ready tasks from being leased.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = HeldBy)]
 pub enum BlockedBy {
@@ -38,26 +40,28 @@ pub enum BlockedBy {
 }
 
 /// The current state of a queue.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Queue)]
 pub struct QueueView {
-    queue: String,
+    pub queue: String,
     /// The number of tasks that are ready to be leased; `leased` counts those that workers hold.
-    ready: usize,
-    leased: usize,
+    pub ready: usize,
+    pub leased: usize,
     /// When the oldest ready task became ready.
-    oldest_at: Option<Time>,
+    pub oldest_at: Option<Time>,
     /// The number of keys with ready or leased tasks.
-    keys: usize,
+    pub keys: usize,
     /// The number of workers waiting in a long poll.
-    waiting_workers: u32,
-    held_by: Option<BlockedBy>,
-    settings: QueueSettings,
+    pub waiting_workers: u32,
+    #[schema(value_type = Option<BlockedBy>)]
+    pub held_by: Option<OpenEnum<BlockedBy>>,
+    #[serde(deserialize_with = "lenient")]
+    pub settings: QueueSettings,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Queues {
-    queues: Vec<QueueView>,
+    pub queues: Vec<QueueView>,
 }
 
 /// A request to pause or resume a queue, or one of its keys.
@@ -316,7 +320,9 @@ fn queue_view(
         oldest_at: contents.and_then(|contents| contents.next_due(None)),
         keys: contents.map_or(0, |contents| contents.lanes().count()),
         waiting_workers: stats.map_or(0, |stats| stats.waiting),
-        held_by: held_by.and_then(|contents| blocked_by(state, contents, (&settings, stats), now)),
+        held_by: held_by
+            .and_then(|contents| blocked_by(state, contents, (&settings, stats), now))
+            .map(OpenEnum::Known),
         settings: settings.with_defaults(),
     }
 }

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -53,26 +54,26 @@ pub struct SettleRequest {
 }
 
 /// The result of settling one lease.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Settled)]
 pub struct SettleResult {
-    lease: String,
+    pub lease: String,
     /// The task's new stage.
     #[serde(skip_serializing_if = "Option::is_none")]
-    stage: Option<&'static str>,
+    pub stage: Option<Cow<'static, str>>,
     /// If the lease was lost and the outcome ignored, the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
-    lost: Option<&'static str>,
+    pub lost: Option<Cow<'static, str>>,
     /// Why this entry was invalid. It had no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AllSettled)]
 pub struct SettleResponse {
     /// One result per lease, in request order.
-    leases: Vec<SettleResult>,
+    pub leases: Vec<SettleResult>,
 }
 
 /// Reports the outcomes of leased tasks.
@@ -197,7 +198,7 @@ impl Api {
             let covered = |app: &Arc<str>| apps.is_empty() || apps.contains(app);
             let task = task.as_ref().filter(|task| covered(&task.key.app));
             match (lease, task.zip(task.and_then(queue_of))) {
-                (None, _) => result.lost = Some(INVALID_LEASE),
+                (None, _) => result.lost = Some(INVALID_LEASE.into()),
                 (Some(LeaseId { seq, fence, .. }), None) => {
                     // A cancelled task may have been replaced while its lease still holds a slot.
                     let app = cluster
@@ -206,7 +207,7 @@ impl Api {
                     if app.as_ref().is_some_and(covered) {
                         events.push(queue::release_event(vec![(*seq, *fence)]));
                     }
-                    result.lost = loss_reason(None, *fence);
+                    result.lost = loss_reason(None, *fence).map(Cow::Borrowed);
                 }
                 (Some(lease), Some((task, queue))) => {
                     let has_progress = progress.is_some();
@@ -250,7 +251,7 @@ impl Api {
                 Outcome::Folded | Outcome::Counted { count: 1.., .. }
             );
             match took_effect && is_done[event] {
-                true => settled[position].stage = Some(Stage::Done.name()),
+                true => settled[position].stage = Some(Stage::Done.name().into()),
                 false => unsure.push((position, took_effect, lease)),
             }
             last_index = last_index.max(index);
@@ -273,8 +274,8 @@ impl Api {
                 .as_ref()
                 .filter(|task| took_effect || is_duplicate(task))
             {
-                Some(task) => result.stage = Some(task.stage.name()),
-                None => result.lost = loss_reason(task.as_ref(), lease.fence),
+                Some(task) => result.stage = Some(task.stage.name().into()),
+                None => result.lost = loss_reason(task.as_ref(), lease.fence).map(Cow::Borrowed),
             }
         }
         Ok(settled)

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -40,24 +41,24 @@ pub struct ExtendRequest {
     leases: Vec<LeaseExtension>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ExtendedLease {
-    lease: String,
+    pub lease: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    until: Option<Time>,
+    pub until: Option<Time>,
     /// If the lease was lost, the reason. The worker should stop processing the task.
     #[serde(skip_serializing_if = "Option::is_none")]
-    lost: Option<&'static str>,
+    pub lost: Option<Cow<'static, str>>,
     /// Why this entry was invalid. The lease is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ExtendedLeases {
     /// One result per lease, in request order.
-    leases: Vec<ExtendedLease>,
+    pub leases: Vec<ExtendedLease>,
 }
 
 /// Extends a worker's leases (heartbeat) and records its progress.
@@ -90,8 +91,8 @@ pub async fn extend(
             lease: extension.lease,
             until: None,
             lost: match lease {
-                Some(lease) => loss_reason(task.as_ref(), lease.fence),
-                None => Some(INVALID_LEASE),
+                Some(lease) => loss_reason(task.as_ref(), lease.fence).map(Cow::Borrowed),
+                None => Some(INVALID_LEASE.into()),
             },
             error: None,
         };
@@ -104,7 +105,7 @@ pub async fn extend(
             }
         };
         let queue = task.as_ref().and_then(queue_of);
-        if let (None, Some(lease), Some(queue)) = (result.lost, lease, queue) {
+        if let (None, Some(lease), Some(queue)) = (&result.lost, lease, queue) {
             positions.push(extended.len());
             requests.push(ExtensionRequest {
                 queue,
@@ -113,7 +114,7 @@ pub async fn extend(
                 progress,
             });
         } else if result.lost.is_none() {
-            result.lost = Some("no worker fetches this task any more");
+            result.lost = Some("no worker fetches this task any more".into());
         }
         extended.push(result);
     }
@@ -125,17 +126,17 @@ pub async fn extend(
     for (position, until) in positions.into_iter().zip(deadlines) {
         extended[position].until = until;
         if until.is_none() {
-            extended[position].lost = Some("this attempt has ended");
+            extended[position].lost = Some("this attempt has ended".into());
         }
     }
     Ok(json(&ExtendedLeases { leases: extended }))
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Farewell)]
 pub struct Deregistration {
     /// The number of leased tasks that were released to other workers.
-    released: u32,
+    pub released: u32,
 }
 
 /// Deregisters a worker. Its leases are released, and it receives no further tasks.
@@ -170,20 +171,20 @@ pub async fn deregister(
 }
 
 /// A worker that has recently polled for tasks.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Worker)]
 pub struct WorkerView {
-    worker: String,
-    queues: Vec<String>,
+    pub worker: String,
+    pub queues: Vec<String>,
     /// When the worker was last seen.
-    seen_at: Time,
+    pub seen_at: Time,
     /// The number of tasks that the worker has leased.
-    leased: u32,
+    pub leased: u32,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Workers {
-    workers: Vec<WorkerView>,
+    pub workers: Vec<WorkerView>,
 }
 
 /// Lists the workers that have polled for tasks within the last two minutes.

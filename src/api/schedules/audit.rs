@@ -4,7 +4,8 @@
 //! There are two checks. The count and hash sum cover the whole lifetime of each version, including
 //! evicted history entries. The entries that remain are also compared one by one.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -19,29 +20,29 @@ use crate::model::{Cause, Fate, Fire, Schedule, Span, Time, Version, proof_with}
 pub const GRACE: Span = Span::seconds(5);
 
 /// A discrepancy between a schedule's run history and its definitions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AuditFinding)]
 pub struct AuditFinding {
     #[schema(value_type = String)]
-    schedule: Arc<str>,
-    version: u32,
+    pub schedule: Arc<str>,
+    pub version: u32,
     /// The affected occurrence, if any.
-    planned: Option<Time>,
+    pub planned: Option<Time>,
     /// The kind of discrepancy: `missing`, `double` (duplicate), `unexpected`, `count` (count or
     /// hash mismatch), `unreadable` (the plan cannot be parsed, so nothing runs), or `behind` (the
     /// planner has not reached these occurrences yet).
-    what: &'static str,
-    detail: Option<String>,
+    pub what: Cow<'static, str>,
+    pub detail: Option<String>,
 }
 
 /// The audit totals across all schedules.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Compared)]
 pub struct AuditReport {
     pub schedules: u64,
     /// The number of occurrences that should have an outcome.
     pub expected: u64,
-    pub outcomes: BTreeMap<&'static str, u64>,
+    pub outcomes: BTreeMap<Cow<'static, str>, u64>,
     /// The number of occurrences verified only by count and hash sum, because their history entries
     /// were evicted.
     pub by_count_only: u64,
@@ -70,7 +71,7 @@ impl AuditReport {
                 schedule: schedule.id.clone(),
                 version,
                 planned,
-                what,
+                what: what.into(),
                 detail,
             });
         }
@@ -169,7 +170,10 @@ fn check_entries(
             continue;
         }
         *entries.entry(fire.planned).or_default() += 1;
-        *report.outcomes.entry(fire.fate.names().0).or_default() += 1;
+        *report
+            .outcomes
+            .entry(fire.fate.names().0.into())
+            .or_default() += 1;
     }
     let held = schedule
         .held
@@ -177,7 +181,7 @@ fn check_entries(
         .filter(|(number, _)| *number == version.number);
     for (_, planned) in held.filter(|(_, planned)| *planned >= from && *planned <= to) {
         *entries.entry(*planned).or_default() += 1;
-        *report.outcomes.entry("pending").or_default() += 1;
+        *report.outcomes.entry("pending".into()).or_default() += 1;
     }
     let all = plan.since(begin).without_limit();
     let all = all.take_while(|planned| *planned <= end);
@@ -286,7 +290,11 @@ mod tests {
         let mut report = AuditReport::default();
         audit(schedule, Time(0), Time(to), &mut report);
         assert_eq!(report.count as usize, report.found.len());
-        report.found.iter().map(|f| (f.what, f.planned)).collect()
+        let pair = |finding: &AuditFinding| match finding.what {
+            Cow::Borrowed(what) => (what, finding.planned),
+            Cow::Owned(_) => unreachable!("the audit names its findings with literals"),
+        };
+        report.found.iter().map(pair).collect()
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -74,20 +75,20 @@ enum ScheduleAction {
 }
 
 /// The progress made by one bulk request.
-#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleProgress {
     /// The number of schedules that matched the filter.
-    matched: usize,
+    pub matched: usize,
     /// The number of schedules changed, or that a dry run would change.
-    changed: usize,
+    pub changed: usize,
     /// The remaining schedules, counted by reason: `same` (no change needed), `running`, `changed`
     /// (concurrently), `deleted` or `refused`.
-    skipped: BTreeMap<&'static str, usize>,
+    pub skipped: BTreeMap<Cow<'static, str>, usize>,
     /// The reasons for the first few rejections, by schedule ID.
-    refused: BTreeMap<String, String>,
+    pub refused: BTreeMap<String, String>,
     /// Resend the request with this as `cursor` to continue; null when finished.
-    next: Option<String>,
-    dry_run: bool,
+    pub next: Option<String>,
+    pub dry_run: bool,
 }
 
 impl ScheduleFilter {
@@ -299,7 +300,7 @@ fn action_event(
 
 impl ScheduleProgress {
     fn skip(&mut self, reason: &'static str) {
-        *self.skipped.entry(reason).or_default() += 1;
+        *self.skipped.entry(reason.into()).or_default() += 1;
     }
 
     fn reject(&mut self, id: &str, reason: String) {

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::calendar_lookup::uses_calendar;
 use super::schedule_crud::RevertDto;
+use crate::api::base::lenient::deserialize_fields;
 use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::base::request_body::Json;
 use crate::api::base::url_params::{Params, Path};
@@ -36,65 +37,79 @@ const MAX_LISTED_SCHEDULES: usize = 5;
 pub struct CalendarDto {
     /// The time zone of the days and hours. Defaults to each schedule's own zone.
     #[schema(example = "Europe/Berlin")]
-    zone: Option<String>,
+    pub zone: Option<String>,
     /// Excluded dates: `2027-05-06` for a single day, or `12-25` for every year.
     #[serde(default)]
-    dates: Vec<String>,
+    pub dates: Vec<String>,
     /// Excluded weekdays, `SUN` to `SAT`.
     #[serde(default)]
-    weekdays: Vec<String>,
+    pub weekdays: Vec<String>,
     /// Excluded times of day, such as `22:00-06:00`.
     #[serde(default)]
-    hours: Vec<String>,
+    pub hours: Vec<String>,
     /// One-off excluded periods, from `from` (inclusive) to `to` (exclusive).
     #[serde(default)]
-    freezes: Vec<FreezeDto>,
-    note: Option<String>,
+    pub freezes: Vec<FreezeDto>,
+    pub note: Option<String>,
     /// The expected current version, as an alternative to `If-Match`.
     #[serde(skip_serializing)]
-    version: Option<u32>,
+    pub version: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
 #[schema(as = Freeze)]
 #[serde(deny_unknown_fields)]
-struct FreezeDto {
-    from: Time,
-    to: Time,
+pub struct FreezeDto {
+    pub from: Time,
+    pub to: Time,
 }
 
 /// A calendar and the schedules that use it.
-#[derive(Debug, Serialize, ToSchema)]
-struct CalendarView {
-    name: String,
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct CalendarView {
+    pub name: String,
     #[serde(flatten)]
-    version: CalendarVersionView,
+    pub version: CalendarVersionView,
     /// The IDs of the schedules that use this calendar.
     #[schema(value_type = Vec<String>)]
-    schedules: Vec<Arc<str>>,
+    pub schedules: Vec<Arc<str>>,
 }
+
+deserialize_fields!(CalendarView {
+    name: field,
+    schedules: field,
+    version: flatten,
+});
 
 /// A version of a calendar.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 #[schema(as = CalendarVersion)]
-struct CalendarVersionView {
-    version: u32,
+pub struct CalendarVersionView {
+    pub version: u32,
     #[serde(flatten)]
-    calendar: CalendarDto,
+    pub calendar: CalendarDto,
     /// When this version was created. `by` is its author and `why` the type of change.
-    at: Time,
-    by: String,
-    why: String,
+    pub at: Time,
+    pub by: String,
+    pub why: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+deserialize_fields!(CalendarVersionView {
+    version: field,
+    at: field,
+    by: field,
+    why: field,
+    calendar: flatten_lenient,
+});
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct CalendarList {
-    calendars: Vec<CalendarView>,
+    pub calendars: Vec<CalendarView>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct CalendarVersions {
-    versions: Vec<CalendarVersionView>,
+    pub versions: Vec<CalendarVersionView>,
 }
 
 impl From<CalendarDto> for CalendarSpec {

@@ -6,7 +6,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -74,38 +74,38 @@ struct PlanEntry {
 }
 
 /// A forecast of the tasks and schedule occurrences due in the coming hours.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Forthcoming)]
 pub struct ForecastView {
-    from: Time,
+    pub from: Time,
     /// The counts are complete up to this time. If it is earlier than requested, the forecast is
     /// still being computed; repeat the request.
-    until: Time,
+    pub until: Time,
     /// The width of each bucket in `stretches`.
     #[schema(value_type = String)]
-    step: Span,
-    stretches: Vec<ForecastBucket>,
+    pub step: Span,
+    pub stretches: Vec<ForecastBucket>,
     /// The schedules that run next.
-    next: Vec<NextRunView>,
+    pub next: Vec<NextRunView>,
 }
 
 /// One time bucket of a forecast.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ForthcomingStretch)]
-struct ForecastBucket {
-    at: Time,
+pub struct ForecastBucket {
+    pub at: Time,
     /// The number of waiting tasks due in this bucket, including retries.
-    tasks: u64,
+    pub tasks: u64,
     /// The number of schedule occurrences in this bucket.
-    runs: u64,
+    pub runs: u64,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = NextRun)]
-struct NextRunView {
+pub struct NextRunView {
     #[schema(value_type = String)]
-    schedule: Arc<str>,
-    at: Time,
+    pub schedule: Arc<str>,
+    pub at: Time,
 }
 
 /// Forecasts the number of waiting tasks and schedule occurrences due in the coming hours.

@@ -28,10 +28,10 @@ pub struct BackfillDto {
 }
 
 /// The entries added to the run history.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Asked)]
 pub struct CreatedRuns {
-    fires: Vec<OccurrenceView>,
+    pub fires: Vec<OccurrenceView>,
 }
 
 /// Runs a schedule now, subject to its overlap policy.

@@ -2,7 +2,8 @@
 //! audit.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -21,99 +22,99 @@ use crate::model::{Cause, Fate, Fire, Schedule, Time};
 use crate::raft::Cluster;
 
 /// A run history entry: the outcome of one occurrence.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Fire)]
 pub struct OccurrenceView {
     #[schema(value_type = String)]
-    schedule: Arc<str>,
-    version: u32,
-    planned: Time,
+    pub schedule: Arc<str>,
+    pub version: u32,
+    pub planned: Time,
     /// `planned`, `manual` or `backfill`.
     #[schema(value_type = String)]
-    cause: Cause,
+    pub cause: Cow<'static, str>,
     /// `fired`, `late`, `skipped`, `coalesced`, `missed`, `cancelled` or `queued`.
-    outcome: &'static str,
-    reason: Option<&'static str>,
+    pub outcome: Cow<'static, str>,
+    pub reason: Option<Cow<'static, str>>,
     /// The calendar that excluded or moved the occurrence.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    calendar: Option<Arc<str>>,
+    pub calendar: Option<Arc<str>>,
     /// When the outcome was decided; `index` is the corresponding log index.
-    decided: Time,
-    index: u64,
+    pub decided: Time,
+    pub index: u64,
     /// The task created for this occurrence.
-    task: Option<RunKey>,
-    ended: Option<Time>,
+    pub task: Option<RunKey>,
+    pub ended: Option<Time>,
     /// The final stage of the task.
-    stage: Option<&'static str>,
+    pub stage: Option<Cow<'static, str>>,
 }
 
 /// Identifies a task.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RunKey {
     #[schema(value_type = String)]
-    app: Arc<str>,
+    pub app: Arc<str>,
     #[schema(value_type = String)]
-    id: Arc<str>,
+    pub id: Arc<str>,
 }
 
 /// A run history entry with the details of its task, if they are still retained.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleRun {
     #[serde(flatten)]
-    fire: OccurrenceView,
+    pub fire: OccurrenceView,
     #[serde(flatten)]
     #[schema(value_type = RunDetails)]
-    went: Option<RunDetails>,
+    pub went: Option<RunDetails>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = RunHistory)]
 pub struct RunDetails {
     #[schema(value_type = Option<String>)]
-    result: Option<Arc<str>>,
+    pub result: Option<Arc<str>>,
     #[schema(value_type = Option<String>)]
-    error: Option<Arc<str>>,
+    pub error: Option<Arc<str>>,
     #[schema(required = false)]
-    attempts: Vec<AttemptView>,
+    pub attempts: Vec<AttemptView>,
     /// Whether the task has been purged. Its history is retained for a while longer.
     #[schema(required = false)]
-    retired: bool,
+    pub retired: bool,
 }
 
 /// One page of a schedule's run history.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Ledger)]
 pub struct RunHistoryPage {
-    fires: Vec<OccurrenceView>,
+    pub fires: Vec<OccurrenceView>,
     /// Pass as `before` to get the next page; null on the last page.
-    next: Option<u64>,
+    pub next: Option<u64>,
     /// The number of occurrences since the schedule was created, by outcome.
-    totals: BTreeMap<String, u64>,
+    pub totals: BTreeMap<String, u64>,
     /// Entries for occurrences before this time have been evicted.
-    kept_from: Option<Time>,
+    pub kept_from: Option<Time>,
     /// Every occurrence up to this time has an outcome.
-    watermark: Time,
+    pub watermark: Time,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleRuns {
-    runs: Vec<ScheduleRun>,
+    pub runs: Vec<ScheduleRun>,
 }
 
 /// The result of an audit: what was compared, and where the run history differs from the
 /// definitions.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Audit)]
 pub struct AuditView {
-    from: Time,
-    to: Time,
+    pub from: Time,
+    pub to: Time,
     #[serde(flatten)]
-    audit: AuditReport,
+    pub audit: AuditReport,
     /// This node's time zone database version. `tz_version_recorded` is the version last recorded
     /// in the log.
-    tz_version: &'static str,
-    tz_version_recorded: String,
+    pub tz_version: Cow<'static, str>,
+    pub tz_version_recorded: String,
 }
 
 impl OccurrenceView {
@@ -129,9 +130,9 @@ impl OccurrenceView {
             schedule: schedule.id.clone(),
             version: fire.version,
             planned: fire.planned,
-            cause: fire.cause,
-            outcome,
-            reason,
+            cause: fire.cause.name().into(),
+            outcome: outcome.into(),
+            reason: reason.map(Cow::Borrowed),
             calendar,
             decided: fire.decided,
             index: fire.index,
@@ -140,7 +141,7 @@ impl OccurrenceView {
                 id: key.id,
             }),
             ended: fire.ended.map(|(at, _)| at),
-            stage: fire.ended.map(|(_, stage)| stage.name()),
+            stage: fire.ended.map(|(_, stage)| stage.name().into()),
         }
     }
 }
@@ -151,7 +152,7 @@ fn run_view(cluster: &Cluster, schedule: &Schedule, fire: &Fire) -> Result<Sched
     let mut histories = histories.into_iter();
     let history = histories.find(|history| Some(history.task.seq) == fire.seq);
     if let Some(history) = &history {
-        entry.stage = Some(history.task.stage.name());
+        entry.stage = Some(history.task.stage.name().into());
     }
     let details = history.map(|history| RunDetails {
         attempts: attempts_of(&history.rows),
@@ -291,7 +292,7 @@ pub async fn audit_run_history(
         from,
         to,
         audit: audit.map_err(|_| unexpected_outcome())?,
-        tz_version: tz_version(),
+        tz_version: tz_version().into(),
         tz_version_recorded,
     }))
 }

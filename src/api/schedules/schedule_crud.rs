@@ -14,6 +14,7 @@ use super::resolve_id::ScheduleId;
 use super::run_history::OccurrenceView;
 use super::schedule_response::{ScheduleView, VersionList, schedule_view, version_history};
 use super::stored_plan::parse_plan;
+use crate::api::base::lenient::deserialize_fields;
 use crate::api::base::problem::{ApiResult, Problem};
 use crate::api::base::request_body::{Json, JsonOrDefault};
 use crate::api::base::task_request::PauseRequest;
@@ -35,22 +36,27 @@ pub struct RevertDto {
 const FIRES_LISTED_MAX: usize = 50;
 
 /// A schedule in a listing.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ListedSchedule {
     #[serde(flatten)]
-    schedule: ScheduleView,
+    pub schedule: ScheduleView,
     /// The most recent run history entries, newest first, if requested with `fires`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    fires: Vec<OccurrenceView>,
+    pub fires: Vec<OccurrenceView>,
 }
 
+deserialize_fields!(ListedSchedule {
+    fires: or_default,
+    schedule: flatten,
+});
+
 /// One page of schedules.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct SchedulePage {
-    schedules: Vec<ListedSchedule>,
+    pub schedules: Vec<ListedSchedule>,
     /// Pass as `cursor` to get the next page; null on the last page.
     #[schema(value_type = Option<String>)]
-    next: Option<Arc<str>>,
+    pub next: Option<Arc<str>>,
 }
 
 /// Creates a schedule.

@@ -1,8 +1,8 @@
 //! The JSON representation of a schedule in responses. User-supplied JSON is returned verbatim,
 //! because `serde_json::Value` cannot represent all of it.
 
-use serde::Serialize;
-use serde_json::value::RawValue;
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::value::{RawValue, to_raw_value};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,39 +12,70 @@ use utoipa::{PartialSchema, ToSchema};
 use super::calendar_lookup::CalendarSet;
 use super::definition_request::{CatchUpDto, ScheduleDto};
 use super::stored_plan::{implicit_day_rule, parse_plan};
+use crate::api::base::lenient::{
+    FieldReader, OpenEnum, RawFields, deserialize_fields, parse_lenient,
+};
 use crate::api::base::problem::{Kind, Problem};
 use crate::api::base::task_request::{RetryDto, TemplateDto};
 use crate::api::base::task_response;
 use crate::api::base::task_target::{HttpDto, TargetDto};
-use crate::calendar::Plan;
+use crate::calendar::{CalendarsSpec, Plan, PlanSpec};
 use crate::model::{
     Body, By, Fate, OverlapPolicy, Placement, Schedule, SchedulePause, Span, Spec, Target, Time,
     Version,
 };
 
-/// The fields of a JSON object, with values kept as raw text.
-pub type RawFields = BTreeMap<String, Box<RawValue>>;
-
 /// A definition in a form that can be sent back unchanged. Secret headers are masked.
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct DefinitionView {
     /// `crons`, `zone` and the other fields of the plan.
     #[serde(flatten)]
-    plan: RawFields,
-    id: Arc<str>,
-    version: u32,
-    overlap: OverlapPolicy,
-    queue_max: u32,
-    catch_up: CatchUpDto,
-    misfire: Span,
-    target: ScheduleTargetView,
-    params: Option<Box<RawValue>>,
-    labels: BTreeMap<String, String>,
-    retry: RetryDto,
-    accept_timeout: Option<Span>,
-    placement: Option<Placement>,
-    on_success: Option<Box<TemplateDto>>,
-    on_failure: Option<Box<TemplateDto>>,
+    pub plan: RawFields,
+    pub id: Arc<str>,
+    pub version: u32,
+    pub overlap: OpenEnum<OverlapPolicy>,
+    pub queue_max: u32,
+    pub catch_up: OpenEnum<CatchUpDto>,
+    pub misfire: Span,
+    pub target: ScheduleTargetView,
+    pub params: Option<Box<RawValue>>,
+    pub labels: BTreeMap<String, String>,
+    pub retry: RetryDto,
+    pub accept_timeout: Option<Span>,
+    pub placement: Option<Placement>,
+    pub on_success: Option<Box<TemplateDto>>,
+    pub on_failure: Option<Box<TemplateDto>>,
+}
+
+deserialize_fields!(DefinitionView {
+    id: field,
+    version: field,
+    overlap: field,
+    queue_max: field,
+    catch_up: field,
+    misfire: field,
+    target: field,
+    params: field,
+    labels: field,
+    retry: lenient,
+    accept_timeout: field,
+    placement: lenient,
+    on_success: lenient,
+    on_failure: lenient,
+    plan: flatten,
+});
+
+impl DefinitionView {
+    /// Returns the timing fields of the plan that this version can read.
+    pub fn plan_spec(&self) -> PlanSpec {
+        let spec = to_raw_value(&self.plan).and_then(parse_lenient);
+        spec.unwrap_or_default()
+    }
+
+    /// Returns the named calendars that the plan refers to.
+    pub fn calendars(&self) -> Option<CalendarsSpec> {
+        parse_lenient(self.plan.get("calendars")?.clone()).ok()
+    }
 }
 
 /// Uses the schema of the request type, but allows additional fields.
@@ -68,9 +99,9 @@ impl ToSchema for DefinitionView {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
-enum ScheduleTargetView {
+pub enum ScheduleTargetView {
     Http {
         http: HttpDto,
     },
@@ -87,57 +118,107 @@ enum ScheduleTargetView {
     Queue(Box<TargetDto>),
 }
 
+impl ScheduleTargetView {
+    fn read(mut fields: FieldReader) -> serde_json::Result<ScheduleTargetView> {
+        Ok(if fields.contains("http") {
+            ScheduleTargetView::Http {
+                http: fields.lenient("http")?,
+            }
+        } else if fields.contains("queue") || !fields.contains("invoke") {
+            // An unknown type of target is read as a `TargetDto` without a queue.
+            ScheduleTargetView::Queue(fields.flatten_lenient("target")?)
+        } else if fields.contains("url") {
+            ScheduleTargetView::Remote {
+                invoke: fields.field("invoke")?,
+                url: fields.field("url")?,
+                headers: fields.or_default("headers")?,
+                timeout: fields.field("timeout")?,
+            }
+        } else {
+            ScheduleTargetView::Handler {
+                invoke: fields.field("invoke")?,
+                timeout: fields.field("timeout")?,
+            }
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for ScheduleTargetView {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ScheduleTargetView, D::Error> {
+        ScheduleTargetView::read(FieldReader::deserialize(from)?).map_err(de::Error::custom)
+    }
+}
+
 /// A schedule's definition and current status.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 #[schema(as = Schedule)]
 pub struct ScheduleView {
     #[serde(flatten)]
-    definition: DefinitionView,
+    pub definition: DefinitionView,
     /// `active`, `paused`, `finished` or `deleted`.
-    state: &'static str,
-    paused: Option<PauseView>,
-    deleted: Option<DeletedView>,
+    pub state: Cow<'static, str>,
+    pub paused: Option<PauseView>,
+    pub deleted: Option<DeletedView>,
     /// The next occurrence.
-    next: Option<Time>,
+    pub next: Option<Time>,
     /// The next occurrence in the schedule's time zone, with the weekday.
-    next_local: Option<String>,
+    pub next_local: Option<String>,
     /// Notes on how expressions were interpreted, where other cron implementations differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
+    pub notes: Vec<String>,
     /// If the schedule cannot run because its plan cannot be parsed, the error.
     #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<String>,
+    pub problem: Option<String>,
     /// Every occurrence up to this time has an outcome.
-    watermark: Time,
+    pub watermark: Time,
     /// The number of unfinished runs; `queued` counts the runs waiting for them.
-    running: usize,
-    queued: usize,
+    pub running: usize,
+    pub queued: usize,
     /// The number of occurrences so far, by outcome.
-    totals: BTreeMap<String, u64>,
-    created_at: Time,
-    changed_at: Time,
+    pub totals: BTreeMap<String, u64>,
+    pub created_at: Time,
+    pub changed_at: Time,
     #[schema(value_type = String)]
-    changed_by: By,
+    pub changed_by: By,
     /// Log index of the last change.
-    index: u64,
+    pub index: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+deserialize_fields!(ScheduleView {
+    state: field,
+    paused: field,
+    deleted: field,
+    next: field,
+    next_local: field,
+    notes: or_default,
+    problem: field,
+    watermark: field,
+    running: field,
+    queued: field,
+    totals: field,
+    created_at: field,
+    changed_at: field,
+    changed_by: field,
+    index: field,
+    definition: flatten,
+});
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = SchedulePause)]
-struct PauseView {
-    since: Time,
+pub struct PauseView {
+    pub since: Time,
     #[schema(value_type = Option<String>)]
-    reason: Option<Arc<str>>,
+    pub reason: Option<Arc<str>>,
     #[schema(value_type = String)]
-    by: By,
+    pub by: By,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ScheduleDeletion)]
-struct DeletedView {
-    at: Time,
+pub struct DeletedView {
+    pub at: Time,
     #[schema(value_type = String)]
-    by: By,
+    pub by: By,
 }
 
 impl From<&SchedulePause> for PauseView {
@@ -212,9 +293,9 @@ pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionVie
         plan,
         id: id.clone(),
         version: version.number,
-        overlap: definition.overlap,
+        overlap: definition.overlap.into(),
         queue_max: definition.queue_max,
-        catch_up: definition.catch_up.into(),
+        catch_up: CatchUpDto::from(definition.catch_up).into(),
         misfire: definition.misfire,
         target,
         params: params
@@ -230,38 +311,38 @@ pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionVie
 }
 
 /// The old and new value of a field.
-type FieldChange = [Option<Box<RawValue>>; 2];
+pub type FieldChange = [Option<Box<RawValue>>; 2];
 
 /// The versions of a schedule, newest first.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ScheduleVersions)]
 pub struct VersionList {
-    versions: Vec<VersionView>,
+    pub versions: Vec<VersionView>,
 }
 
 /// A version of a schedule.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ScheduleVersion)]
-struct VersionView {
-    version: u32,
+pub struct VersionView {
+    pub version: u32,
     /// When this version was created. `by` is its author and `why` the type of change.
-    at: Time,
+    pub at: Time,
     #[schema(value_type = String)]
-    by: By,
+    pub by: By,
     #[schema(value_type = String)]
-    why: Arc<str>,
-    index: u64,
+    pub why: Arc<str>,
+    pub index: u64,
     /// The version applies to occurrences after this time.
-    from: Time,
+    pub from: Time,
     /// The version applies to occurrences up to this time.
-    until: Option<Time>,
+    pub until: Option<Time>,
     /// The number of this version's occurrences that have an outcome.
-    occurrences: u64,
+    pub occurrences: u64,
     /// The fields that differ from the previous version, each as `[old, new]`.
     #[schema(value_type = Option<BTreeMap<String, Vec<Object>>>)]
-    changed: Option<BTreeMap<String, FieldChange>>,
+    pub changed: Option<BTreeMap<String, FieldChange>>,
     #[schema(value_type = DefinitionView)]
-    definition: RawFields,
+    pub definition: RawFields,
 }
 
 /// Builds the schedule's version history.
@@ -393,7 +474,7 @@ pub fn schedule_view(
     });
     Ok(ScheduleView {
         definition: definition_view(&schedule.id, version)?,
-        state: status.state,
+        state: status.state.into(),
         paused: schedule.paused.as_ref().map(PauseView::from),
         deleted,
         next,

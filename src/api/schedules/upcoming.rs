@@ -1,7 +1,9 @@
 //! Routes that preview a schedule's next occurrences and find the peak load across all schedules.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -9,11 +11,12 @@ use super::calendar_lookup::CalendarSet;
 use super::resolve_id::ScheduleId;
 use super::run_history::select_schedules;
 use super::stored_plan::parse_plan;
+use crate::api::base::lenient::OpenEnum;
 use crate::api::base::problem::ApiResult;
 use crate::api::base::url_params::Params;
 use crate::api::request::Api;
 use crate::api::request::propose::{json, unexpected_outcome};
-use crate::calendar::{Jump, Plan, forecast, preview, tz_version};
+use crate::calendar::{Effect, Forecast, Jump, Plan, forecast, preview, tz_version};
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Span, Time};
 
@@ -28,50 +31,98 @@ const MAX_PEAKS: usize = 20;
 const DEFAULT_COUNT: usize = 10;
 
 /// The next occurrences of a schedule.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = NextFires)]
 pub struct NextOccurrences {
     #[schema(value_type = String)]
-    schedule: Arc<str>,
-    version: u32,
-    zone: String,
-    tz_version: &'static str,
-    from: Time,
-    fires: Vec<NextOccurrence>,
+    pub schedule: Arc<str>,
+    pub version: u32,
+    pub zone: String,
+    pub tz_version: Cow<'static, str>,
+    pub from: Time,
+    pub fires: Vec<NextOccurrence>,
     /// The first occurrences in the same period that calendars exclude.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    excluded: Vec<ExcludedOccurrence>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<ExcludedOccurrence>,
     /// Notes on how expressions were interpreted, where other cron implementations differ.
-    notes: Vec<String>,
+    pub notes: Vec<String>,
     /// The DST transitions (UTC offset changes) that affect the schedule, and their effects.
     #[schema(value_type = Vec<Object>)]
-    jumps: Vec<Jump>,
+    pub jumps: Vec<JumpView>,
 }
 
 /// An upcoming occurrence.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = NextFire)]
-struct NextOccurrence {
-    planned: Time,
+pub struct NextOccurrence {
+    pub planned: Time,
     /// The start time, including jitter.
-    fires_at: Time,
+    pub fires_at: Time,
     /// The local time in the schedule's time zone.
-    local: String,
-    weekday: &'static str,
+    pub local: String,
+    pub weekday: Cow<'static, str>,
     /// The calendar that moved the occurrence.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    calendar: Option<Arc<str>>,
+    pub calendar: Option<Arc<str>>,
 }
 
 /// An occurrence that a calendar excludes.
-#[derive(Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ExcludedFire)]
-struct ExcludedOccurrence {
-    planned: Time,
-    local: String,
+pub struct ExcludedOccurrence {
+    pub planned: Time,
+    pub local: String,
     #[schema(value_type = String)]
-    calendar: Arc<str>,
+    pub calendar: Arc<str>,
+}
+
+/// The busiest seconds across all schedules; see [`Forecast`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PeaksView {
+    pub from: Time,
+    pub until: Time,
+    pub occurrences: u64,
+    pub busiest: Vec<(Time, u64)>,
+    pub histogram: BTreeMap<u64, u64>,
+}
+
+impl From<Forecast> for PeaksView {
+    fn from(value: Forecast) -> PeaksView {
+        PeaksView {
+            from: value.from,
+            until: value.until,
+            occurrences: value.occurrences,
+            busiest: value.busiest,
+            histogram: value.histogram,
+        }
+    }
+}
+
+/// A change of UTC offset and its effect on the schedule; see [`Jump`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JumpView {
+    pub at: Time,
+    pub member: String,
+    pub effect: OpenEnum<Effect>,
+    pub wall_from: String,
+    pub wall_to: String,
+    pub count: usize,
+    pub times: Vec<String>,
+}
+
+impl From<Jump> for JumpView {
+    fn from(value: Jump) -> JumpView {
+        JumpView {
+            at: value.at,
+            member: value.member,
+            effect: value.effect.into(),
+            wall_from: value.wall_from,
+            wall_to: value.wall_to,
+            count: value.count,
+            times: value.times,
+        }
+    }
 }
 
 /// Lists a schedule's next occurrences and the effects of DST transitions on it.
@@ -102,7 +153,7 @@ pub async fn next(
         planned: at,
         fires_at: plan.fires_at(at),
         local: plan.shown(at),
-        weekday: plan.weekday(at),
+        weekday: plan.weekday(at).into(),
         calendar: calendar(at),
     });
     let fires: Vec<NextOccurrence> = fires.collect();
@@ -122,12 +173,15 @@ pub async fn next(
         schedule: id,
         version: version.number,
         zone: plan.zone().to_owned(),
-        tz_version: tz_version(),
+        tz_version: tz_version().into(),
         from,
         excluded: excluded.take(count).collect(),
         fires,
         notes: plan.notes(),
-        jumps: preview(&plan, from, DST_PREVIEW_SPAN),
+        jumps: preview(&plan, from, DST_PREVIEW_SPAN)
+            .into_iter()
+            .map(JumpView::from)
+            .collect(),
     }))
 }
 
@@ -153,7 +207,7 @@ pub async fn peaks(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         // A plan that cannot be parsed never runs.
         let plans = open.filter_map(|(s, version)| parse_plan(&s.id, &version.definition).ok());
         let plans: Vec<Plan> = plans.map(|plan| calendars.apply(plan)).collect();
-        forecast(&plans, from, from.plus(span), MAX_PEAKS)
+        PeaksView::from(forecast(&plans, from, from.plus(span), MAX_PEAKS))
     };
     let result = tokio::task::spawn_blocking(work).await;
     Ok(json(&result.map_err(|_| unexpected_outcome())?))

@@ -1,6 +1,6 @@
 //! Validates schedule definitions before they are proposed, and computes dry runs of a change.
 
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::definition_request::ScheduleDto;
 use super::resolve_id::candidate_ids;
@@ -10,11 +10,47 @@ use crate::api::base::secret_headers::unmask;
 use crate::api::base::url_params::Params;
 use crate::api::request::Api;
 use crate::api::request::propose::{json, unexpected_outcome};
-use crate::calendar::{Plan, compare};
+use crate::calendar::{Difference, Plan, compare};
 use crate::model::{Definition, Schedule, Span, Spec, Time, Version};
 
 /// Default range of a dry run, into both the past and the future.
 const DRY_RUN_RANGE: Span = Span::days(30);
+
+/// How a change to a schedule would affect its occurrences.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ScheduleDryRun {
+    pub future: DifferenceView,
+    pub next: Vec<Time>,
+    pub next_local: Vec<String>,
+    pub notes: Vec<String>,
+    pub past: DifferenceView,
+}
+
+/// The occurrences in which two plans differ; see [`Difference`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DifferenceView {
+    pub from: Time,
+    pub only_new: Vec<Time>,
+    pub only_new_count: u64,
+    pub only_old: Vec<Time>,
+    pub only_old_count: u64,
+    pub same: u64,
+    pub until: Time,
+}
+
+impl From<Difference> for DifferenceView {
+    fn from(value: Difference) -> DifferenceView {
+        DifferenceView {
+            from: value.from,
+            only_new: value.only_new,
+            only_new_count: value.only_new_count,
+            only_old: value.only_old,
+            only_old_count: value.only_old_count,
+            same: value.same,
+            until: value.until,
+        }
+    }
+}
 
 impl Api {
     /// Validates a definition and returns it with its plan. Masked secrets are restored from the
@@ -100,12 +136,12 @@ impl Api {
         let (past, future) = (from.min(now), to.max(now));
         let next: Vec<Time> = plan.after(now).take(10).collect();
         let local = next.iter().map(|at| plan.shown_with_weekday(*at));
-        Ok(json(&json!({
-            "past": compare(&old, plan, past, now.min(to)),
-            "future": compare(&old, plan, now.max(from), future),
-            "next_local": local.collect::<Vec<_>>(),
-            "next": next,
-            "notes": plan.notes(),
-        })))
+        Ok(json(&ScheduleDryRun {
+            past: compare(&old, plan, past, now.min(to)).into(),
+            future: compare(&old, plan, now.max(from), future).into(),
+            next_local: local.collect(),
+            next,
+            notes: plan.notes(),
+        }))
     }
 }

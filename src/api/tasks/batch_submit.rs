@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::stream::{Stream, StreamExt};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::ndjson_reader::{LineItem, LineReader};
+use crate::api::base::problem::ProblemView;
 use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::base::request_body;
 use crate::api::base::task_request::Submission;
@@ -41,12 +42,21 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const MAX_BUFFERED_CHUNKS: usize = 256;
 
 /// The result of a successfully submitted line. A failed line yields a problem instead.
-#[derive(Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct BatchLine {
     /// 201 if the task is new; 200 if it already existed with the same content.
-    status: u16,
-    id: String,
-    index: u64,
+    pub status: u16,
+    pub id: String,
+    pub index: u64,
+}
+
+/// A line of a batch response.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum BatchResult {
+    // Must come first, because a problem can have all the fields of a `BatchLine`.
+    Rejected(Box<ProblemView<'static>>),
+    Accepted(BatchLine),
 }
 
 /// A parsed and validated line, or its error.

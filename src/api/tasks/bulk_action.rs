@@ -7,6 +7,7 @@
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,20 +69,20 @@ enum TaskAction {
 }
 
 /// The progress made by one bulk request.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct BulkProgress {
     /// The number of tasks scanned.
-    examined: usize,
+    pub examined: usize,
     /// The number of tasks that matched the filter.
-    matched: usize,
+    pub matched: usize,
     /// The number of tasks changed, or that a dry run would change.
-    changed: usize,
+    pub changed: usize,
     /// The remaining tasks, counted by reason: the stage that prevents the action, `changed`
     /// (concurrently), `unknown`, `invalid` or `forbidden`.
-    skipped: BTreeMap<&'static str, usize>,
+    pub skipped: BTreeMap<Cow<'static, str>, usize>,
     /// Resend the request with this as `cursor` to continue; null when finished.
-    next: Option<String>,
-    dry_run: bool,
+    pub next: Option<String>,
+    pub dry_run: bool,
 }
 
 /// Applies one action to every task that matches a filter.
@@ -246,7 +247,7 @@ impl BulkScan<'_> {
                     self.index = self.index.max(index);
                 }
                 ActionOutcome::Skipped(reason) => {
-                    *self.progress.skipped.entry(reason).or_default() += 1;
+                    *self.progress.skipped.entry(reason.into()).or_default() += 1;
                 }
                 ActionOutcome::Stale => {}
             }

@@ -1,7 +1,7 @@
 //! `GET /v1/mistakes`: groups dead tasks by target and error.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,35 +21,35 @@ use crate::state::TaskFilter;
 const MAX_EXAMINED: usize = 10_000;
 
 /// An error group: dead tasks with the same application, target and error.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Mistake)]
 pub struct ErrorGroupView {
     /// The group's ID, for use as `mistake` in a task filter.
-    id: String,
+    pub id: String,
     #[schema(value_type = String)]
-    app: Arc<str>,
+    pub app: Arc<str>,
     /// The target, with IDs replaced by `…`.
-    target: String,
+    pub target: String,
     /// The error, with IDs replaced by `…`.
-    error: String,
+    pub error: String,
     /// The number of examined tasks in this group.
-    tasks: usize,
+    pub tasks: usize,
     /// When the first of these tasks became dead; `last` is the same for the most recent one.
-    first: Time,
-    last: Time,
+    pub first: Time,
+    pub last: Time,
     /// The ID of the most recent task in the group.
-    example: String,
+    pub example: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Mistakes)]
 pub struct ErrorGroupList {
     /// The error groups, largest first.
-    mistakes: Vec<ErrorGroupView>,
+    pub mistakes: Vec<ErrorGroupView>,
     /// The number of dead tasks examined, starting with the most recent.
-    examined: usize,
+    pub examined: usize,
     /// Whether all dead tasks were examined.
-    complete: bool,
+    pub complete: bool,
 }
 
 /// Groups dead tasks by error. To list the tasks of a group, pass its `id` as the `mistake` filter.

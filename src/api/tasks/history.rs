@@ -1,7 +1,8 @@
 //! Routes for a task's history: its events, its attempts, and a plain-language explanation.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -17,49 +18,49 @@ use crate::model::{Key, NodeId, Row, RowKind, Spec, Stage, Time};
 use crate::state::TaskHistory;
 
 /// An event in a task's history.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TaskEvent)]
 pub struct EventView {
-    index: u64,
-    at: Time,
-    kind: &'static str,
-    attempt: u32,
-    node: Option<NodeId>,
-    fence: Option<u64>,
+    pub index: u64,
+    pub at: Time,
+    pub kind: Cow<'static, str>,
+    pub attempt: u32,
+    pub node: Option<NodeId>,
+    pub fence: Option<u64>,
     /// The HTTP status, if the event ended an attempt.
-    status: Option<u16>,
+    pub status: Option<u16>,
     #[schema(value_type = Option<String>)]
-    error: Option<Arc<str>>,
+    pub error: Option<Arc<str>>,
     /// The principal that requested the event.
     #[schema(value_type = Option<String>)]
-    by: Option<Arc<str>>,
+    pub by: Option<Arc<str>>,
 }
 
 /// Additional information about a purged task. Empty if the task still exists.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Retirement)]
 pub struct PurgeInfo {
     /// True if the task has been purged. Its ID is free, or now belongs to another task.
     #[serde(skip_serializing_if = "Option::is_none")]
-    retired: Option<bool>,
+    pub retired: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<PurgedTaskView>,
+    pub task: Option<PurgedTaskView>,
 }
 
 /// The summary that is retained of a purged task.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = PastTask)]
 pub struct PurgedTaskView {
-    app: String,
-    id: String,
-    stage: &'static str,
-    due_at: Time,
-    created_at: Time,
-    finished_at: Option<Time>,
+    pub app: String,
+    pub id: String,
+    pub stage: Cow<'static, str>,
+    pub due_at: Time,
+    pub created_at: Time,
+    pub finished_at: Option<Time>,
     #[schema(value_type = Option<String>)]
-    outcome: Option<Arc<str>>,
+    pub outcome: Option<Arc<str>>,
     #[schema(value_type = Option<String>)]
-    error: Option<Arc<str>>,
+    pub error: Option<Arc<str>>,
 }
 
 impl PurgeInfo {
@@ -70,7 +71,7 @@ impl PurgeInfo {
             task: history.purged.then(|| PurgedTaskView {
                 app: task.key.app.to_string(),
                 id: task.key.id.to_string(),
-                stage: task.stage.name(),
+                stage: task.stage.name().into(),
                 due_at: task.due,
                 created_at: task.created,
                 finished_at: task.finished,
@@ -81,61 +82,61 @@ impl PurgeInfo {
     }
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Events)]
 pub struct TaskEvents {
-    events: Vec<EventView>,
+    pub events: Vec<EventView>,
     #[serde(flatten)]
-    retirement: PurgeInfo,
+    pub retirement: PurgeInfo,
     /// Earlier tasks with the same ID, newest first. Omitted if there are none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
-    past: Vec<TaskEvents>,
+    pub past: Vec<TaskEvents>,
 }
 
 /// One attempt of a task.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Attempt)]
 pub struct AttemptView {
-    attempt: u32,
-    fence: u64,
-    node: Option<NodeId>,
-    started: Option<Time>,
-    ended: Option<Time>,
-    status: Option<u16>,
+    pub attempt: u32,
+    pub fence: u64,
+    pub node: Option<NodeId>,
+    pub started: Option<Time>,
+    pub ended: Option<Time>,
+    pub status: Option<u16>,
     #[schema(value_type = Option<String>)]
-    error: Option<Arc<str>>,
+    pub error: Option<Arc<str>>,
     /// The first KiB of the receiver's response.
     #[schema(value_type = Option<String>)]
-    answer: Option<Arc<str>>,
+    pub answer: Option<Arc<str>>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Attempts)]
 pub struct TaskAttempts {
-    attempts: Vec<AttemptView>,
+    pub attempts: Vec<AttemptView>,
     #[serde(flatten)]
-    retirement: PurgeInfo,
+    pub retirement: PurgeInfo,
     /// Earlier tasks with the same ID, newest first. Omitted if there are none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
-    past: Vec<TaskAttempts>,
+    pub past: Vec<TaskAttempts>,
 }
 
 /// A plain-language account of how a task reached its current stage.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
-    app: String,
-    id: String,
-    stage: &'static str,
+    pub app: String,
+    pub id: String,
+    pub stage: Cow<'static, str>,
     /// The sentences in chronological order. The last one describes the current state.
-    sentences: Vec<String>,
+    pub sentences: Vec<String>,
     #[serde(flatten)]
-    retirement: PurgeInfo,
+    pub retirement: PurgeInfo,
     /// Earlier tasks with the same ID, newest first. Omitted if there are none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
-    past: Vec<Explanation>,
+    pub past: Vec<Explanation>,
 }
 
 /// Lists the events of a task, in log order.
@@ -187,7 +188,7 @@ pub async fn explanation(
     let view = |history: &TaskHistory| Explanation {
         app: key.app.to_string(),
         id: key.id.to_string(),
-        stage: history.task.stage.name(),
+        stage: history.task.stage.name().into(),
         sentences: explain(&history.task, &history.rows, api.clock.wall()),
         retirement: PurgeInfo::from_history(history),
         past: Vec::new(),
@@ -295,7 +296,7 @@ pub fn event_view(row: &Row) -> EventView {
     EventView {
         index: row.index,
         at: row.at,
-        kind: row.kind.name(),
+        kind: row.kind.name().into(),
         attempt: row.fence.attempt,
         node: (row.node != 0).then_some(row.node),
         fence: (row.fence.attempt != 0).then(|| row.fence.number()),

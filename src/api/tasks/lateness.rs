@@ -1,7 +1,7 @@
 //! Routes for overdue tasks and for the scheduling delay histogram.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -24,15 +24,15 @@ const MAX_BUCKETS: u64 = 90;
 const MINUTE: Span = Span::minutes(1);
 
 /// Overdue tasks: due, but not yet started.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Late)]
 pub struct OverdueTasks {
     /// The number of overdue tasks.
-    count: usize,
+    pub count: usize,
     /// True if `count` is only a lower bound.
-    more: bool,
+    pub more: bool,
     /// Some of the tasks, most overdue first.
-    tasks: Vec<TaskView>,
+    pub tasks: Vec<TaskView>,
 }
 
 /// Lists overdue tasks: tasks that are due but whose delivery has not started.
@@ -83,30 +83,30 @@ pub async fn late(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
 }
 
 /// A histogram of scheduling delay (start time minus due time), over time.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Lateness)]
 pub struct LatenessHistogram {
     /// When this node started collecting. There is no data for earlier times.
-    since: Option<Time>,
+    pub since: Option<Time>,
     /// The width of each time bucket in `stretches`.
     #[schema(value_type = String)]
-    step: Span,
+    pub step: Span,
     /// The upper bounds of the delay classes. One more class counts all longer delays.
     #[schema(value_type = Vec<String>)]
-    bounds: Vec<Span>,
+    pub bounds: Vec<Span>,
     /// Consecutive time buckets, oldest first.
-    stretches: Vec<LatenessBucket>,
+    pub stretches: Vec<LatenessBucket>,
 }
 
 /// The deliveries, across all nodes, that started in one time bucket.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Stretch)]
-struct LatenessBucket {
-    at: Time,
+pub struct LatenessBucket {
+    pub at: Time,
     /// The number of deliveries in each delay class.
-    late: Vec<u64>,
+    pub late: Vec<u64>,
     /// The number of failed attempts.
-    failed: u64,
+    pub failed: u64,
 }
 
 /// Returns a histogram of scheduling delay across all nodes, per time bucket.

@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,24 +39,26 @@ pub struct TaskFilterDto {
 }
 
 /// The number of tasks in each stage.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Stats)]
 pub struct TaskStats {
     /// The log index at which the counts are exact.
-    index: u64,
-    tasks: BTreeMap<&'static str, u64>,
+    pub index: u64,
+    pub tasks: BTreeMap<Cow<'static, str>, u64>,
     /// The total number of tasks ever submitted, across all applications.
-    submitted: u64,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub submitted: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    apps: Option<Vec<AppStats>>,
+    pub apps: Option<Vec<AppStats>>,
 }
 
 /// The task counts of one application.
-#[derive(Debug, Serialize, ToSchema)]
-struct AppStats {
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct AppStats {
     #[schema(value_type = String)]
-    app: Arc<str>,
-    tasks: BTreeMap<&'static str, u64>,
+    pub app: Arc<str>,
+    pub tasks: BTreeMap<Cow<'static, str>, u64>,
 }
 
 /// Lists tasks, sorted by application and ID, or by time.
@@ -132,8 +135,8 @@ pub async fn stats(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
     Ok(json(&stats))
 }
 
-fn by_stage(counts: &[u64; 8]) -> BTreeMap<&'static str, u64> {
-    let names = Stage::ALL.iter().map(|stage| stage.name());
+fn by_stage(counts: &[u64; 8]) -> BTreeMap<Cow<'static, str>, u64> {
+    let names = Stage::ALL.iter().map(|stage| stage.name().into());
     names.zip(counts.iter().copied()).collect()
 }
 

@@ -1,11 +1,13 @@
 //! Summarises failures and delays across all tasks in a time window, grouped by target and cause.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::phrases::{DelayCause, ExecutorKind, describe_result};
+use crate::api::base::lenient::unbounded_span;
 use crate::api::tasks::explain::attempt_lateness;
 use crate::executor::target_of;
 use crate::model::limits::LATE_AFTER;
@@ -43,24 +45,25 @@ struct IncidentGroup {
 }
 
 /// An incident: attempts with the same target that had the same problem.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TroubleView)]
 pub struct IncidentView {
     /// The kind of problem: `failed`, `late`, `moved` (redispatched) or `waits` (due but not
     /// started).
-    trouble: &'static str,
+    pub trouble: Cow<'static, str>,
     /// `scheme://host:port` or `handler:bean.method`. For purged tasks, the application.
-    target: String,
-    cause: String,
-    attempts: usize,
-    first: Time,
-    last: Time,
+    pub target: String,
+    pub cause: String,
+    pub attempts: usize,
+    pub first: Time,
+    pub last: Time,
     /// The maximum delay among these attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    worst: Option<Span>,
+    #[serde(default, deserialize_with = "unbounded_span")]
+    pub worst: Option<Span>,
     /// The `app/id` of some affected tasks.
-    examples: Vec<String>,
+    pub examples: Vec<String>,
 }
 
 /// Accumulates the incidents in a time window.
@@ -191,7 +194,7 @@ impl IncidentTally {
         });
         let view =
             |((target, incident), group): ((String, Incident), IncidentGroup)| IncidentView {
-                trouble: incident.name(),
+                trouble: incident.name().into(),
                 target,
                 cause: incident.cause(),
                 attempts: group.attempts,

@@ -6,7 +6,8 @@
 //! same on every node, except for sentences that name the responding node.
 
 use axum::extract::State;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -38,36 +39,36 @@ const MAX_NAMED_TASKS: usize = 20;
 const RECENT: Span = Span::minutes(1);
 
 /// An explanation of what happened around a given time.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ExplanationAt)]
 pub struct WindowExplanation {
     /// The start of the examined window; `to` is its end.
-    from: Time,
-    to: Time,
+    pub from: Time,
+    pub to: Time,
     /// The explanation. Times use the UTC offset of the `at` parameter.
-    sentences: Vec<String>,
+    pub sentences: Vec<String>,
     /// With a label: the matching tasks, nearest in time first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    tasks: Vec<TaskAtTime>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tasks: Vec<TaskAtTime>,
     /// Without a label: the incidents.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    troubles: Vec<IncidentView>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub troubles: Vec<IncidentView>,
     /// Whether all available data for the window was examined.
-    complete: bool,
+    pub complete: bool,
 }
 
 /// The state of a task at the requested time.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TaskThen)]
 pub struct TaskAtTime {
-    app: String,
-    id: String,
+    pub app: String,
+    pub id: String,
     /// The task's current stage.
-    stage: &'static str,
+    pub stage: Cow<'static, str>,
     /// What the task was doing at the requested time.
-    then: String,
+    pub then: String,
     /// The full explanation of the task.
-    sentences: Vec<String>,
+    pub sentences: Vec<String>,
 }
 
 /// The parsed parameters of a request.
@@ -277,7 +278,7 @@ impl ExplainQuery {
         TaskAtTime {
             app: task.key.app.to_string(),
             id: task.key.id.to_string(),
-            stage: task.stage.name(),
+            stage: task.stage.name().into(),
             then: self.local.localise(&then),
             sentences: full.iter().map(|text| self.local.localise(text)).collect(),
         }

@@ -1,0 +1,73 @@
+//! The response types of the API. The server serializes them, and the CLI and the console
+//! deserialize them, so a renamed field fails to compile.
+//!
+//! A client may be older or newer than its server, so every type follows these rules:
+//!
+//! * A field that is skipped when empty, or that an older server does not send, is an `Option` or
+//!   has `#[serde(default)]`. The latter makes it optional in the OpenAPI document, unless it also
+//!   has `#[schema(required = true)]`.
+//! * Unknown fields are ignored. Request types reject them, so a response reads an embedded request
+//!   type with `deserialize_with = "lenient"`, which leaves out whatever this version cannot read.
+//!   A client that modifies a resource and sends it back must therefore edit the raw JSON.
+//! * An enumeration is a string or an [`OpenEnum`], so that unknown values remain readable.
+//! * User-supplied JSON is a `RawValue`, because `serde_json::Value` cannot represent all of it.
+//!   `RawValue` cannot be read below `#[serde(flatten)]` or `#[serde(untagged)]`; such types use
+//!   `deserialize_fields!`. Parse responses from their text, not from a `Value`.
+
+pub use super::admin::app_pause::{AppView, Apps};
+pub use super::admin::bridges::{BridgePause, BridgeStatus, Bridges, NamedBridge};
+pub use super::admin::cluster_status::{
+    ClusterDto, NodeDto, ScrubDto, ShardProgressDto, ShardsDto, StateHash,
+};
+pub use super::admin::consistency_check::{CheckView, FindingView};
+pub use super::admin::health::Readiness;
+pub use super::admin::maintenance::MaintenanceRunView;
+pub use super::admin::sessions::Session;
+pub use super::admin::shard_sets::{FillView, PoppedView, SetView, SetsView};
+pub use super::admin::signing_keys::{CreatedKey, KeyState, KeyView, Keys};
+pub use super::admin::target_status::{TargetStatusDto, Targets};
+pub use super::admin::tokens::{CallerView, CreatedToken, TokenView, Tokens};
+pub use super::base::lenient::{OpenEnum, RawFields};
+pub use super::base::problem::ProblemView;
+pub use super::base::task_request::{BackoffDto, RetryDto, TemplateDto};
+pub use super::base::task_response::{GroupView, TaskPage, TaskView};
+pub use super::base::task_target::{HttpDto, TargetDto};
+pub use super::feed::cloud_event::{FeedData, FeedEvent, NoticeData, TaskState};
+pub use super::queues::fetch::{FetchResponse, InvokeView, LeasedTask, RunOfView};
+pub use super::queues::queue_management::{BlockedBy, QueueView, Queues};
+pub use super::queues::settle::{SettleResponse, SettleResult};
+pub use super::queues::workers::{
+    Deregistration, ExtendedLease, ExtendedLeases, WorkerView, Workers,
+};
+pub use super::request::permissions::Role;
+pub use super::schedules::audit::{AuditFinding, AuditReport};
+pub use super::schedules::bulk::ScheduleProgress;
+pub use super::schedules::calendars::{
+    CalendarDto, CalendarList, CalendarVersionView, CalendarVersions, CalendarView, FreezeDto,
+};
+pub use super::schedules::definition_request::CatchUpDto;
+pub use super::schedules::forecast::{ForecastBucket, ForecastView, NextRunView};
+pub use super::schedules::manual_run::CreatedRuns;
+pub use super::schedules::run_history::{
+    AuditView, OccurrenceView, RunDetails, RunHistoryPage, RunKey, ScheduleRun, ScheduleRuns,
+};
+pub use super::schedules::schedule_crud::{ListedSchedule, SchedulePage};
+pub use super::schedules::schedule_response::{
+    DefinitionView, DeletedView, FieldChange, PauseView, ScheduleTargetView, ScheduleView,
+    VersionList, VersionView,
+};
+pub use super::schedules::upcoming::{
+    ExcludedOccurrence, JumpView, NextOccurrence, NextOccurrences, PeaksView,
+};
+pub use super::schedules::validate::{DifferenceView, ScheduleDryRun};
+pub use super::tasks::batch_submit::{BatchLine, BatchResult};
+pub use super::tasks::bulk_action::BulkProgress;
+pub use super::tasks::error_groups::{ErrorGroupList, ErrorGroupView};
+pub use super::tasks::explain::incidents::IncidentView;
+pub use super::tasks::explain::time_window::{TaskAtTime, WindowExplanation};
+pub use super::tasks::history::{
+    AttemptView, EventView, Explanation, PurgeInfo, PurgedTaskView, TaskAttempts, TaskEvents,
+};
+pub use super::tasks::lateness::{LatenessBucket, LatenessHistogram, OverdueTasks};
+pub use super::tasks::list::{AppStats, TaskStats};
+pub use crate::queue::{PerKeyLimits, QueuePause, QueueSettings};
