@@ -2,8 +2,9 @@
 //!
 //! The modules are layered, and each depends only on lower layers: `model` → `wheel`, `calendar`,
 //! `log` → `state` → `feed` → `raft` → `executor`, `queue` → `api` → `bridge`, `console` → `node` →
-//! `cli`. Below all of them are `bugs`, the seeded bugs that only test builds contain, and
-//! `supervisor`, which fails the node when an essential task dies.
+//! `cli`. Below all of them are `bugs`, the seeded bugs that only test builds contain, `rng`, a
+//! seedable random number generator, and `supervisor`, which fails the node when an essential task
+//! dies.
 //!
 //! The public API consists of `node`, `model`, `calendar` and `wheel`. The other modules are
 //! internal to the server, may change in any version, and are hidden from the documentation.
@@ -34,6 +35,8 @@ pub mod node;
 pub mod queue;
 #[doc(hidden)]
 pub mod raft;
+#[doc(hidden)]
+pub mod rng;
 #[doc(hidden)]
 pub mod state;
 mod supervisor;

@@ -10,8 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each top-level module and its layer number.
-const LAYERS: [(&str, u8); 17] = [
+const LAYERS: [(&str, u8); 18] = [
     ("bugs", 0),
+    ("rng", 0),
     ("supervisor", 0),
     ("model", 1),
     ("wheel", 2),

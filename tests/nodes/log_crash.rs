@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use horolog::log::sim_disk::SplitMix64;
 use horolog::log::{EngineKind, Entry, LogEntryKind, LogPosition, LogStore, WriteCallback};
+use horolog::rng::SplitMix64;
 
 const DIR: &str = "HOROLOG_LOG_CRASH_DIR";
 const ENGINE: &str = "HOROLOG_LOG_CRASH_ENGINE";

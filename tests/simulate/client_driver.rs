@@ -11,8 +11,8 @@ use std::task::Poll;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use horolog::log::sim_disk::SplitMix64;
 use horolog::raft::WeakCluster;
+use horolog::rng::SplitMix64;
 use serde_json::{Value, json};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 

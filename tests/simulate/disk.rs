@@ -8,9 +8,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use horolog::log::sim_disk::{SimDisk, SplitMix64};
+use horolog::log::sim_disk::SimDisk;
 use horolog::log::{AppendEngine, BlockChecker, Engine, Entry, Frame, LogFault, LogHead, RowOp};
 use horolog::raft::StoreDir;
+use horolog::rng::SplitMix64;
 use horolog::state::{RedbStore, StoreFault};
 
 /// How a process is terminated.

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use horolog::log::sim_disk::SplitMix64;
+use horolog::rng::SplitMix64;
 
 use crate::disk::Termination;
 use crate::machine::{CrashPoint, LostFiles, Machine, STEPS};

@@ -18,13 +18,13 @@ use horolog::api::{self, Api, ApiSettings};
 use horolog::executor::{BreakerSettings, Guard, Settings, TimerMode};
 use horolog::feed::{Feed, Keep};
 use horolog::log::Identity;
-use horolog::log::sim_disk::SplitMix64;
 use horolog::model::{Clock, Level, Span};
 use horolog::node::{Part, SystemClock};
 use horolog::raft::{
     BlockingRunner, Cadence, Origin, RaftOptions, Retention, ScrubPace, Timing, Watch, Watermark,
     WeakCluster,
 };
+use horolog::rng::SplitMix64;
 use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::time::Instant;
 

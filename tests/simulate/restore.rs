@@ -4,9 +4,9 @@ use std::error::Error;
 use std::pin::pin;
 
 use futures::FutureExt;
-use horolog::log::sim_disk::SplitMix64;
 use horolog::model::Time;
 use horolog::raft::{self, Timing};
+use horolog::rng::SplitMix64;
 use horolog::state::BackupReader;
 use serde_json::Value;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use horolog::executor::{Delivery, DeliveryRequest, DeliveryResult, FailureKind};
-use horolog::log::sim_disk::SplitMix64;
+use horolog::rng::SplitMix64;
 use serde_json::{Value, json};
 
 use crate::machine::{EPOCH_US, TrueTime};

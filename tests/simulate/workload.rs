@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use horolog::log::sim_disk::SplitMix64;
+use horolog::rng::SplitMix64;
 use serde_json::{Value, json};
 
 use crate::schedule_workload::{self, ScheduleRequest};

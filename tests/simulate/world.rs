@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
-use horolog::log::sim_disk::SplitMix64;
 use horolog::model::Span;
 use horolog::raft::{Cadence, ScrubPace, Timing, seed_rng};
+use horolog::rng::SplitMix64;
 use horolog::state::State;
 use serde_json::{Value, json};
 

@@ -6,10 +6,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::super::sim_disk::{SimDisk, SplitMix64};
+use super::super::sim_disk::SimDisk;
 use super::super::*;
 use super::reference_model::LogModel;
 use super::{append, entries, position, wait};
+use crate::rng::SplitMix64;
 
 /// Creates a cleanly closed log with appends, a vote and a purge. Returns its directory and
 /// expected contents.

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
-use super::super::sim_disk::{SimDisk, SplitMix64};
+use super::super::sim_disk::SimDisk;
 use super::super::*;
 use super::reference_model::{LogModel, ModelOp};
 use super::{entries, entry};
+use crate::rng::SplitMix64;
 use crate::test_config;
 use bytes::Bytes;
 

@@ -6,9 +6,9 @@ use std::sync::mpsc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::super::sim_disk::SplitMix64;
 use super::super::*;
 use super::{entry, position, read_all};
+use crate::rng::SplitMix64;
 
 /// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 
-use super::super::sim_disk::SplitMix64;
 use super::super::*;
 use super::{append, entries, for_each_engine, position, wait};
+use crate::rng::SplitMix64;
 
 /// Runs a scrub to completion. Returns the number of entries verified and the number of steps.
 fn run_scrub(store: &LogStore, bytes: usize) -> Result<(u64, u64), LogFault> {

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::log::sim_disk::SplitMix64;
+use crate::rng::SplitMix64;
 use crate::supervisor::guarded;
 
 thread_local! {

@@ -14,8 +14,9 @@ use super::super::{LabelHash, RedbStore, Store as _};
 use super::generators::ScriptStep;
 use super::log_builder;
 use super::{State, StateHash, empty, steps};
-use crate::log::sim_disk::{SimDisk, SplitMix64};
+use crate::log::sim_disk::SimDisk;
 use crate::model::{Batch, Time};
+use crate::rng::SplitMix64;
 use crate::test_config;
 
 /// Number of power cuts in a default test run.
