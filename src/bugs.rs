@@ -180,14 +180,16 @@ pub const fn on(_: Bug) -> bool {
     false
 }
 
+#[cfg(not(feature = "seeded-bugs"))]
+pub use disabled::*;
 #[cfg(feature = "seeded-bugs")]
 pub use enabled::*;
-#[cfg(not(feature = "seeded-bugs"))]
-pub use without::*;
 
 /// Stubs for normal builds, in which no seeded bug is ever enabled.
 #[cfg(not(feature = "seeded-bugs"))]
 mod disabled {
+    use std::convert::Infallible;
+
     pub const fn as_hashed<T>(_: &mut Vec<T>) {}
     pub const fn own_clock_ms(now: u64) -> u64 {
         now
@@ -197,7 +199,7 @@ mod disabled {
     }
     /// # Errors
     /// Never fails.
-    pub const fn check() -> Result<(), String> {
+    pub const fn check() -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -210,10 +212,25 @@ mod enabled {
 
     use super::{Bug, VARIABLE};
 
+    /// The environment variable names no seeded bug.
+    #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+    #[error(
+        "{VARIABLE}={name}: unknown seeded bug; choose one of {}",
+        known_names()
+    )]
+    pub struct UnknownBug {
+        name: String,
+    }
+
+    fn known_names() -> String {
+        let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
+        names.join(", ")
+    }
+
     /// Returns the selected bug. The variable is read once, so the choice is fixed for the life of
     /// the process.
-    fn chosen() -> &'static Result<Option<Bug>, String> {
-        static CHOSEN: OnceLock<Result<Option<Bug>, String>> = OnceLock::new();
+    fn chosen() -> &'static Result<Option<Bug>, UnknownBug> {
+        static CHOSEN: OnceLock<Result<Option<Bug>, UnknownBug>> = OnceLock::new();
         #[allow(clippy::disallowed_methods)] // Not a setting, because the lowest layers need it.
         CHOSEN.get_or_init(|| match std::env::var(VARIABLE) {
             Ok(name) if !name.is_empty() => from_name(&name).map(Some),
@@ -225,12 +242,10 @@ mod enabled {
     ///
     /// # Errors
     /// The name is unknown. The message lists the valid names.
-    pub(super) fn from_name(name: &str) -> Result<Bug, String> {
+    pub(super) fn from_name(name: &str) -> Result<Bug, UnknownBug> {
         let found = Bug::ALL.iter().find(|bug| bug.name() == name);
-        found.copied().ok_or_else(|| {
-            let names: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-            let names = names.join(", ");
-            format!("{VARIABLE}={name}: unknown seeded bug; choose one of {names}")
+        found.copied().ok_or_else(|| UnknownBug {
+            name: name.to_owned(),
         })
     }
 
@@ -250,7 +265,7 @@ mod enabled {
     ///
     /// # Errors
     /// The name is unknown. The message lists the valid names.
-    pub fn check() -> Result<(), String> {
+    pub fn check() -> Result<(), UnknownBug> {
         if let Some(bug) = chosen().clone()? {
             eprintln!("seeded bug enabled: {}: {}", bug.name(), bug.stands_for());
         }
@@ -303,7 +318,7 @@ mod tests {
     #[cfg(feature = "seeded-bugs")]
     #[test]
     fn unknown_name_error_lists_all_bugs() {
-        let error = enabled::from_name("none-such").unwrap_err();
+        let error = enabled::from_name("none-such").unwrap_err().to_string();
         assert!(error.starts_with("HOROLOG_BUG=none-such: "), "{error}");
         assert!(Bug::ALL.iter().all(|bug| error.contains(bug.name())));
         assert_eq!(enabled::from_name("own-clock"), Ok(Bug::OwnClock));

@@ -103,7 +103,9 @@ impl Records {
         let submission = match (&self.map, self.format) {
             (Some(map), _) => fill_template(&Value::Object(map.clone()), record, &value)?,
             (None, Format::Horolog | Format::Cron) => Some(value),
-            (None, Format::Old) => Some(to_v1_submission(compat, &value)?),
+            (None, Format::Old) => {
+                Some(to_v1_submission(compat, &value).map_err(|problem| problem.detail)?)
+            }
         };
         let Some(Value::Object(mut submission)) = submission else {
             return Err("the record is not a JSON object".to_owned());

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::output::{print_line, print_note};
 use crate::model::{Clock as _, Span};
 use crate::node::SystemClock;
-use crate::raft::{CertificateAuthority, IssuedCertificate};
+use crate::raft::{CertificateAuthority, IssueError, IssuedCertificate};
 
 const CA_CERT_FILE: &str = "ca.pem";
 const CA_KEY_FILE: &str = "ca-key.pem";
@@ -100,7 +100,7 @@ fn write_cert(
     dir: &Path,
     name: &str,
     renew: bool,
-    issue: impl FnOnce() -> Result<IssuedCertificate, String>,
+    issue: impl FnOnce() -> Result<IssuedCertificate, IssueError>,
 ) -> Result<()> {
     let (cert, key) = cert_paths(dir, name);
     if cert.exists() && key.exists() && !renew {

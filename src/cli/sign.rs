@@ -41,7 +41,7 @@ impl SecretArgs {
                 return Err(UsageError(missing.into()).into());
             }
         };
-        Ok(Secret::parse(&text).map_err(UsageError)?)
+        Ok(Secret::parse(&text).map_err(|e| UsageError(e.to_string()))?)
     }
 }
 

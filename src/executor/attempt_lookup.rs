@@ -7,7 +7,7 @@ use super::AttemptId;
 use super::flow_control::{AttemptRef, FlowKey, TargetKey};
 use super::metrics::AttemptResult;
 use super::shared_state::Inner;
-use crate::model::{Placement, Spec, Target, Time};
+use crate::model::{CodecError, Placement, Spec, Target, Time};
 use crate::state::Dispatch;
 
 /// Bounds of the delay before placement is retried for an attempt with no eligible node. The delay
@@ -21,7 +21,7 @@ pub(super) struct PreparedAttempt {
     pub key: FlowKey,
     pub reference: AttemptRef,
     pub dispatch: Dispatch,
-    pub spec: Result<Spec, String>,
+    pub spec: Result<Spec, CodecError>,
 }
 
 /// An attempt to look up, with its flow key if that is already known.
@@ -106,7 +106,7 @@ impl Inner {
 }
 
 /// Returns the deadline for starting the attempt: the earlier of `expires_at` and `due + max_age`.
-fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, String>) -> Option<Time> {
+fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> Option<Time> {
     let spec = spec.as_ref().ok()?;
     let expires = spec.expires_at.filter(|_| dispatch.may_expire);
     let age = spec.retry.as_ref().and_then(|retry| retry.max_age);
@@ -116,11 +116,11 @@ fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, String>) -> Option<Ti
         .min()
 }
 
-pub(super) fn decode_spec(dispatch: &Dispatch) -> Result<Spec, String> {
-    Spec::decode(&dispatch.spec).map_err(|e| e.to_string())
+pub(super) fn decode_spec(dispatch: &Dispatch) -> Result<Spec, CodecError> {
+    Spec::decode(&dispatch.spec)
 }
 
-pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, String>) -> FlowKey {
+pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> FlowKey {
     FlowKey {
         app: dispatch.key.app.clone(),
         target: target_key(spec),
@@ -129,7 +129,7 @@ pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, String>) -> Flow
 
 /// Returns the target key. Deliveries to the same scheme, host and port, or to the same handler,
 /// share queues and limits.
-fn target_key(spec: &Result<Spec, String>) -> TargetKey {
+fn target_key(spec: &Result<Spec, CodecError>) -> TargetKey {
     let target = spec.as_ref().ok().and_then(|spec| target_of(&spec.target));
     target.unwrap_or_default().into()
 }

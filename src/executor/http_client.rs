@@ -183,7 +183,10 @@ fn check_connection(
     // Only a proxy sends 407. Its other responses are indistinguishable from the receiver's.
     let auth_required = delivered.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED;
     if let Some(proxy) = proxy.filter(|_| auth_required && connection.is_proxied()) {
-        let (kind, text) = (FailureKind::Connect, proxy.auth_required_error());
+        let (kind, text) = (
+            FailureKind::Connect,
+            proxy.auth_required_error().to_string(),
+        );
         delivered.failure = Some(DeliveryFailure { kind, text });
     }
     delivered

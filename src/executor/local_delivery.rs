@@ -8,25 +8,32 @@ use futures::future::BoxFuture;
 
 use super::attempt_lookup::PreparedAttempt;
 use super::classify_response;
-use super::delivery::{DeliveryRequest, DeliveryResult, FailureKind};
+use super::delivery::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
 use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
 use super::handlers::AttemptContext;
 use super::metrics::AttemptResult;
 use super::shared_state::Inner;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
-use crate::model::{Again, Event, Target, Time, Wait};
+use crate::model::{Again, CodecError, Event, Target, Time, Wait};
 use crate::raft::REMOTE_ATTEMPT_CAUSE;
 
 /// Delay before retrying an attempt that could not start for lack of local resources. Short,
 /// because the end of another delivery often frees them.
 const RESOURCE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Error text for a queue task, which the executor cannot run.
-const QUEUE_TARGET_ERROR: &str = "a worker is to fetch it";
 /// Error text for an attempt that was blocked by an open circuit breaker until its `max_age`.
 const BREAKER_OPEN_ERROR: &str =
     "the circuit breaker of its target was open until its max_age had passed";
+
+/// Why the executor cannot run a task's target. The message is stored in the outcome event.
+#[derive(Debug, thiserror::Error)]
+enum UnusableTarget {
+    #[error(transparent)]
+    Spec(#[from] CodecError),
+    #[error("a worker is to fetch it")]
+    Queue,
+}
 
 /// A delivery in flight.
 struct InFlightDelivery<'a> {
@@ -76,7 +83,7 @@ impl Inner {
         &self,
         prepared: Box<PreparedAttempt>,
         start: (Time, Wait),
-    ) -> Result<(Event, TargetFeedback), String> {
+    ) -> Result<(Event, TargetFeedback), DeliveryFailure> {
         if let Some(expired) = self.expired_outcome(&prepared, start) {
             return Ok((expired, TargetFeedback::NONE));
         }
@@ -89,7 +96,7 @@ impl Inner {
             Ok(in_flight) => in_flight,
             Err(reason) => {
                 return Ok((
-                    report.unreadable(&reason, &self.metrics),
+                    report.unreadable(&reason.to_string(), &self.metrics),
                     TargetFeedback::NONE,
                 ));
             }
@@ -106,7 +113,7 @@ impl Inner {
         if let Some(failure) = &delivered.failure
             && failure.kind == FailureKind::ResourceExhausted
         {
-            return Err(failure.text.clone());
+            return Err(failure.clone());
         }
         #[cfg(feature = "otlp")]
         if let Some((spans, span)) = self.settings.spans.as_ref().zip(in_flight.span) {
@@ -123,7 +130,7 @@ impl Inner {
         &self,
         prepared: PreparedAttempt,
         started: Time,
-    ) -> Result<InFlightDelivery<'_>, String> {
+    ) -> Result<InFlightDelivery<'_>, UnusableTarget> {
         let (dispatch, spec) = (prepared.dispatch, prepared.spec?);
         #[cfg(feature = "otlp")]
         let (spec, span) = match &self.settings.spans {
@@ -160,7 +167,7 @@ impl Inner {
                 self.settings.handlers.call(handled, attempt).boxed()
             }
             // The state machine never hands queue tasks to the executor.
-            Target::Queue(_) => return Err(QUEUE_TARGET_ERROR.to_owned()),
+            Target::Queue(_) => return Err(UnusableTarget::Queue),
         };
         Ok(InFlightDelivery {
             future,

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use super::attempt_lookup::{decode_spec, flow_key};
 use super::{AttemptId, Executor};
 use crate::model::{Change, Fence, Seq};
-use crate::raft::{ExecutorHooks, RemoteAttempt, RemoteOutcome};
+use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome};
 use crate::state::{OpenAttempt, ShardRelease};
 
 /// Maximum number of attempts that one watchdog query looks up to check whether they were spilled.
@@ -115,7 +115,7 @@ impl ExecutorHooks for Executor {
     fn remote_attempt(
         &self,
         errand: RemoteAttempt,
-    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, String>> {
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
         self.inner.clone().execute_inbound(errand).boxed()
     }
 

@@ -16,7 +16,7 @@ use super::flow_control::AttemptRef;
 use super::run_attempt::AttemptSlot;
 use super::shared_state::Inner;
 use crate::model::{Time, Wait};
-use crate::raft::{RemoteAttempt, RemoteOutcome};
+use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
 
 impl Inner {
     /// Executes an attempt that its owner has started, if it is still current and this node has
@@ -27,7 +27,7 @@ impl Inner {
     pub async fn execute_inbound(
         self: Arc<Self>,
         execute_inbound: RemoteAttempt,
-    ) -> Result<Option<RemoteOutcome>, String> {
+    ) -> Result<Option<RemoteOutcome>, AttemptRejection> {
         let reference = AttemptRef {
             id: (execute_inbound.seq, execute_inbound.fence),
             at: execute_inbound.at,
@@ -39,23 +39,23 @@ impl Inner {
         };
         let found = self.prepare(vec![(None, reference)]).pop();
         let Some(Ok(prepared)) = found else {
-            return Err("the attempt is not current any more".into());
+            return Err(AttemptRejection::Stale);
         };
         if !self.can_execute(&prepared) {
-            let name = prepared.handler().unwrap_or_default();
-            return Err(format!("this node has no handler {name}"));
+            let name = prepared.handler().unwrap_or_default().to_owned();
+            return Err(AttemptRejection::NoHandler { name });
         }
         let permit = {
             let (key, reference) = (&prepared.key, prepared.reference);
             let mut core = self.lock();
             if core.stopping {
-                return Err("this node is about to stop".into());
+                return Err(AttemptRejection::Stopping);
             }
             let permit = match execute_inbound.has_permit {
                 true => core.flows.try_acquire_inbound(key, reference),
                 false => core.flows.try_acquire(key, reference),
             };
-            permit.ok_or("this node has no room for it")?
+            permit.ok_or(AttemptRejection::NoCapacity)?
         };
         let slot = AttemptSlot::new(&self, &prepared, NodeChoice::Local, Some(permit));
         let inner = self.clone();
@@ -66,14 +66,14 @@ impl Inner {
             // This node's clock may be a little behind the owner's.
             while wall_us < execute_inbound.at.0.saturating_mul(1_000) {
                 if inner.clock.steady() >= execute_inbound.lease_end {
-                    return Err("this node's clock is behind".to_owned());
+                    return Err(AttemptRejection::ClockBehind);
                 }
                 #[allow(clippy::disallowed_methods)] // Waits for the wall clock, which can jump.
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 wall_us = inner.clock.wall_us();
             }
             if inner.clock.steady() >= execute_inbound.lease_end {
-                return Err("the lease under which it was to begin has run out".to_owned());
+                return Err(AttemptRejection::LeaseExpired);
             }
             inner.metrics.record_lateness(
                 wall_us.saturating_sub(execute_inbound.at.0.saturating_mul(1_000)),
@@ -83,7 +83,9 @@ impl Inner {
             let (event, feedback) = tokio::select! {
                 biased;
                 () = inner.abandon.cancelled() => return Ok(None),
-                result = inner.execute(prepared, start) => result?,
+                result = inner.execute(prepared, start) => {
+                    result.map_err(|failure| AttemptRejection::ResourceExhausted(failure.text))?
+                }
             };
             slot.feedback = feedback;
             let health = feedback.health;

@@ -202,7 +202,7 @@ impl Inner {
                     match self.clone().execute_inbound(attempt).await {
                         Ok(Some(outcome)) => RemoteResult::Finished(outcome),
                         Ok(None) => RemoteResult::Lost(NODE_STOPPED.into()),
-                        Err(reason) => RemoteResult::Rejected(reason),
+                        Err(rejection) => RemoteResult::Rejected(rejection.to_string()),
                     }
                 }
                 Some(remote_nodes) => remote_nodes.execute_remote(node, attempt).await,

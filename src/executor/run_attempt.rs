@@ -146,7 +146,7 @@ impl Inner {
                 slot.feedback = feedback;
                 Some(event)
             }
-            Err(reason) => self.defer_start(&key, reference, &reason),
+            Err(failure) => self.defer_start(&key, reference, &failure.text),
         }
     }
 }

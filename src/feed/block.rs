@@ -4,8 +4,11 @@
 //! format u8 = 1 | from u64 u32 | upto u64 u32 | at u64 | LZ4: length u32, (position, event)…
 //! ```
 
+use lz4_flex::block::DecompressError;
+use std::io;
+
 use crate::feed::position::FeedPosition;
-use crate::model::{News, Time, decode, encode};
+use crate::model::{CodecError, News, Time, decode, encode};
 
 const FORMAT: u8 = 1;
 /// Size of the uncompressed block header, in bytes.
@@ -20,6 +23,24 @@ pub(super) struct BlockHeader {
     pub(super) at: Time,
 }
 
+/// Why a block cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BlockError {
+    #[error("it is empty")]
+    Empty,
+    #[error("it has format {0}, but this version supports only format {FORMAT}")]
+    UnknownFormat(u8),
+    /// The block does not start where its predecessor ends, which is at this position.
+    #[error("it is corrupt at position {0}")]
+    Gap(FeedPosition),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Decompress(#[from] DecompressError),
+    #[error(transparent)]
+    Decode(#[from] CodecError),
+}
+
 pub(super) fn encode_block(header: BlockHeader, events: &Vec<(FeedPosition, News)>) -> Vec<u8> {
     let mut bytes = vec![FORMAT];
     bytes.extend(encode(&(header.from, header.upto, header.at)));
@@ -31,17 +52,14 @@ pub(super) fn encode_block(header: BlockHeader, events: &Vec<(FeedPosition, News
 ///
 /// # Errors
 /// The block is malformed or has an unknown format.
-pub(super) fn decode_header(bytes: &[u8]) -> Result<BlockHeader, String> {
+pub(super) fn decode_header(bytes: &[u8]) -> Result<BlockHeader, BlockError> {
     match bytes {
         [FORMAT, header @ ..] if bytes.len() >= HEADER_BYTES => {
-            let (from, upto, at) =
-                decode(&header[..HEADER_BYTES - 1]).map_err(|error| error.to_string())?;
+            let (from, upto, at) = decode(&header[..HEADER_BYTES - 1])?;
             Ok(BlockHeader { from, upto, at })
         }
-        [format, ..] => Err(format!(
-            "it has format {format}, but this version supports only format {FORMAT}"
-        )),
-        [] => Err("it is empty".to_owned()),
+        [format, ..] => Err(BlockError::UnknownFormat(*format)),
+        [] => Err(BlockError::Empty),
     }
 }
 
@@ -51,10 +69,9 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<BlockHeader, String> {
 /// Same as [`decode_header`], or the events are corrupt.
 pub(super) fn decode_block(
     bytes: &[u8],
-) -> Result<(BlockHeader, Vec<(FeedPosition, News)>), String> {
+) -> Result<(BlockHeader, Vec<(FeedPosition, News)>), BlockError> {
     let header = decode_header(bytes)?;
-    let events = lz4_flex::decompress_size_prepended(&bytes[HEADER_BYTES..]);
-    let events = events.map_err(|error| error.to_string())?;
-    let events = decode(&events).map_err(|error| error.to_string())?;
+    let events = lz4_flex::decompress_size_prepended(&bytes[HEADER_BYTES..])?;
+    let events = decode(&events)?;
     Ok((header, events))
 }

@@ -255,7 +255,7 @@ impl Feed {
             FeedLookup::InMemory(page) => return Ok(page),
             FeedLookup::OnDisk(header, location) => (header, location),
         };
-        let read = location.read().map_err(|error| error.to_string());
+        let read = location.read().map_err(block::BlockError::Io);
         match read.and_then(|bytes| block::decode_block(&bytes)) {
             Ok((header, mut events)) => {
                 events.retain(|(position, _)| *position > after);

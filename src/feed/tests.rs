@@ -246,6 +246,7 @@ fn block_encoding_matches_fixture() {
     assert!(
         super::block::decode_block(&newer)
             .unwrap_err()
+            .to_string()
             .contains("format 2")
     );
     // Compare the decompressed bytes: another version of the LZ4 library may compress differently.

@@ -22,7 +22,7 @@ pub fn verify(dir: &Path, checkpoint: u64) -> io::Result<Vec<String>> {
     let mut findings = scan.corruption;
     let mut end = FeedPosition::after_entry(0);
     for location in &scan.locations {
-        let bytes = location.read().map_err(|error| error.to_string());
+        let bytes = location.read().map_err(block::BlockError::Io);
         match bytes.and_then(|bytes| block::decode_block(&bytes)) {
             Ok((header, _)) => end = header.upto,
             Err(reason) => {

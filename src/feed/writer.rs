@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::block::{self, BlockHeader, HEADER_BYTES};
+use super::block::{self, BlockError, BlockHeader, HEADER_BYTES};
 use super::position::FeedPosition;
 use super::{FeedIndex, FeedInner, Keep};
 use crate::log::{RecordLocation, Segments};
@@ -46,14 +46,12 @@ impl FeedWriter {
         for location in locations {
             let header = location
                 .read_prefix::<HEADER_BYTES>()
-                .map_err(|e| e.to_string());
+                .map_err(BlockError::Io);
             let header = header.and_then(|header| block::decode_header(&header));
             // The header is read without verifying the checksum, so check continuity: a wrong
             // position would make readers skip events.
             let header = header.and_then(|header| match blocks.back() {
-                Some((last, _)) if last.upto != header.from => {
-                    Err(format!("it is corrupt at position {}", last.upto))
-                }
+                Some((last, _)) if last.upto != header.from => Err(BlockError::Gap(last.upto)),
                 _ => Ok(header),
             });
             match header {

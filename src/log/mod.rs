@@ -48,7 +48,7 @@ pub use data_dir::{EngineKind, check_directory};
 pub(crate) use disk::atomic_files::{remove_if_exists, rename_durably};
 pub(crate) use disk::fail_when_disk_is_full;
 pub use disk::{
-    BLOCK_BYTES, BlockChecker, ChecksummedFile, DirLock, GuardedDatabase, Identity,
+    BLOCK_BYTES, BlockChecker, ChecksummedFile, DirLock, EnginePanic, GuardedDatabase, Identity,
     catch_engine_panic, install_engine_panic_hook, sim_disk,
 };
 #[cfg(feature = "sled")]

@@ -1,5 +1,6 @@
 //! Builds a node's startup `Config` from its settings.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::Config;
@@ -10,6 +11,7 @@ use super::settings::{Keep, Settings};
 use crate::api::AccessRotation;
 use crate::executor::{Guard, Handlers, Rule};
 use crate::log::check_directory;
+use crate::model::NodeId;
 use crate::raft::{Cadence, Origin, Retention};
 
 impl Config {
@@ -103,25 +105,37 @@ impl Config {
     }
 }
 
+/// A node other than node 1 has no data and no setting that names its cluster.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{dir} is empty, and no setting says which cluster node {id} belongs to. If it should contain \
+     data, check that its volume is mounted. To join a running cluster, pass --join ADDRESS (the \
+     peer address of any of its nodes). To start a new cluster, pass --cluster \
+     1=ADDRESS,2=ADDRESS,… on each of its nodes. To run node {id} as a single-node cluster, pass \
+     --cluster {id}={peer}"
+)]
+pub(crate) struct ImplicitBootstrap {
+    dir: PathBuf,
+    id: NodeId,
+    peer: SocketAddr,
+}
+
 impl Config {
     /// Rejects starting a node other than node 1 if it would implicitly bootstrap its own cluster.
     /// That usually means a missing volume or a missing `--cluster`. Embedded nodes skip this
     /// check.
-    pub(crate) fn check_implicit_bootstrap(&self) -> Result<(), String> {
+    pub(crate) fn check_implicit_bootstrap(&self) -> Result<(), ImplicitBootstrap> {
         // Other problems with the directory are reported when it is opened.
         let existing = check_directory(&self.dir);
         let new =
             existing.is_ok_and(|existing| existing.is_none_or(|identity| identity.cluster == 0));
-        let Config { id, peer, .. } = self;
+        let Config { id, peer, .. } = *self;
         match (&self.origin, id) {
-            (Origin::Alone, 2..) if new => Err(format!(
-                "{} is empty, and no setting says which cluster node {id} belongs to. If it \
-                 should contain data, check that its volume is mounted. To join a running \
-                 cluster, pass --join ADDRESS (the peer address of any of its nodes). To start a \
-                 new cluster, pass --cluster 1=ADDRESS,2=ADDRESS,… on each of its nodes. To run \
-                 node {id} as a single-node cluster, pass --cluster {id}={peer}",
-                self.dir.display()
-            )),
+            (Origin::Alone, 2..) if new => Err(ImplicitBootstrap {
+                dir: self.dir.clone(),
+                id,
+                peer,
+            }),
             _ => Ok(()),
         }
     }

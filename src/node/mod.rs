@@ -199,9 +199,8 @@ impl Node {
         let handlers = bridge::add_targets(&config.targets, handlers);
         config.handlers = handlers.map_err(anyhow::Error::msg)?;
         let (lock, identity) = open_dir(&config)?;
-        secrets::check_strength(&config, &identity).map_err(|e| anyhow::anyhow!(e))?;
-        let peer_network =
-            PeerNetwork::new(&config, clock.clone()).map_err(|e| anyhow::anyhow!(e))?;
+        secrets::check_strength(&config, &identity)?;
+        let peer_network = PeerNetwork::new(&config, clock.clone())?;
         let settings = executor_settings(&config).map_err(anyhow::Error::msg)?;
         let delivery = Arc::new(HttpDelivery::new(&settings));
         if config.ca_file.is_some() {
@@ -212,7 +211,7 @@ impl Node {
         let log = LogStore::open_for_boot(&config.dir, config.engine, identity.boot)?;
         let api_tls = config.api_tls.clone();
         let api_tls = api_tls.map(|files| ServerTls::load(files, clock.wall()).map(Arc::new));
-        let api_tls = api_tls.transpose().map_err(|e| anyhow::anyhow!(e))?;
+        let api_tls = api_tls.transpose()?;
         let peers = listen(config.peer).await?;
         let listener = listen(config.http).await?;
         let http = listener.local_addr()?;

@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 use super::Config;
 use crate::api::is_loopback;
 use crate::model::{Clock, Time};
-use crate::raft::{Listener, Network, PeerListener, PeerTls, Tcp, TransportAcceptor};
+use crate::raft::{Listener, Network, PeerListener, PeerTls, PeerTlsError, Tcp, TransportAcceptor};
 
 /// The peer network of a node.
 pub(super) struct PeerNetwork {
@@ -17,7 +17,7 @@ pub(super) struct PeerNetwork {
 impl PeerNetwork {
     /// # Errors
     /// Fails if the TLS certificates cannot be loaded.
-    pub fn new(config: &Config, clock: Arc<dyn Clock>) -> Result<PeerNetwork, String> {
+    pub fn new(config: &Config, clock: Arc<dyn Clock>) -> Result<PeerNetwork, PeerTlsError> {
         let load = |files| PeerTls::load(files, config.id, clock.wall()).map(Arc::new);
         let tls = config.tls.clone().map(load).transpose()?;
         match &tls {

@@ -3,12 +3,12 @@
 //! A file may hold several values, one per line, which allows rotation without rejected requests:
 //! add the new value on every node, switch the callers, then remove the old value.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Config;
-use super::settings::check_master_keys;
 use crate::api::{ApiSettings, is_loopback};
-use crate::executor::signing::Keyring;
+use crate::executor::signing::{Keyring, MASTER_CHARS_MIN};
 use crate::log::Identity;
 use crate::model::utf8;
 use crate::raft::{Cluster, Origin};
@@ -19,6 +19,40 @@ const SECRET_CHARS_MIN: usize = 6;
 /// Secret length below which a warning is logged. One handshake with a node of an older version
 /// allows offline guessing, which only a random secret of this length resists.
 const SECRET_CHARS_RECOMMENDED: usize = 16;
+
+/// Why a credential is unusable. Never includes the credential.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CredentialError {
+    #[error("{key}_file: {path}: {problem}")]
+    File {
+        key: String,
+        path: PathBuf,
+        problem: FileProblem,
+    },
+    #[error(
+        "cluster.secret: has fewer than {SECRET_CHARS_MIN} characters and could be guessed: use a \
+         longer one for the new cluster, for example from `openssl rand -hex 32`; to add this \
+         node to an existing cluster with this secret, start it with --join"
+    )]
+    WeakClusterSecret,
+    #[error(
+        "callbacks.master_key: has fewer than {MASTER_CHARS_MIN} characters and could be guessed: \
+         generate one with `openssl rand -hex 32`"
+    )]
+    WeakMasterKey,
+}
+
+/// What is wrong with a credential file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileProblem {
+    #[error("cannot be read: {0}")]
+    Unreadable(#[source] io::Error),
+    /// The message of [`utf8`].
+    #[error("{0}")]
+    Encoding(String),
+    #[error("{CREDENTIAL_FORMAT}")]
+    Format,
+}
 
 /// The files that credentials were read from, if any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,13 +113,18 @@ impl SecretFiles {
 ///
 /// # Errors
 /// The error names the setting, the file and the problem.
-pub(super) fn read(key: &str, file: &Path) -> Result<String, String> {
-    let invalid = |reason: &str| format!("{key}_file: {}: {reason}", file.display());
-    let bytes = std::fs::read(file).map_err(|e| invalid(&format!("cannot be read: {e}")))?;
-    let text = utf8(&bytes).map_err(|reason| invalid(&reason))?.trim();
+pub(super) fn read(key: &str, file: &Path) -> Result<String, CredentialError> {
+    let invalid = |problem| CredentialError::File {
+        key: key.to_owned(),
+        path: file.to_owned(),
+        problem,
+    };
+    let bytes = std::fs::read(file).map_err(|e| invalid(FileProblem::Unreadable(e)))?;
+    let text = utf8(&bytes).map_err(|reason| invalid(FileProblem::Encoding(reason)))?;
+    let text = text.trim();
     match is_credential(text) {
         true => Ok(text.to_owned()),
-        false => Err(invalid(CREDENTIAL_FORMAT)),
+        false => Err(invalid(FileProblem::Format)),
     }
 }
 
@@ -100,12 +139,21 @@ pub(super) fn is_credential(text: &str) -> bool {
     values.peek().is_some() && values.all(is_header_safe)
 }
 
+/// Checks that no key in a whitespace-separated list of master keys is short enough to be guessed.
+pub(super) fn check_master_keys(masters: &str) -> Result<(), CredentialError> {
+    let short = |master: &str| master.len() < MASTER_CHARS_MIN;
+    match masters.split_ascii_whitespace().any(short) {
+        true => Err(CredentialError::WeakMasterKey),
+        false => Ok(()),
+    }
+}
+
 /// Checks the strength of the cluster secret on a node that is reachable from other machines. A
 /// guessable secret is an error for a new cluster, and only a warning for an existing one.
 ///
 /// # Errors
 /// The error says how to proceed.
-pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(), String> {
+pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(), CredentialError> {
     let reachable = !is_loopback(config.http.ip()) || !is_loopback(config.peer.ip());
     let values = config
         .secret
@@ -118,11 +166,7 @@ pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(),
     };
     let bootstraps = identity.cluster == 0 && !matches!(config.origin, Origin::Join(_));
     if bootstraps && chars < SECRET_CHARS_MIN {
-        return Err(format!(
-            "cluster.secret: has fewer than {SECRET_CHARS_MIN} characters and could be guessed: \
-             use a longer one for the new cluster, for example from `openssl rand -hex 32`; to \
-             add this node to an existing cluster with this secret, start it with --join"
-        ));
+        return Err(CredentialError::WeakClusterSecret);
     }
     tracing::warn!(
         "cluster.secret: has fewer than {SECRET_CHARS_RECOMMENDED} characters and could be \
@@ -151,7 +195,9 @@ mod tests {
             let text = read("api.token", &file);
             assert_eq!(text.as_deref().ok(), read_as, "{text:?}");
         }
-        let missing = read("api.token", &dir.path().join("none")).unwrap_err();
+        let missing = read("api.token", &dir.path().join("none"))
+            .unwrap_err()
+            .to_string();
         assert!(missing.starts_with("api.token_file: "), "{missing}");
     }
 }

@@ -54,7 +54,8 @@ pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
 pub use messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
 pub use settings::{
-    KeyLimits, PerKeyLimits, QueueLimits, QueuePause, QueueSettings, Rate, memo_of, settings_of,
+    InvalidQueueSettings, InvalidRate, KeyLimits, PerKeyLimits, QueueLimits, QueuePause,
+    QueueSettings, Rate, memo_of, settings_of,
 };
 
 /// The cause recorded when a lease is released without counting an attempt.

@@ -35,18 +35,21 @@ impl Rate {
     ];
 }
 
-impl FromStr for Rate {
-    type Err = String;
+/// A text that is not a [`Rate`].
+#[derive(Debug, thiserror::Error)]
+#[error("invalid rate {0:?}; use a rate such as 500/s, 30/m or 10/h")]
+pub struct InvalidRate(String);
 
-    fn from_str(text: &str) -> Result<Rate, String> {
+impl FromStr for Rate {
+    type Err = InvalidRate;
+
+    fn from_str(text: &str) -> Result<Rate, InvalidRate> {
         let parts = text.split_once('/');
         let unit = |unit: &str| Rate::UNITS.iter().find(|(name, _)| *name == unit);
         let parsed = parts.and_then(|(count, per)| Some((count.parse().ok()?, unit(per)?.1)));
         match parsed {
             Some((count, per)) if count > 0 => Ok(Rate { count, per }),
-            _ => Err(format!(
-                "invalid rate {text:?}; use a rate such as 500/s, 30/m or 10/h"
-            )),
+            _ => Err(InvalidRate(text.to_owned())),
         }
     }
 }
@@ -167,17 +170,30 @@ impl Default for QueueSettings {
     }
 }
 
+/// Why [`QueueSettings`] are invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidQueueSettings {
+    #[error("`lease`: {0} is not between {LEASE_MIN} and {LEASE_MAX}")]
+    Lease(Span),
+    #[error("`weight` must be between 1 and {WEIGHT_MAX}")]
+    Weight,
+    #[error("`concurrency` must be at least 1; to stop leasing tasks, pause the queue")]
+    ZeroConcurrency,
+    #[error("at most {KEYS_MAX} keys can have overrides, and at most {KEYS_MAX} can be paused")]
+    TooManyKeys,
+    #[error("the key {key:?} {reason}")]
+    Key { key: String, reason: String },
+}
+
 impl QueueSettings {
     /// Validates the settings. The error says what to change.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), InvalidQueueSettings> {
         let lease = self.lease();
         if !(LEASE_MIN..=LEASE_MAX).contains(&lease) {
-            return Err(format!(
-                "`lease`: {lease} is not between {LEASE_MIN} and {LEASE_MAX}"
-            ));
+            return Err(InvalidQueueSettings::Lease(lease));
         }
         if !(1..=WEIGHT_MAX).contains(&self.weight) {
-            return Err(format!("`weight` must be between 1 and {WEIGHT_MAX}"));
+            return Err(InvalidQueueSettings::Weight);
         }
         let zero = [self.concurrency, self.per_key.concurrency].contains(&Some(0));
         if zero
@@ -187,18 +203,17 @@ impl QueueSettings {
                 .values()
                 .any(|limits| limits.concurrency == Some(0))
         {
-            return Err(
-                "`concurrency` must be at least 1; to stop leasing tasks, pause the queue".into(),
-            );
+            return Err(InvalidQueueSettings::ZeroConcurrency);
         }
         if self.per_key.overrides.len().max(self.paused_keys.len()) > KEYS_MAX {
-            return Err(format!(
-                "at most {KEYS_MAX} keys can have overrides, and at most {KEYS_MAX} can be paused"
-            ));
+            return Err(InvalidQueueSettings::TooManyKeys);
         }
         let mut keys = self.per_key.overrides.keys().chain(self.paused_keys.keys());
         keys.try_for_each(|key| {
-            check_lane(key).map_err(|reason| format!("the key {key:?} {reason}"))
+            check_lane(key).map_err(|reason| InvalidQueueSettings::Key {
+                key: key.clone(),
+                reason,
+            })
         })
     }
 
@@ -274,7 +289,10 @@ mod tests {
         }
         for text in ["", "500", "0/s", "5/d", "-1/s", "5 / s"] {
             assert!(
-                text.parse::<Rate>().unwrap_err().contains("500/s"),
+                text.parse::<Rate>()
+                    .unwrap_err()
+                    .to_string()
+                    .contains("500/s"),
                 "{text}"
             );
         }
@@ -323,7 +341,7 @@ mod tests {
             (r#"{"per_key":{"overrides":{"":{}}}}"#, "the key"),
         ] {
             let settings: QueueSettings = serde_json::from_str(text).unwrap();
-            let reason = settings.check().unwrap_err();
+            let reason = settings.check().unwrap_err().to_string();
             assert!(reason.contains(advice), "{reason}");
         }
     }

@@ -210,7 +210,8 @@ impl Cluster {
         request: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, String> {
-        self.0.forward.query(node, request, timeout).await
+        let result = self.0.forward.query(node, request, timeout).await;
+        result.map_err(|e| e.to_string())
     }
 
     /// Waits until new tasks may be available for workers to fetch.
@@ -258,7 +259,8 @@ impl Cluster {
     /// # Errors
     /// Returns a message for the operator.
     pub async fn add(&self, id: NodeId, peer: String, voter: bool) -> Result<(), String> {
-        self.0.members.add(id, peer, voter).await
+        let result = self.0.members.add(id, peer, voter).await;
+        result.map_err(|e| e.to_string())
     }
 
     /// Removes a node permanently and reassigns its shards.
@@ -266,7 +268,8 @@ impl Cluster {
     /// # Errors
     /// Returns a message for the operator.
     pub async fn remove(&self, id: NodeId) -> Result<(), String> {
-        self.0.members.remove(id).await
+        let result = self.0.members.remove(id).await;
+        result.map_err(|e| e.to_string())
     }
 
     /// Adds the node listening at `peer` and, once it has caught up, swaps it for `old` in one
@@ -275,7 +278,8 @@ impl Cluster {
     /// # Errors
     /// Returns a message for the operator. The new node may already have been added as a learner.
     pub async fn replace(&self, old: NodeId, id: NodeId, peer: String) -> Result<(), String> {
-        self.0.members.replace(old, id, peer).await
+        let result = self.0.members.replace(old, id, peer).await;
+        result.map_err(|e| e.to_string())
     }
 
     /// Transfers leadership to `to`, or to the healthiest voter, and returns the new leader.
@@ -283,7 +287,8 @@ impl Cluster {
     /// # Errors
     /// Returns a message for the operator.
     pub async fn move_lead(&self, to: Option<NodeId>) -> Result<NodeId, String> {
-        self.0.members.transfer_leadership(to).await
+        let result = self.0.members.transfer_leadership(to).await;
+        result.map_err(|e| e.to_string())
     }
 
     /// Drains a node and waits until it owns no shards, or undrains it and returns immediately. A
@@ -292,7 +297,8 @@ impl Cluster {
     /// # Errors
     /// Returns a message for the operator.
     pub async fn drain(&self, node: NodeId, drain: bool) -> Result<(), String> {
-        self.0.members.drain(node, drain).await
+        let result = self.0.members.drain(node, drain).await;
+        result.map_err(|e| e.to_string())
     }
 
     /// Waits until a task reaches a final stage. Returns `None` on timeout or if the task does not
@@ -347,8 +353,9 @@ impl Cluster {
         let stall = self.0.local.stall();
         // A missing leader or a snapshot explains unapplied entries; a disk problem explains those.
         if matches!(stall, None | Some(Stall::Apply)) {
-            self.0.nodes.live_leader()?;
-            self.0.nodes.check_caught_up(applied)?;
+            let nodes = &self.0.nodes;
+            nodes.live_leader().map_err(|e| e.to_string())?;
+            nodes.check_caught_up(applied).map_err(|e| e.to_string())?;
         }
         if let Some(stall) = stall {
             return Err(format!("this node is stalled: {stall}"));

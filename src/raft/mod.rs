@@ -41,7 +41,7 @@ mod test_node;
 
 pub use base::blocking_runner::{BlockingRunner, TokioRunner};
 pub use base::executor_hooks::{
-    ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
+    AttemptRejection, ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
 };
 pub use base::local_status::ScrubStats;
 pub use base::maintenance::{JobStats, MaintenanceJob};
@@ -62,15 +62,17 @@ pub use leader::retention::Retention;
 pub use leader::watchdog::{CAUSE as WATCHDOG, Watch};
 pub use manual_jobs::JobResult;
 pub use members::bootstrap::Origin;
+pub use members::error::{BootstrapError, WipedNode};
 pub use members::offline_backup::{BackupCoverage, backup_offline};
 pub use members::quorum_recovery::{Survivor, force_single_node, inspect_survivor};
 pub use members::restore::{RestoreSummary, restore};
 pub use nodes::heartbeat::REMOVED;
 pub use nodes::live_nodes::{LiveNode, LiveNodes};
 pub use peer::{
-    AcceptFuture, CertificateAuthority, Connecting, Duplex, InboundConnection, IssuedCertificate,
-    Listener, Network, PeerConnection, PeerListener, PeerTls, Tcp, TlsFiles, TransportAcceptor,
-    add_ca_certificates, certificate_expiry, load_certified_key,
+    AcceptFuture, CertificateAuthority, Connecting, Duplex, InboundConnection, IssueError,
+    IssuedCertificate, Listener, Network, PeerConnection, PeerListener, PeerTls, PeerTlsError, Tcp,
+    TlsFileError, TlsFiles, TransportAcceptor, add_ca_certificates, certificate_expiry,
+    load_certified_key,
 };
 pub use proposal::queue::ProposalClass;
 pub use proposal::result::{Busy, CommittedEvent};

@@ -9,7 +9,7 @@ use super::base::executor_hooks::ExecutorHooks;
 use super::cluster::{Cluster, Components};
 use super::consensus::snapshot_receiver::SnapshotReceiver;
 use super::consensus::{divergence, wire};
-use super::members::wiped_message;
+use super::members::error::WipedNode;
 use super::nodes::admission::CallerStatus;
 use super::peer::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, rpc_kind};
 use super::proposal::result::to_wire;
@@ -37,7 +37,7 @@ impl RpcHandler for RpcService {
         }
         match self.cluster.0.replica.incarnation_of(hello.from) {
             Ok(Some(incarnation)) if incarnation != hello.incarnation => Err(PeerRejection {
-                reason: wiped_message(hello.from),
+                reason: WipedNode(hello.from).to_string(),
                 wiped: true,
             }),
             _ => Ok(()),
@@ -69,6 +69,11 @@ fn encode_response(response: &impl Encode) -> RpcResult {
     Ok(encode(response))
 }
 
+/// Encodes a result whose error is part of the response. Errors cross the wire as text.
+fn encode_result(result: Result<impl Encode, impl std::error::Error>) -> RpcResult {
+    encode_response(&result.map_err(to_message))
+}
+
 /// Request routing.
 impl RpcService {
     async fn route(&self, hello: &Hello, kind: u8, body: &[u8]) -> RpcResult {
@@ -85,7 +90,7 @@ impl RpcService {
                 hello.from
             )),
             rpc_kind::STATUS => encode_response(&members.bootstrap_status()),
-            rpc_kind::JOIN => encode_response(&members.join(decode_body(body)?).await),
+            rpc_kind::JOIN => encode_result(members.join(decode_body(body)?).await),
             rpc_kind::PING => {
                 encode_response(&nodes.handle_heartbeat(hello.from, decode_body(body)?))
             }
@@ -106,8 +111,8 @@ impl RpcService {
                         .into(),
                 )
             }
-            rpc_kind::ADDRESS_CHANGE => encode_response(
-                &members
+            rpc_kind::ADDRESS_CHANGE => encode_result(
+                members
                     .handle_address_change(hello, decode_body(body)?)
                     .await,
             ),
@@ -144,16 +149,16 @@ impl RpcService {
             rpc_kind::VOTE => {
                 let request = wire::read_vote_request(body).map_err(to_message)?;
                 let transfer = request.leadership_transfer;
-                nodes.check_vote_hold(transfer)?;
+                nodes.check_vote_hold(transfer).map_err(to_message)?;
                 let response = raft.vote(request).await.map_err(to_message)?;
                 // Check again: an append may have arrived in the meantime and extended the vote
                 // hold.
-                nodes.check_vote_hold(transfer)?;
+                nodes.check_vote_hold(transfer).map_err(to_message)?;
                 Ok(wire::vote_response(&response).to_vec())
             }
             rpc_kind::PRE_VOTE => {
                 let request = wire::read_vote_request(body).map_err(to_message)?;
-                nodes.check_vote_hold(false)?;
+                nodes.check_vote_hold(false).map_err(to_message)?;
                 Ok(
                     wire::vote_response(&raft.pre_vote(request).await.map_err(to_message)?)
                         .to_vec(),
@@ -176,22 +181,24 @@ impl RpcService {
             rpc_kind::PROFILE => encode_response(&nodes.own_profile()),
             rpc_kind::OWNERS => encode_response(&nodes.applied_owners()),
             rpc_kind::PROPOSE => {
-                encode_response(&forward.handle_propose(decode_body(body)?).await?)
+                let result = forward.handle_propose(decode_body(body)?).await;
+                encode_response(&result.map_err(to_message)?)
             }
             rpc_kind::READ_INDEX => encode_response(&forward.read_index().await),
             rpc_kind::WITHDRAW => {
-                encode_response(&forward.handle_withdraw(decode_body(body)?).await?)
+                let result = forward.handle_withdraw(decode_body(body)?).await;
+                encode_response(&result.map_err(to_message)?)
             }
             rpc_kind::REMOTE_ATTEMPT => {
-                encode_response(&forward.handle_remote_attempt(decode_body(body)?).await)
+                encode_result(forward.handle_remote_attempt(decode_body(body)?).await)
             }
             rpc_kind::RELEASE => {
                 encode_response(&self.executor.release(&decode_body::<ShardRelease>(body)?))
             }
-            rpc_kind::QUERY => encode_response(&forward.handle_query(decode_body(body)?).await),
+            rpc_kind::QUERY => encode_result(forward.handle_query(decode_body(body)?).await),
             rpc_kind::FEED => encode_response(&forward.read_local_feed(decode_body(body)?).await),
-            rpc_kind::ADMIN_COMMAND => encode_response(&members.execute(decode_body(body)?).await),
-            rpc_kind::DRAIN => encode_response(&members.drain_local(decode_body(body)?).await),
+            rpc_kind::ADMIN_COMMAND => encode_result(members.execute(decode_body(body)?).await),
+            rpc_kind::DRAIN => encode_result(members.drain_local(decode_body(body)?).await),
             rpc_kind::RUN_JOB => encode_response(&to_wire(
                 self.cluster.run_job_detached(decode_body(body)?).await,
             )),

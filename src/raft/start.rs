@@ -35,6 +35,7 @@ use super::leader::transfer::LeadershipTransfer;
 use super::leader::watchdog::{Watch, Watchdog};
 use super::members::MembershipManager;
 use super::members::bootstrap::{BootstrapResult, Origin};
+use super::members::error::BootstrapError;
 use super::nodes::Nodes;
 use super::peer::{self, ClusterSecret, Listener, Network, NodeIdentity, PeerClient};
 use super::proposal::proposer::Proposer;
@@ -95,8 +96,8 @@ pub enum StartError {
     Log(#[from] LogFault),
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("{0}")]
-    Membership(String),
+    #[error(transparent)]
+    Membership(#[from] BootstrapError),
     #[error(
         "the checkpoint ends at log index {applied}, but the log was purged up to {purged}: \
          files in the data directory are missing or older than the others; {RECOVERY_ADVICE}"
@@ -178,8 +179,7 @@ pub async fn start(
     disk.check_space();
     let mut initial_members = None;
     if is_fresh {
-        let bootstrapped = members.bootstrap(&origin).await;
-        let cluster = match bootstrapped.map_err(StartError::Membership)? {
+        let cluster = match members.bootstrap(&origin).await? {
             BootstrapResult::Initialize { cluster, members } => {
                 initial_members = Some(members);
                 cluster

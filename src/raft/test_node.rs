@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
+use super::AttemptRejection;
 use super::Watermark;
 use super::start;
 use super::{
@@ -84,7 +85,7 @@ impl ExecutorHooks for LossyExecutor {
     fn remote_attempt(
         &self,
         _: RemoteAttempt,
-    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, String>> {
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
         unreachable!("a single node gets no remote attempts")
     }
     fn load(&self) -> f64 {

@@ -12,6 +12,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
+use std::error::Error as _;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -19,8 +20,10 @@ use super::problem::{Kind, Problem};
 use crate::model::limits::{DRAIN_BYTES_MAX, TASK_BYTES_MAX};
 use crate::model::unmarked;
 
-/// Error message for a request body that hit the idle timeout.
-pub const BODY_IDLE_MESSAGE: &str = "timed out waiting for the request body";
+/// A request body hit the idle timeout.
+#[derive(Debug, thiserror::Error)]
+#[error("timed out waiting for the request body")]
+pub struct BodyIdleTimeout;
 
 /// Reads the whole body, failing if it exceeds `max` bytes.
 pub async fn read(mut body: Body, max: usize) -> Result<Bytes, Problem> {
@@ -64,11 +67,12 @@ pub async fn drain(body: &mut Body) {
 
 /// Converts a body read error (idle timeout or invalid HTTP) into a problem.
 pub fn read_error(error: axum::Error) -> Problem {
-    let text = error.to_string();
-    if text.contains(BODY_IDLE_MESSAGE) {
-        return Problem::new(Kind::Slow, BODY_IDLE_MESSAGE);
+    // Each layer around the body may wrap the error once more.
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    if causes.any(|cause| cause.is::<BodyIdleTimeout>()) {
+        return Problem::new(Kind::Slow, BodyIdleTimeout.to_string());
     }
-    Problem::malformed(format!("cannot read the request body: {text}"))
+    Problem::malformed(format!("cannot read the request body: {error}"))
 }
 
 /// Extractor for a JSON body, limited to the maximum size of one task.

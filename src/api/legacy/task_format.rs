@@ -55,10 +55,10 @@ pub struct LegacyTaskKey {
 /// Converts the body of a legacy `POST /submit` into the body of `POST /v1/tasks`.
 ///
 /// # Errors
-/// Returns a message that names the invalid field.
-pub fn to_v1_submission(compat: &Compat, legacy: &Value) -> Result<Value, String> {
+/// The problem names the invalid field.
+pub fn to_v1_submission(compat: &Compat, legacy: &Value) -> Result<Value, Problem> {
     let bytes = legacy.to_string().into_bytes();
-    let legacy_task: LegacyTask = compat.parse(&bytes).map_err(|problem| problem.detail)?;
+    let legacy_task: LegacyTask = compat.parse(&bytes)?;
     if let Some(target) = compat.calls.get(&legacy_task.app_id) {
         let mut new = json!({
             "app": legacy_task.app_id,

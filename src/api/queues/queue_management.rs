@@ -207,7 +207,9 @@ impl Api {
                 return Err(Problem::new(Kind::Changed, detail));
             }
             change(&mut settings)?;
-            settings.check().map_err(Problem::invalid)?;
+            settings
+                .check()
+                .map_err(|e| Problem::invalid(e.to_string()))?;
             let text = (settings != QueueSettings::default())
                 .then(|| serde_json::to_string(&settings).unwrap_or_default());
             if text.is_some() || version > 0 {

@@ -88,14 +88,19 @@ pub async fn settle(
     Ok(json(&SettleResponse { leases }))
 }
 
+/// A worker's progress report exceeds the size limit.
+#[derive(Debug, thiserror::Error)]
+#[error("`progress` is {bytes} bytes long; the limit is {PROGRESS_BYTES_MAX}")]
+pub struct ProgressTooLarge {
+    bytes: usize,
+}
+
 /// Checks the size of a worker's progress report and returns it as text.
-pub fn parse_progress(raw: Option<&RawValue>) -> Result<Option<Arc<str>>, String> {
+pub fn parse_progress(raw: Option<&RawValue>) -> Result<Option<Arc<str>>, ProgressTooLarge> {
     let text = raw.map(|raw| raw.get().trim());
     match text.map_or(0, str::len) {
         0..=PROGRESS_BYTES_MAX => Ok(text.map(Into::into)),
-        n => Err(format!(
-            "`progress` is {n} bytes long; the limit is {PROGRESS_BYTES_MAX}"
-        )),
+        bytes => Err(ProgressTooLarge { bytes }),
     }
 }
 
@@ -188,8 +193,8 @@ impl Api {
             };
             let progress = match parse_progress(settlement.progress.as_deref()) {
                 Ok(progress) => progress,
-                Err(reason) => {
-                    result.error = Some(reason);
+                Err(error) => {
+                    result.error = Some(error.to_string());
                     settled.push(result);
                     continue;
                 }

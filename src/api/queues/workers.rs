@@ -97,8 +97,8 @@ pub async fn extend(
         };
         let progress = match parse_progress(extension.progress.as_deref()) {
             Ok(progress) => progress,
-            Err(reason) => {
-                result.error = Some(reason);
+            Err(error) => {
+                result.error = Some(error.to_string());
                 extended.push(result);
                 continue;
             }

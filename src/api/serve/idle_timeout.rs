@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::api::base::request_body::BODY_IDLE_MESSAGE;
+use crate::api::base::request_body::BodyIdleTimeout;
 
 /// Returns the Tokio runtime's time, because that is the clock that the timers use.
 #[allow(clippy::disallowed_methods)] // reason: see above
@@ -80,7 +80,7 @@ impl<B: Body<Data = Bytes, Error = hyper::Error> + Unpin> Body for IdleBody<B> {
             Poll::Pending => self
                 .idle_timer
                 .poll(context)
-                .map(|()| Some(Err(BODY_IDLE_MESSAGE.into()))),
+                .map(|()| Some(Err(BodyIdleTimeout.into()))),
         }
     }
 

@@ -9,7 +9,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::model::{Span, Time};
-use crate::raft::{certificate_expiry, load_certified_key};
+use crate::raft::{TlsFileError, certificate_expiry, load_certified_key};
 
 /// Setting names, for error messages.
 const CERT_SETTING: &str = "api.tls.cert";
@@ -35,6 +35,21 @@ pub struct ServerTls {
     config: RwLock<Arc<ServerConfig>>,
 }
 
+/// Why the API's certificate and key cannot be used. Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerTlsError {
+    #[error(transparent)]
+    File(#[from] TlsFileError),
+    #[error("{CERT_SETTING}: {path}: invalid certificate: {cause}")]
+    InvalidCertificate { path: PathBuf, cause: Error },
+    #[error("{CERT_SETTING}: {path}: expired at {at}: issue a new one")]
+    Expired { path: PathBuf, at: Time },
+    #[error("{KEY_SETTING}: {path}: does not match the certificate in {CERT_SETTING}")]
+    KeyMismatch { path: PathBuf },
+    #[error("{KEY_SETTING}: {path}: cannot be used: {cause}")]
+    UnusableKey { path: PathBuf, cause: Error },
+}
+
 /// A connection accepted on a TLS port.
 pub enum AcceptedStream {
     Tls(Box<TlsStream<TcpStream>>),
@@ -47,7 +62,7 @@ impl ServerTls {
     ///
     /// # Errors
     /// The message names the setting, the file and the problem.
-    pub fn load(files: ServerTlsFiles, now: Time) -> Result<ServerTls, String> {
+    pub fn load(files: ServerTlsFiles, now: Time) -> Result<ServerTls, ServerTlsError> {
         let config = RwLock::new(Arc::new(load_config(&files, now)?));
         Ok(ServerTls { files, config })
     }
@@ -56,7 +71,7 @@ impl ServerTls {
     ///
     /// # Errors
     /// As for [`ServerTls::load`]. The previous certificate stays in use.
-    pub fn reload(&self, now: Time) -> Result<(), String> {
+    pub fn reload(&self, now: Time) -> Result<(), ServerTlsError> {
         let config = Arc::new(load_config(&self.files, now)?);
         *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
@@ -78,17 +93,18 @@ impl ServerTls {
     }
 }
 
-fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, String> {
+fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, ServerTlsError> {
     let (chain, key) = load_certified_key((CERT_SETTING, &files.cert), (KEY_SETTING, &files.key))?;
-    let (cert_file, key_file) = (files.cert.display(), files.key.display());
+    let cert_file = files.cert.display();
     let expires = chain.first().map(certificate_expiry).transpose();
-    let expires =
-        expires.map_err(|e| format!("{CERT_SETTING}: {cert_file}: invalid certificate: {e}"))?;
+    let expires = expires.map_err(|cause| ServerTlsError::InvalidCertificate {
+        path: files.cert.clone(),
+        cause,
+    })?;
     match expires {
         Some(at) if at <= now => {
-            return Err(format!(
-                "{CERT_SETTING}: {cert_file}: expired at {at}: issue a new one"
-            ));
+            let path = files.cert.clone();
+            return Err(ServerTlsError::Expired { path, at });
         }
         Some(at) if at <= now.plus(EXPIRY_WARNING_PERIOD) => {
             tracing::warn!(
@@ -98,11 +114,12 @@ fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, String
         }
         _ => {}
     }
-    let unusable = |e: Error| match e {
-        Error::InconsistentKeys(_) => {
-            format!("{KEY_SETTING}: {key_file}: does not match the certificate in {CERT_SETTING}")
+    let unusable = |cause| {
+        let path = files.key.clone();
+        match cause {
+            Error::InconsistentKeys(_) => ServerTlsError::KeyMismatch { path },
+            cause => ServerTlsError::UnusableKey { path, cause },
         }
-        e => format!("{KEY_SETTING}: {key_file}: cannot be used: {e}"),
     };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)

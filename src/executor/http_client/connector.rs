@@ -115,7 +115,7 @@ impl Connector {
                     return Ok(TokioIo::new(Stream::Proxied(stream)));
                 }
                 let tunnel = proxy.tunnel(stream, host, port).await;
-                tunnel.map_err(ConnectError::new)?
+                tunnel.map_err(|e| ConnectError::new(e.to_string()))?
             }
         };
         // A failure here only costs latency.

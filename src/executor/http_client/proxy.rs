@@ -30,6 +30,28 @@ pub struct Proxy {
     pub(super) resolves: bool,
 }
 
+/// Why the proxy did not relay a request. `proxy` is its URL without credentials.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProxyError {
+    #[error("the proxy {proxy} gave no answer: {source}")]
+    NoResponse { proxy: String, source: hyper::Error },
+    #[error("the proxy cannot be asked for {target}: {source}")]
+    InvalidTarget { target: String, source: http::Error },
+    #[error(
+        "the proxy {proxy} wants other credentials (407): write callbacks.proxy as \
+         http://USER:PASSWORD@HOST:PORT"
+    )]
+    AuthRequired { proxy: String },
+    #[error("the proxy {proxy} does not connect to {target}: HTTP {status}")]
+    Refused {
+        proxy: String,
+        target: String,
+        status: StatusCode,
+    },
+    #[error("the connection to the proxy was lost")]
+    ConnectionLost,
+}
+
 impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")
@@ -103,8 +125,11 @@ impl Proxy {
         stream: TcpStream,
         host: &str,
         port: u16,
-    ) -> Result<TcpStream, String> {
-        let broken = |e: hyper::Error| format!("the proxy {self} gave no answer: {e}");
+    ) -> Result<TcpStream, ProxyError> {
+        let broken = |source| ProxyError::NoResponse {
+            proxy: self.to_string(),
+            source,
+        };
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
@@ -115,31 +140,35 @@ impl Proxy {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
         let request = request.body(Empty::<Bytes>::new());
-        let request =
-            request.map_err(|e| format!("the proxy cannot be asked for {target}: {e}"))?;
+        let request = request.map_err(|source| ProxyError::InvalidTarget {
+            target: target.clone(),
+            source,
+        })?;
         let response = sender.send_request(request).await.map_err(broken)?;
         match response.status() {
             status if status.is_success() => {}
             StatusCode::PROXY_AUTHENTICATION_REQUIRED => return Err(self.auth_required_error()),
             status => {
-                return Err(format!(
-                    "the proxy {self} does not connect to {target}: HTTP {status}"
-                ));
+                let proxy = self.to_string();
+                return Err(ProxyError::Refused {
+                    proxy,
+                    target,
+                    status,
+                });
             }
         }
         let upgraded = hyper::upgrade::on(response).await.map_err(broken)?;
         // The client speaks first in TLS, so hyper has buffered no tunnel bytes.
         let parts = upgraded.downcast::<TokioIo<TcpStream>>();
-        let parts = parts.map_err(|_| "the connection to the proxy was lost".to_owned())?;
+        let parts = parts.map_err(|_| ProxyError::ConnectionLost)?;
         Ok(parts.io.into_inner())
     }
 
-    /// Returns the error text for a 407 response.
-    pub(super) fn auth_required_error(&self) -> String {
-        format!(
-            "the proxy {self} wants other credentials (407): write callbacks.proxy as \
-             http://USER:PASSWORD@HOST:PORT"
-        )
+    /// Returns the error for a 407 response.
+    pub(super) fn auth_required_error(&self) -> ProxyError {
+        ProxyError::AuthRequired {
+            proxy: self.to_string(),
+        }
     }
 }
 

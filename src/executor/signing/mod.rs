@@ -17,4 +17,4 @@ mod secret;
 pub use keyring::Keyring;
 pub use keys::{KEYS_MAX, Key, memo_of, parse_keys, serialize_keys};
 pub use master_keys::{MASTER_CHARS_MIN, MasterKeys};
-pub use secret::Secret;
+pub use secret::{InvalidSecret, Secret};

@@ -21,6 +21,21 @@ const GENERATED_BYTES: usize = 32;
 const SIGNATURE_PREFIX: &str = "v1,";
 /// Length of a key's fingerprint, in hex digits.
 const FINGERPRINT_CHARS: usize = 12;
+const HINT: &str = "generate one with `horolog app key create`";
+
+/// Why a text is not a signing secret. Never includes the text.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidSecret {
+    #[error("a secret must be `{MARK}` followed by padded base64; {HINT}")]
+    Encoding,
+    #[error(
+        "a secret must have {min} to {max} bytes before base64 encoding, but this one has {0}; \
+         {HINT}",
+        min = SECRET_BYTES.start(),
+        max = SECRET_BYTES.end()
+    )]
+    Length(usize),
+}
 
 /// A webhook signing secret, shared with the receiver.
 #[derive(Clone)]
@@ -31,23 +46,15 @@ pub struct Secret {
 
 impl Secret {
     /// Parses `whsec_<base64>`. The prefix is optional, as in other implementations.
-    ///
-    /// # Errors
-    /// The error describes the expected format and never includes the input.
-    pub fn parse(text: &str) -> Result<Secret, String> {
-        let (text, hint) = (text.trim(), "generate one with `horolog app key create`");
+    pub fn parse(text: &str) -> Result<Secret, InvalidSecret> {
+        let text = text.trim();
         let base64 = text.strip_prefix(MARK).unwrap_or(text);
         let bytes = STANDARD
             .decode(base64)
-            .map_err(|_| format!("a secret must be `{MARK}` followed by padded base64; {hint}"))?;
-        let (min, max) = (SECRET_BYTES.start(), SECRET_BYTES.end());
+            .map_err(|_| InvalidSecret::Encoding)?;
         match SECRET_BYTES.contains(&bytes.len()) {
             true => Ok(Secret::from_bytes(&bytes)),
-            false => Err(format!(
-                "a secret must have {min} to {max} bytes before base64 encoding, but this one \
-                 has {}; {hint}",
-                bytes.len()
-            )),
+            false => Err(InvalidSecret::Length(bytes.len())),
         }
     }
 
@@ -166,7 +173,7 @@ mod tests {
             ("whsec_?", "base64"),
             ("", "has 0"),
         ] {
-            let error = Secret::parse(bad).unwrap_err();
+            let error = Secret::parse(bad).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
         let new = Secret::new().unwrap();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
+use http::uri::InvalidUri;
 use http::{HeaderMap, Request, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
@@ -47,6 +48,17 @@ pub struct Collector {
     client: Client<Connector, Full<Bytes>>,
 }
 
+/// Why the settings of a collector are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidCollector {
+    #[error("{url:?}: {source}")]
+    Url { url: String, source: InvalidUri },
+    #[error("{url:?}: expected http://HOST:4318 or https://HOST")]
+    NotHttp { url: String },
+    #[error("invalid header name or value")]
+    Header,
+}
+
 /// A failed export request.
 struct ExportError {
     reason: String,
@@ -63,15 +75,16 @@ impl Collector {
         url: &str,
         headers: &BTreeMap<String, String>,
         ca_file: Option<PathBuf>,
-    ) -> Result<Collector, String> {
+    ) -> Result<Collector, InvalidCollector> {
         let traces = format!("{}/v1/traces", url.trim_end_matches('/'));
-        let traces: Uri = traces
-            .parse()
-            .map_err(|error| format!("{url:?}: {error}"))?;
+        let traces: Uri = traces.parse().map_err(|source| InvalidCollector::Url {
+            url: url.to_owned(),
+            source,
+        })?;
         if !matches!(traces.scheme_str(), Some("http" | "https")) || traces.host().is_none() {
-            return Err(format!(
-                "{url:?}: expected http://HOST:4318 or https://HOST"
-            ));
+            return Err(InvalidCollector::NotHttp {
+                url: url.to_owned(),
+            });
         }
         let header = |(name, value): (&String, &String)| {
             let name = HeaderName::from_bytes(name.as_bytes());
@@ -82,7 +95,7 @@ impl Collector {
         let trust = TrustStore::new("callbacks.ca_file", ca_file);
         Ok(Collector {
             traces,
-            headers: headers.ok_or("invalid header name or value")?,
+            headers: headers.ok_or(InvalidCollector::Header)?,
             client: Client::builder(TokioExecutor::new()).build(Connector::new(
                 Guard::none(),
                 trust.into(),

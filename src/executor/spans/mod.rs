@@ -22,7 +22,7 @@ use crate::model::{Key, NodeId, Spec, TRACEPARENT, Target, TraceParent};
 use crate::state::Dispatch;
 use crate::supervisor::guarded;
 
-pub use collector::Collector;
+pub use collector::{Collector, InvalidCollector};
 
 /// Capacity of the export queue: a few MiB at about 500 bytes per span.
 const QUEUE_CAPACITY: usize = 8_192;

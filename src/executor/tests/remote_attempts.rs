@@ -1,5 +1,6 @@
 //! Tests of outbound and inbound remote attempts.
 
+use crate::raft::AttemptRejection;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -235,7 +236,7 @@ async fn handler_runs_on_node_that_has_it() {
         ..fake.requests()[0]
     });
     let error = rejected.await.unwrap_err();
-    assert_eq!(error, "this node has no handler nobodys.work");
+    assert_eq!(error.to_string(), "this node has no handler nobodys.work");
     assert_eq!(fake.requests().len(), 1);
 }
 
@@ -454,8 +455,9 @@ async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
     let _ = fixture
         .state
         .trigger(3, fence(1, 1), START, &spec("http://a/"));
-    let rejected =
-        |ran: Result<Option<RemoteOutcome>, String>| ran.expect_err("expected a rejection");
+    let rejected = |ran: Result<Option<RemoteOutcome>, AttemptRejection>| {
+        ran.expect_err("expected a rejection").to_string()
+    };
     let stale = fixture
         .executor
         .remote_attempt(remote_attempt(&fixture, 2))

@@ -15,5 +15,7 @@ pub use disk_full_buffer::BLOCK_BYTES;
 pub(crate) use disk_full_buffer::fail_when_disk_is_full;
 pub(super) use high_water_mark::HighWaterMark;
 pub use identity::{DirLock, Identity};
-pub use panic_guard::{GuardedDatabase, catch_engine_panic, install_engine_panic_hook};
+pub use panic_guard::{
+    EnginePanic, GuardedDatabase, catch_engine_panic, install_engine_panic_hook,
+};
 pub(super) use ring_file::Ring;

@@ -17,8 +17,8 @@ use redb::Database;
 enum GuardScope {
     Outside,
     Inside,
-    /// Unwinding from a panic with this message.
-    Unwinding(String),
+    /// Unwinding from this panic.
+    Unwinding(EnginePanic),
 }
 
 thread_local! {
@@ -26,24 +26,29 @@ thread_local! {
 }
 
 /// Runs a storage engine call and catches its panics.
-///
-/// # Errors
-/// Returns the panic message if `work` panics.
-pub fn catch_engine_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+pub fn catch_engine_panic<T>(work: impl FnOnce() -> T) -> Result<T, EnginePanic> {
     let before = SCOPE.replace(GuardScope::Inside);
     let result = catch_unwind(AssertUnwindSafe(work));
     SCOPE.set(before);
-    result.map_err(|panic| panic_message(&*panic))
+    result.map_err(|panic| EnginePanic::from_payload(&*panic))
 }
 
-/// Formats the payload of a caught panic.
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!(
-        "the storage engine panicked: {}",
-        text.unwrap_or("no reason given")
-    )
+/// A panic in a storage engine call.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the storage engine panicked: {}", .message.as_deref().unwrap_or("no reason given"))]
+pub struct EnginePanic {
+    /// `None` if the panic's payload is not text.
+    message: Option<String>,
+}
+
+impl EnginePanic {
+    fn from_payload(payload: &(dyn Any + Send)) -> EnginePanic {
+        let text = payload.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
+        EnginePanic {
+            message: text.map(str::to_owned),
+        }
+    }
 }
 
 /// Installs a process-wide panic hook. The hook suppresses output for panics that
@@ -55,7 +60,7 @@ pub fn install_engine_panic_hook() {
         let second = SCOPE.with_borrow_mut(|scope| match scope {
             GuardScope::Outside => None,
             GuardScope::Inside => {
-                *scope = GuardScope::Unwinding(panic_message(info.payload()));
+                *scope = GuardScope::Unwinding(EnginePanic::from_payload(info.payload()));
                 Some(None)
             }
             GuardScope::Unwinding(first) => Some(Some(first.clone())),
@@ -124,7 +129,10 @@ mod tests {
         assert_eq!(catch_engine_panic(|| 5), Ok(5));
         let message =
             catch_engine_panic(|| catch_engine_panic(|| panic!("page {}", 7)).unwrap_err());
-        assert_eq!(message.unwrap(), "the storage engine panicked: page 7");
+        assert_eq!(
+            message.unwrap().to_string(),
+            "the storage engine panicked: page 7"
+        );
         assert!(SCOPE.with_borrow(|scope| matches!(scope, GuardScope::Outside)));
     }
 }

@@ -264,7 +264,7 @@ fn guarded<T>(
     let error = match catch_engine_panic(work) {
         Ok(Ok(done)) => return Ok(done),
         Ok(Err(error)) => error,
-        Err(panic) => return Err(LogFault::corrupt("the log's file", panic)),
+        Err(panic) => return Err(LogFault::corrupt("the log's file", panic.to_string())),
     };
     Err(match error {
         // redb reports these for a file that is truncated or has the wrong magic bytes.

@@ -266,6 +266,6 @@ fn guarded<T>(
             operation,
             reason: other.to_string(),
         }),
-        Err(panic) => Err(LogFault::corrupt("the log's folder", panic)),
+        Err(panic) => Err(LogFault::corrupt("the log's folder", panic.to_string())),
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::Hidden;
+use super::error::InvalidSetting;
 use crate::model::{Level, NodeId, Span};
 use crate::raft::{Cadence, Timing, TlsFiles};
 
@@ -33,19 +34,18 @@ impl Default for Node {
 impl Node {
     /// # Errors
     /// Fails if `node.id` is unset or 0.
-    pub(in crate::node) fn id(&self) -> Result<NodeId, String> {
+    pub(in crate::node) fn id(&self) -> Result<NodeId, InvalidSetting> {
         match self.id {
-            None => Err("node.id: missing; give this node a number with --id N".into()),
-            Some(0) => Err("node.id: must be 1 or more".into()),
+            None => Err(InvalidSetting::MissingNodeId),
+            Some(0) => Err(InvalidSetting::ZeroNodeId),
             Some(id) => Ok(id),
         }
     }
 
     /// # Errors
     /// Fails if `node.dir` is unset.
-    pub(in crate::node) fn dir(&self) -> Result<&Path, String> {
-        let dir = self.dir.as_deref();
-        dir.ok_or_else(|| "node.dir: missing; name the data directory with --dir DIR".into())
+    pub(in crate::node) fn dir(&self) -> Result<&Path, InvalidSetting> {
+        self.dir.as_deref().ok_or(InvalidSetting::MissingDataDir)
     }
 }
 

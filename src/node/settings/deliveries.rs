@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 use super::Hidden;
-use crate::executor::signing::{Keyring, MASTER_CHARS_MIN};
+use crate::executor::signing::Keyring;
 use crate::executor::{BreakerSettings, Proxy};
 use crate::model::{Placement, Span};
+use crate::node::secrets::{CredentialError, check_master_keys};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -74,26 +75,11 @@ impl Callbacks {
 
     /// # Errors
     /// Fails if a master key is too short.
-    pub(super) fn check_master_key(&self) -> Result<(), String> {
+    pub(super) fn check_master_key(&self) -> Result<(), CredentialError> {
         match &self.master_key {
             Some(Hidden(masters)) => check_master_keys(masters),
             None => Ok(()),
         }
-    }
-}
-
-/// Validates a whitespace-separated list of master keys.
-///
-/// # Errors
-/// Fails if any key is short enough to be guessed.
-pub(in crate::node) fn check_master_keys(masters: &str) -> Result<(), String> {
-    let short = |master: &str| master.len() < MASTER_CHARS_MIN;
-    match masters.split_ascii_whitespace().any(short) {
-        true => Err(format!(
-            "callbacks.master_key: has fewer than {MASTER_CHARS_MIN} characters and could be \
-             guessed: generate one with `openssl rand -hex 32`"
-        )),
-        false => Ok(()),
     }
 }
 

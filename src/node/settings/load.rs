@@ -29,6 +29,12 @@ const MIN_SUGGESTION_PREFIX: usize = 3;
 #[error("{0}")]
 pub struct SettingsError(String);
 
+impl SettingsError {
+    fn new(error: impl std::error::Error) -> SettingsError {
+        SettingsError(error.to_string())
+    }
+}
+
 /// The raw inputs of the settings, in order of increasing precedence.
 #[derive(Debug, Default)]
 pub struct Sources {
@@ -233,7 +239,7 @@ impl MergedSettings {
 
     fn settings(self) -> Result<Settings, SettingsError> {
         let mut doubts =
-            unitless_duration_warnings(|key| self.lookup(key)).map_err(SettingsError)?;
+            unitless_duration_warnings(|key| self.lookup(key)).map_err(SettingsError::new)?;
         let direct = find("callbacks.proxy").is_some_and(|key| self.lookup(key).is_none());
         doubts.extend(
             self.ignored_proxy
@@ -351,7 +357,9 @@ fn read_secret(
             "{key} and {key}_file: set only one of them"
         )));
     }
-    *secret = Some(Hidden(secrets::read(key, file).map_err(SettingsError)?));
+    *secret = Some(Hidden(
+        secrets::read(key, file).map_err(SettingsError::new)?,
+    ));
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 mod clients;
 mod cluster;
 mod deliveries;
+mod error;
 pub mod keys;
 pub mod load;
 mod logs;
@@ -27,7 +28,6 @@ pub use crate::log::EngineKind as Engine;
 pub use crate::raft::{ScrubPace as Scrub, Timing, Watch as Watchdog};
 pub use clients::{Api, ApiTls, Limits};
 pub use cluster::{Cluster, ClusterTls, Node, Raft};
-pub(super) use deliveries::check_master_keys;
 pub use deliveries::{Breaker, Callbacks, PlacementSettings};
 pub use logs::{AccessLog, Format, Telemetry};
 pub use otlp::Otlp;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::{path::PathBuf, sync::Arc};
 
 use super::Hidden;
+use super::error::InvalidSetting;
 #[cfg(feature = "otlp")]
 use crate::executor::spans::{Collector, Spans};
 #[cfg(feature = "otlp")]
@@ -47,32 +48,25 @@ impl Otlp {
     }
 
     #[cfg(feature = "otlp")]
-    fn collector(&self, ca_file: Option<PathBuf>) -> Result<Option<Collector>, String> {
+    fn collector(&self, ca_file: Option<PathBuf>) -> Result<Option<Collector>, InvalidSetting> {
         let Some(url) = &self.url else {
             return Ok(None);
         };
         let headers = self.headers.iter();
         let headers = headers.map(|(name, value)| (name.clone(), value.0.clone()));
-        let collector = Collector::new(url, &headers.collect(), ca_file);
-        collector
-            .map(Some)
-            .map_err(|error| format!("telemetry.otlp: {error}"))
+        Ok(Some(Collector::new(url, &headers.collect(), ca_file)?))
     }
 
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), InvalidSetting> {
         if !(0.0..=1.0).contains(&self.share) {
-            return Err("telemetry.otlp.share: must be between 0 and 1".into());
+            return Err(InvalidSetting::OtlpShare);
         }
         #[cfg(feature = "otlp")]
         return self.collector(None).map(drop);
         #[cfg(not(feature = "otlp"))]
         match &self.url {
             None => Ok(()),
-            Some(_) => Err(
-                "telemetry.otlp.url: this binary cannot export spans; build it with `--features \
-                 otlp`"
-                    .into(),
-            ),
+            Some(_) => Err(InvalidSetting::OtlpUnsupported),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::error::InvalidSetting;
 use crate::feed;
 use crate::log::EngineKind;
 use crate::model::Span;
@@ -51,8 +52,8 @@ impl Disk {
     ///
     /// # Errors
     /// The error describes the expected format.
-    pub(in crate::node) fn watermark(&self) -> Result<Watermark, String> {
-        Watermark::parse(&self.refuse_below).map_err(|e| format!("disk.refuse_below: {e}"))
+    pub(in crate::node) fn watermark(&self) -> Result<Watermark, InvalidSetting> {
+        Watermark::parse(&self.refuse_below).map_err(|reason| InvalidSetting::Watermark { reason })
     }
 }
 
@@ -124,11 +125,11 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if `backup.dir` is not a valid location.
-    pub(in crate::node) fn backups(&self) -> Result<Option<Backups>, String> {
+    pub(in crate::node) fn backups(&self) -> Result<Option<Backups>, InvalidSetting> {
         let new = |to| Backups::new(to, self.every, self.keep as usize);
         let to = self.dir.as_ref().map(|dir| dir.parse()).transpose();
         Ok(to
-            .map_err(|error: String| format!("backup.dir: {error}"))?
+            .map_err(|reason| InvalidSetting::BackupLocation { reason })?
             .map(new))
     }
 }

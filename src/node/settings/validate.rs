@@ -3,6 +3,7 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use super::Settings;
+use super::error::InvalidSetting;
 use crate::api::is_loopback;
 use crate::model::Span;
 use crate::model::limits::{LABEL_BYTES_MAX, LABELS_MAX};
@@ -125,7 +126,7 @@ impl Settings {
         self.api.tls.files()?;
         self.callbacks.proxy()?;
         self.telemetry.otlp.check()?;
-        self.callbacks.check_master_key()
+        self.callbacks.check_master_key().map_err(|e| e.to_string())
     }
 
     /// Requires credentials if any listener is reachable from other machines. There are no default
@@ -171,17 +172,16 @@ impl Settings {
 }
 
 /// Resolves a listen address setting to at least one socket address.
-pub(in crate::node) fn listen_addresses(key: &str, text: &str) -> Result<Vec<SocketAddr>, String> {
-    let invalid =
-        |reason: String| format!("{key}: {text:?} is not an address to listen on: {reason}");
-    let found: Vec<_> = text
-        .to_socket_addrs()
-        .map_err(|error| invalid(error.to_string()))?
-        .collect();
-    if found.is_empty() {
-        return Err(invalid("the name resolves to no address".into()));
+pub(in crate::node) fn listen_addresses(
+    key: &'static str,
+    text: &str,
+) -> Result<Vec<SocketAddr>, InvalidSetting> {
+    let text = text.to_owned();
+    match text.to_socket_addrs().map(Vec::from_iter) {
+        Ok(found) if found.is_empty() => Err(InvalidSetting::UnresolvedListenAddress { key, text }),
+        Ok(found) => Ok(found),
+        Err(source) => Err(InvalidSetting::ListenAddress { key, text, source }),
     }
-    Ok(found)
 }
 
 #[cfg(test)]

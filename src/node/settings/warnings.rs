@@ -4,6 +4,7 @@
 use toml::Value;
 
 use super::Settings;
+use super::error::InvalidSetting;
 use super::keys::{KEYS, Key, Kind};
 use crate::model::Span;
 
@@ -63,7 +64,7 @@ pub(super) fn is_service_variable(name: &str, value: &str) -> bool {
 /// Fails if the value is implausibly short when read as milliseconds.
 pub(super) fn unitless_duration_warnings<'a>(
     find: impl Fn(&Key) -> Option<(&'a Value, &'a str)>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, InvalidSetting> {
     let mut warnings = Vec::new();
     for key in KEYS.iter().filter(|key| key.kind == Kind::Span) {
         let Some((value, origin)) = find(key) else {
@@ -74,10 +75,11 @@ pub(super) fn unitless_duration_warnings<'a>(
         };
         let (path, span) = (key.path, Span(number));
         if span < IMPLAUSIBLY_SHORT && default_of(key) >= LONG_DEFAULT {
-            return Err(format!(
-                "{origin}: {path}: {number} has no unit, and would mean {number} ms; write {number}d for \
-                 days, {number}h for hours, or {number}ms if you do mean milliseconds"
-            ));
+            return Err(InvalidSetting::UnitlessDuration {
+                origin: origin.to_owned(),
+                key: path,
+                number,
+            });
         }
         let seconds = match number < 1_000 {
             true => format!(", or {number}s for seconds"),

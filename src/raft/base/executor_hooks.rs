@@ -40,6 +40,36 @@ pub struct RemoteOutcome {
     pub health: TargetHealth,
 }
 
+/// Why a node did not start a remote attempt. Delivery has certainly not begun.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AttemptRejection {
+    #[error("this node has restarted")]
+    Restarted,
+    #[error("this node lags behind the log")]
+    Lagging,
+    #[error("this node is not the leader")]
+    NotLeader,
+    #[error("this node is not accepting work")]
+    NotAcceptingWork,
+    #[error("the executor has not started yet")]
+    NotStarted,
+    #[error("the attempt is not current any more")]
+    Stale,
+    #[error("this node has no handler {name}")]
+    NoHandler { name: String },
+    #[error("this node is about to stop")]
+    Stopping,
+    #[error("this node has no room for it")]
+    NoCapacity,
+    #[error("this node's clock is behind")]
+    ClockBehind,
+    #[error("the lease under which it was to begin has run out")]
+    LeaseExpired,
+    /// A local resource is exhausted. Holds the delivery's failure text, which names it.
+    #[error("{0}")]
+    ResourceExhausted(String),
+}
+
 /// What a delivery revealed about its target. `None` means no signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct TargetHealth {
@@ -77,7 +107,7 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     fn remote_attempt(
         &self,
         remote_attempt: RemoteAttempt,
-    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, String>>;
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>>;
     /// Returns running attempts divided by capacity, from 0 to 1.
     fn load(&self) -> f64;
     /// Returns how overdue the oldest queued attempt is.
@@ -104,8 +134,8 @@ impl ExecutorHooks for NoopHooks {
     fn remote_attempt(
         &self,
         _: RemoteAttempt,
-    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, String>> {
-        async { Err("the executor has not started yet".into()) }.boxed()
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
+        async { Err(AttemptRejection::NotStarted) }.boxed()
     }
     fn load(&self) -> f64 {
         0.0

@@ -17,7 +17,7 @@ use super::consensus::replica::Replica;
 use super::disk::DiskManager;
 use super::nodes::Nodes;
 use super::proposal::proposer::Proposer;
-use crate::model::{Batch, Event, Time};
+use crate::model::{Batch, CodecError, Event, Time};
 
 /// Routes requests to the responsible node, and serves those that peers route here.
 pub(crate) struct Forwarder {
@@ -29,6 +29,17 @@ pub(crate) struct Forwarder {
     disk: Arc<DiskManager>,
     executor: Arc<dyn ExecutorHooks>,
     query_handler: OnceLock<Arc<dyn query::QueryHandler>>,
+}
+
+/// A forwarded request that cannot be decoded. It has had no effect.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MalformedRequest {
+    #[error("unknown proposal class")]
+    UnknownClass,
+    #[error("the request contains no event")]
+    NoEvent,
+    #[error(transparent)]
+    Batch(#[from] CodecError),
 }
 
 impl Forwarder {

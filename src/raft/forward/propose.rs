@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Forwarder, encode_events};
+use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
 use crate::model::{Batch, Event, NodeId, Span};
 use crate::raft::base::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
@@ -134,9 +134,10 @@ impl Forwarder {
     pub(crate) async fn handle_propose(
         &self,
         request: ProposeRequest,
-    ) -> Result<Vec<ProposalResult>, String> {
-        let class = ProposalClass::from_number(request.class).ok_or("unknown proposal class")?;
-        let batch = Batch::decode(&request.events).map_err(|e| e.to_string())?;
+    ) -> Result<Vec<ProposalResult>, MalformedRequest> {
+        let class =
+            ProposalClass::from_number(request.class).ok_or(MalformedRequest::UnknownClass)?;
+        let batch = Batch::decode(&request.events)?;
         Ok(self.proposer.propose_checked(class, batch.events).await)
     }
 

@@ -7,15 +7,24 @@ use std::time::Duration;
 
 use super::Forwarder;
 use crate::model::NodeId;
-use crate::raft::peer::rpc_kind;
+use crate::raft::peer::{CallError, rpc_kind};
 
 /// Serves queries from this node and its peers.
 pub trait QueryHandler: Send + Sync + 'static {
     fn handle(&self, request: Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, String>>;
 }
 
-/// An encoded response or an error message.
-pub(crate) type QueryResult = Result<Vec<u8>, String>;
+/// Why a query has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    #[error("this node has just started")]
+    NoHandler,
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The handler or the queried peer failed with this message.
+    #[error("{0}")]
+    Failed(String),
+}
 
 impl Forwarder {
     /// Registers the query handler. Later calls are ignored.
@@ -29,20 +38,21 @@ impl Forwarder {
         node: NodeId,
         request: Vec<u8>,
         timeout: Duration,
-    ) -> QueryResult {
+    ) -> Result<Vec<u8>, QueryError> {
         if node == self.ctx.node {
             return self.handle_query(request).await;
         }
         let response = self
             .replica
             .request(node, rpc_kind::QUERY, &request, timeout);
-        response.await.unwrap_or_else(|e| Err(e.to_string()))
+        let result: Result<_, String> = response.await?;
+        result.map_err(QueryError::Failed)
     }
 
-    pub(crate) async fn handle_query(&self, request: Vec<u8>) -> QueryResult {
+    pub(crate) async fn handle_query(&self, request: Vec<u8>) -> Result<Vec<u8>, QueryError> {
         match self.query_handler.get() {
-            Some(handler) => handler.handle(request).await,
-            None => Err("this node has just started".into()),
+            Some(handler) => handler.handle(request).await.map_err(QueryError::Failed),
+            None => Err(QueryError::NoHandler),
         }
     }
 }

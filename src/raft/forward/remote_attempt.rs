@@ -34,7 +34,9 @@ use std::time::Duration;
 
 use super::{Forwarder, decode_event, encode_events};
 use crate::model::{Boot, Fence, NodeId, Seq, Span, Time};
-use crate::raft::base::executor_hooks::{RemoteAttempt, RemoteOutcome, TargetHealth};
+use crate::raft::base::executor_hooks::{
+    AttemptRejection, RemoteAttempt, RemoteOutcome, TargetHealth,
+};
 use crate::raft::peer::rpc_kind;
 
 /// The redispatch cause recorded when a remote attempt is lost.
@@ -72,7 +74,7 @@ pub(crate) struct RemoteAttemptRequest {
 
 /// The remote executor's response: the encoded outcome event and the target's health, `None` if
 /// delivery may have started without an outcome, or the reason why it did not start.
-pub(crate) type RemoteAttemptResponse = Result<Option<(Vec<u8>, TargetHealth)>, String>;
+type RemoteAttemptResponse = Result<Option<(Vec<u8>, TargetHealth)>, String>;
 
 impl Forwarder {
     /// Asks `node` to deliver an attempt that this node has started as its owner.
@@ -136,9 +138,9 @@ impl Forwarder {
     pub(crate) async fn handle_remote_attempt(
         &self,
         request: RemoteAttemptRequest,
-    ) -> RemoteAttemptResponse {
+    ) -> Result<Option<(Vec<u8>, TargetHealth)>, AttemptRejection> {
         if request.boot != self.ctx.boot {
-            return Err("this node has restarted".into());
+            return Err(AttemptRejection::Restarted);
         }
         let lease_end = Duration::from_micros(request.lease_end_us);
         let left = lease_end.saturating_sub(self.ctx.now());
@@ -146,13 +148,13 @@ impl Forwarder {
         let caught_up = applied.wait_for(|at| *at >= request.index);
         match tokio::time::timeout(left, caught_up).await {
             Ok(Ok(_)) => {}
-            _ => return Err("this node lags behind the log".into()),
+            _ => return Err(AttemptRejection::Lagging),
         }
         if request.leader_only && !self.proposer.is_open() {
-            return Err("this node is not the leader".into());
+            return Err(AttemptRejection::NotLeader);
         }
         if self.local.declines_shards() || self.local.is_clock_skewed() {
-            return Err("this node is not accepting work".into());
+            return Err(AttemptRejection::NotAcceptingWork);
         }
         let attempt = RemoteAttempt {
             seq: request.seq,

@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Forwarder, decode_event, encode_events};
+use super::{Forwarder, MalformedRequest, decode_event, encode_events};
 use crate::model::{
     Cancel, ChangeTask, Complete, Event, Fence, NodeId, Outcome, Refusal, Seq, Stage,
 };
@@ -85,8 +85,8 @@ impl Forwarder {
     pub(crate) async fn handle_withdraw(
         self: &Arc<Self>,
         request: WithdrawRequest,
-    ) -> Result<ProposalResult, String> {
-        let event = decode_event(&request.event).ok_or("the request contains no event")?;
+    ) -> Result<ProposalResult, MalformedRequest> {
+        let event = decode_event(&request.event).ok_or(MalformedRequest::NoEvent)?;
         Ok(self
             .withdraw_locally(request.seq, request.fence, event)
             .await)

@@ -42,6 +42,16 @@ pub(crate) struct LeadershipTransfer {
     disk: Arc<DiskManager>,
 }
 
+/// A transfer did not start, because the successor does not have the whole log.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "node {successor} lags behind the log, so node {leader} remains the leader; try again later"
+)]
+pub(crate) struct SuccessorLagging {
+    successor: NodeId,
+    leader: NodeId,
+}
+
 impl LeadershipTransfer {
     pub(crate) fn new(
         local: Arc<LocalStatus>,
@@ -150,7 +160,7 @@ impl LeadershipTransfer {
     ///
     /// # Errors
     /// The target lags behind the log; this node remains the leader.
-    pub(crate) async fn transfer_to(&self, to: NodeId) -> Result<bool, String> {
+    pub(crate) async fn transfer_to(&self, to: NodeId) -> Result<bool, SuccessorLagging> {
         let Some(term) = LeaderTerm::current(&self.replica, &self.proposer) else {
             return Ok(true);
         };
@@ -163,10 +173,10 @@ impl LeadershipTransfer {
                 return Ok(false);
             }
         }
-        Err(format!(
-            "node {to} lags behind the log, so node {} remains the leader; try again later",
-            self.ctx.node
-        ))
+        Err(SuccessorLagging {
+            successor: to,
+            leader: self.ctx.node,
+        })
     }
 
     /// Triggers tasks due soon, pauses proposals and waits briefly for `to` to have the whole log.

@@ -11,8 +11,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::MembershipManager;
 use super::bootstrap::JoinRequest;
-use super::{MembershipManager, wiped_message};
+use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::base::retry::OUTCOME_TIMEOUT;
 use crate::raft::consensus::types::Member;
@@ -55,14 +56,19 @@ impl MembershipManager {
         }
     }
 
-    async fn announce_to(&self, id: NodeId, join: &JoinRequest) -> Result<(), String> {
+    async fn announce_to(&self, id: NodeId, join: &JoinRequest) -> Result<(), MembershipError> {
         if id == self.ctx.node {
             return self.record_address(join.clone()).await;
         }
+        self.send_address(id, join).await
+    }
+
+    async fn send_address(&self, to: NodeId, join: &JoinRequest) -> Result<(), MembershipError> {
         let response = self
             .replica
-            .request(id, rpc_kind::ADDRESS_CHANGE, join, OUTCOME_TIMEOUT);
-        response.await.map_err(|e| e.to_string())?
+            .request(to, rpc_kind::ADDRESS_CHANGE, join, OUTCOME_TIMEOUT);
+        let result: Result<(), String> = response.await?;
+        result.map_err(MembershipError::Remote)
     }
 
     /// Returns the addresses to announce, or `None` if they are already recorded or this node is
@@ -95,14 +101,11 @@ impl MembershipManager {
 
     /// Handles a member's address announcement: dials the new address from now on and records it in
     /// the membership.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
     pub(crate) async fn handle_address_change(
         &self,
         hello: &Hello,
         join: JoinRequest,
-    ) -> Result<(), String> {
+    ) -> Result<(), MembershipError> {
         let (id, address) = (join.id, &join.peer);
         if id == hello.from && self.replica.peers.set_discovered_address(id, address) {
             tracing::info!(node = id, address, "a peer announced a new address");
@@ -111,21 +114,19 @@ impl MembershipManager {
     }
 
     /// Records a member's addresses in the membership, through the leader.
-    async fn record_address(&self, join: JoinRequest) -> Result<(), String> {
+    async fn record_address(&self, join: JoinRequest) -> Result<(), MembershipError> {
         let replica = &self.replica;
-        let leader = (replica.leader()).ok_or("no leader is known at the moment")?;
+        let leader = (replica.leader()).ok_or(MembershipError::NoLeaderForAddressChange)?;
         if leader != self.ctx.node {
             // Forward once, without retrying: the moved node itself tries the other members.
-            let response =
-                replica.request(leader, rpc_kind::ADDRESS_CHANGE, &join, OUTCOME_TIMEOUT);
-            return response.await.map_err(|e| e.to_string())?;
+            return self.send_address(leader, &join).await;
         }
-        let raft = replica.raft().ok_or("Raft is not running yet")?;
+        let raft = replica.raft().ok_or(MembershipError::NotRunning)?;
         let id = join.id;
         let recorded = replica.members().remove(&id);
-        let recorded = recorded.ok_or_else(|| format!("node {id} is not a member"))?;
+        let recorded = recorded.ok_or(MembershipError::NotMember(id))?;
         if recorded.incarnation != join.incarnation {
-            return Err(wiped_message(id));
+            return Err(WipedNode(id).into());
         }
         if (&recorded.peer, &recorded.http) == (&join.peer, &join.http) {
             return Ok(());
@@ -143,7 +144,7 @@ impl MembershipManager {
         );
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
         let changed = raft.change_membership(change, true).await;
-        changed.map(drop).map_err(|e| e.to_string())
+        changed.map(drop).map_err(|e| Box::new(e).into())
     }
 }
 

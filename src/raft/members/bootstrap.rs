@@ -8,7 +8,8 @@ use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{MembershipManager, wiped_message};
+use super::MembershipManager;
+use super::error::{BootstrapError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::consensus::types::Member;
 use crate::raft::peer::{CallError, PeerClient, rpc_kind};
@@ -92,7 +93,10 @@ impl MembershipManager {
     ///
     /// # Errors
     /// This node cannot become a member. The message says what to do.
-    pub(crate) async fn bootstrap(&self, origin: &Origin) -> Result<BootstrapResult, String> {
+    pub(crate) async fn bootstrap(
+        &self,
+        origin: &Origin,
+    ) -> Result<BootstrapResult, BootstrapError> {
         let member = Member {
             peer: self.ctx.peer.clone(),
             http: self.ctx.http.clone(),
@@ -123,7 +127,7 @@ async fn bootstrap(
     peers: &PeerClient,
     origin: &Origin,
     me: &LocalNode,
-) -> Result<BootstrapResult, String> {
+) -> Result<BootstrapResult, BootstrapError> {
     match origin {
         Origin::Alone => {
             tracing::warn!(
@@ -136,7 +140,7 @@ async fn bootstrap(
         }
         Origin::Listed(list) => {
             if !list.contains_key(&me.node) {
-                return Err(format!("--cluster does not list this node ({})", me.node));
+                return Err(BootstrapError::NotListed(me.node));
             }
             bootstrap_listed(peers, list, me).await
         }
@@ -155,7 +159,7 @@ async fn bootstrap_listed(
     peers: &PeerClient,
     list: &BTreeMap<NodeId, String>,
     me: &LocalNode,
-) -> Result<BootstrapResult, String> {
+) -> Result<BootstrapResult, BootstrapError> {
     for round in 0u32.. {
         let mut members = BTreeMap::from([(me.node, me.member.clone())]);
         let mut missing = Vec::new();
@@ -187,7 +191,7 @@ async fn bootstrap_listed(
                     reason,
                     wiped: true,
                     ..
-                }) => return Err(reason),
+                }) => return Err(BootstrapError::Rejected(reason)),
                 Err(e) => missing.push(e.to_string()),
             }
         }
@@ -204,15 +208,15 @@ async fn bootstrap_listed(
         #[allow(clippy::disallowed_methods)] // Delay between rounds.
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Err("gave up waiting for the other nodes".into())
+    Err(BootstrapError::BootstrapTimeout)
 }
 
 /// Returns whether a running cluster includes this node. Fails if it knows the node under another
 /// incarnation.
-fn check_membership(status: &BootstrapStatus, me: &LocalNode) -> Result<bool, String> {
+fn check_membership(status: &BootstrapStatus, me: &LocalNode) -> Result<bool, WipedNode> {
     match status.members.iter().find(|(id, _)| *id == me.node) {
         Some((_, incarnation)) if *incarnation == me.member.incarnation => Ok(true),
-        Some(_) => Err(wiped_message(me.node)),
+        Some(_) => Err(WipedNode(me.node)),
         None => Ok(false),
     }
 }
@@ -233,7 +237,7 @@ async fn join(
     peers: &PeerClient,
     address: &str,
     me: &LocalNode,
-) -> Result<BootstrapResult, String> {
+) -> Result<BootstrapResult, BootstrapError> {
     let request = JoinRequest {
         id: me.node,
         peer: me.member.peer.clone(),
@@ -254,7 +258,9 @@ async fn join(
                 }
                 reason
             }
-            Err(CallError::Rejected { reason, .. }) => return Err(reason),
+            Err(CallError::Rejected { reason, .. }) => {
+                return Err(BootstrapError::Rejected(reason));
+            }
             Err(e) => e.to_string(),
         };
         if round % ROUNDS_PER_LOG == 0 {
@@ -263,5 +269,5 @@ async fn join(
         #[allow(clippy::disallowed_methods)] // Delay between rounds.
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Err("gave up joining".into())
+    Err(BootstrapError::JoinTimeout)
 }

@@ -6,15 +6,16 @@
 
 use bincode::{Decode, Encode};
 use openraft::ChangeMembers;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::MembershipManager;
 use super::bootstrap::{JoinRequest, JoinResponse, fetch_status};
-use super::{MembershipManager, wiped_message};
+use super::error::{ChangeError, MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::base::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
-use crate::raft::consensus::types::{Member, Raft, Types};
+use crate::raft::consensus::types::{Member, Raft};
 use crate::raft::peer::rpc_kind;
 
 /// How long a command is retried while there is no leader or leadership keeps moving.
@@ -49,10 +50,7 @@ pub(crate) enum CommandStatus {
 
 impl MembershipManager {
     /// Removes a node permanently and reassigns its shards.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
-    pub(crate) async fn remove(&self, id: NodeId) -> Result<(), String> {
+    pub(crate) async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
         // Drain first if possible. An unreachable node loses its shards when its lease expires.
         let drained = self.drain(id, true).await.is_ok();
         if drained {
@@ -74,13 +72,13 @@ impl MembershipManager {
     /// membership change, so the number of voters never drops.
     ///
     /// # Errors
-    /// Returns a message for the operator. The new node may already have been added as a learner.
+    /// The new node may already have been added as a learner.
     pub(crate) async fn replace(
         &self,
         old: NodeId,
         id: NodeId,
         peer: String,
-    ) -> Result<(), String> {
+    ) -> Result<(), MembershipError> {
         let new = self.probe_new_node(id, peer, false).await?;
         self.command(AdminCommand::Replace { old, new }).await?;
         self.wait_visible(|members| !members.is_member(old)).await;
@@ -88,10 +86,10 @@ impl MembershipManager {
     }
 
     /// Transfers leadership to `to`, or to the healthiest voter, and returns the new leader.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
-    pub(crate) async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, String> {
+    pub(crate) async fn transfer_leadership(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, MembershipError> {
         let before = self.replica.leader();
         self.command(AdminCommand::TransferLeadership { to })
             .await?;
@@ -104,8 +102,11 @@ impl MembershipManager {
         };
         // Wait until the new leader is active, which takes a moment after its election.
         match self.wait_until(moved, OUTCOME_TIMEOUT).await {
-            true => self.replica.leader().ok_or("no leader is known".into()),
-            false => Err("leadership was not transferred in time; check `cluster status`".into()),
+            true => self
+                .replica
+                .leader()
+                .ok_or(MembershipError::NoLeaderAfterTransfer),
+            false => Err(MembershipError::TransferTimeout),
         }
     }
 
@@ -138,14 +139,14 @@ impl MembershipManager {
     }
 
     /// Sends a command to the current leader, retrying across leader changes.
-    async fn command(&self, command: AdminCommand) -> Result<(), String> {
+    async fn command(&self, command: AdminCommand) -> Result<(), MembershipError> {
         let (mut retry, mut transfers) = (RetryTimer::start(), 0);
         loop {
             let progress = match self.replica.leader() {
                 Some(leader) if leader == self.ctx.node => self.execute(command.clone()).await?,
                 Some(leader) => self.forward_command(leader, &command).await?,
                 None if !retry.has_elapsed(OUTCOME_TIMEOUT) => CommandStatus::Retry,
-                None => return Err("no leader is known at the moment; try again".into()),
+                None => return Err(MembershipError::NoLeader),
             };
             match progress {
                 CommandStatus::Done => return Ok(()),
@@ -160,7 +161,7 @@ impl MembershipManager {
                 retry = RetryTimer::start();
             }
             if transfers > MAX_TRANSFERS || !retry.wait_to_retry(COMMAND_TIMEOUT).await {
-                return Err("leadership kept changing; check `cluster status`".into());
+                return Err(MembershipError::UnstableLeadership);
             }
         }
     }
@@ -169,7 +170,7 @@ impl MembershipManager {
         &self,
         leader: NodeId,
         command: &AdminCommand,
-    ) -> Result<CommandStatus, String> {
+    ) -> Result<CommandStatus, MembershipError> {
         if !self.is_member(leader) {
             return Ok(CommandStatus::Retry);
         }
@@ -181,20 +182,21 @@ impl MembershipManager {
         let response = self
             .replica
             .request(leader, rpc_kind::ADMIN_COMMAND, command, limit);
-        let unknown = "; the change may have taken effect: check `cluster status`";
-        response.await.map_err(|e| format!("{e}{unknown}"))?
+        let result: Result<_, String> = response.await.map_err(MembershipError::OutcomeUnknown)?;
+        result.map_err(MembershipError::Remote)
     }
 
     /// Waits until the new node of a replacement responds to a status request.
-    async fn wait_reachable(&self, old: NodeId, new: &JoinRequest) -> Result<(), String> {
+    async fn wait_reachable(&self, old: NodeId, new: &JoinRequest) -> Result<(), MembershipError> {
         let retry = RetryTimer::start();
-        while let Err(e) = fetch_status(&self.replica.peers, new.id, &new.peer).await {
+        while let Err(source) = fetch_status(&self.replica.peers, new.id, &new.peer).await {
             // The node may be restarting.
             if !retry.wait_to_retry(UNREACHABLE_TIMEOUT).await {
-                return Err(format!(
-                    "{e}; node {old} is still a member; repeat the command once node {} responds",
-                    new.id
-                ));
+                return Err(MembershipError::ReplacementUnreachable {
+                    old,
+                    new: new.id,
+                    source,
+                });
             }
         }
         Ok(())
@@ -206,14 +208,10 @@ impl MembershipManager {
         id: NodeId,
         peer: String,
         voter: bool,
-    ) -> Result<JoinRequest, String> {
-        let status = fetch_status(&self.replica.peers, id, &peer)
-            .await
-            .map_err(|e| e.to_string())?;
+    ) -> Result<JoinRequest, MembershipError> {
+        let status = fetch_status(&self.replica.peers, id, &peer).await?;
         if status.cluster != 0 && !status.members.iter().any(|(member, _)| *member == id) {
-            return Err(format!(
-                "node {id} at {peer} belongs to another cluster already"
-            ));
+            return Err(MembershipError::OtherCluster { id, peer });
         }
         let (http, incarnation) = (status.http, status.incarnation);
         Ok(JoinRequest {
@@ -226,15 +224,12 @@ impl MembershipManager {
     }
 
     /// Adds the node listening at `peer` to the cluster, as a voter or a learner.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
     pub(crate) async fn add(
         self: &Arc<Self>,
         id: NodeId,
         peer: String,
         voter: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), MembershipError> {
         let join = self.probe_new_node(id, peer, voter).await?;
         self.add_node(join).await?;
         self.wait_visible(|members| members.is_member(id)).await;
@@ -242,20 +237,23 @@ impl MembershipManager {
     }
 
     /// Adds a node as a learner, through the leader, and starts its promotion if it is to vote.
-    pub(crate) async fn add_node(self: &Arc<Self>, join: JoinRequest) -> Result<(), String> {
+    pub(crate) async fn add_node(
+        self: &Arc<Self>,
+        join: JoinRequest,
+    ) -> Result<(), MembershipError> {
         let replica = &self.replica;
         let leader = replica.leader();
-        let leader = leader.ok_or("no leader is known at the moment; try again")?;
+        let leader = leader.ok_or(MembershipError::NoLeader)?;
         if leader != self.ctx.node {
             let response = replica.request(leader, rpc_kind::JOIN, &join, OUTCOME_TIMEOUT);
-            let joined: JoinResponse = response.await.map_err(|e| e.to_string())?;
-            return joined.map(drop);
+            let joined: JoinResponse = response.await?;
+            return joined.map(drop).map_err(MembershipError::Remote);
         }
-        let raft = replica.raft().ok_or("Raft is not running yet")?;
+        let raft = replica.raft().ok_or(MembershipError::NotRunning)?;
         let (id, voter) = (join.id, join.voter);
         match replica.members().get(&id) {
             Some(existing) if existing.incarnation != join.incarnation => {
-                return Err(wiped_message(id));
+                return Err(WipedNode(id).into());
             }
             Some(_) if !voter || replica.voters().contains(&id) => return Ok(()),
             Some(_) => {}
@@ -263,8 +261,8 @@ impl MembershipManager {
                 let member = member(&join);
                 let added = raft.add_learner(id, member, false).await;
                 added.map_err(|e| match is_retryable(&e) {
-                    true => "a leader or membership change is in progress; try again".into(),
-                    false => to_message(e),
+                    true => MembershipError::ChangeInProgress,
+                    false => Box::new(e).into(),
                 })?;
             }
         }
@@ -276,8 +274,11 @@ impl MembershipManager {
     }
 
     /// Handles a join request: either a node asks to be added, or the leader tells this node to
-    /// become a voter.
-    pub(crate) async fn join(self: &Arc<Self>, request: JoinRequest) -> JoinResponse {
+    /// become a voter. Returns the cluster id.
+    pub(crate) async fn join(
+        self: &Arc<Self>,
+        request: JoinRequest,
+    ) -> Result<u128, MembershipError> {
         if request.id == self.ctx.node && self.is_member(request.id) {
             self.want_promotion();
             return Ok(self.me().cluster);
@@ -286,11 +287,11 @@ impl MembershipManager {
     }
 
     /// Executes an operator's command if this node is the leader.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
-    pub(crate) async fn execute(&self, command: AdminCommand) -> Result<CommandStatus, String> {
-        let raft = self.replica.raft().ok_or("Raft is not running yet")?;
+    pub(crate) async fn execute(
+        &self,
+        command: AdminCommand,
+    ) -> Result<CommandStatus, MembershipError> {
+        let raft = self.replica.raft().ok_or(MembershipError::NotRunning)?;
         if self.replica.leader() != Some(self.ctx.node) {
             return Ok(CommandStatus::Retry);
         }
@@ -301,10 +302,14 @@ impl MembershipManager {
         }
     }
 
-    async fn remove_as_leader(&self, raft: &Raft, id: NodeId) -> Result<CommandStatus, String> {
+    async fn remove_as_leader(
+        &self,
+        raft: &Raft,
+        id: NodeId,
+    ) -> Result<CommandStatus, MembershipError> {
         let voters = self.replica.voters();
         if !self.is_member(id) {
-            return Err(format!("node {id} is not a member"));
+            return Err(MembershipError::NotMember(id));
         }
         if !voters.contains(&id) {
             let change = ChangeMembers::RemoveNodes([id].into());
@@ -316,9 +321,7 @@ impl MembershipManager {
             .filter(|other| *other != id)
             .collect();
         if remaining.is_empty() {
-            return Err(format!(
-                "node {id} is the only voter and holds all the data; add another voter first"
-            ));
+            return Err(MembershipError::OnlyVoter(id));
         }
         self.check_quorum(&remaining)?;
         if id == self.ctx.node {
@@ -332,16 +335,16 @@ impl MembershipManager {
 
     /// Checks that a quorum of the remaining voters is reachable. Otherwise the cluster could
     /// commit nothing after the change.
-    fn check_quorum(&self, remaining: &[NodeId]) -> Result<(), String> {
+    fn check_quorum(&self, remaining: &[NodeId]) -> Result<(), MembershipError> {
         let reachable = remaining.iter().filter(|id| self.nodes.is_reachable(**id));
         let (reachable, needed) = (reachable.count(), remaining.len() / 2 + 1);
         match reachable >= needed {
             true => Ok(()),
-            false => Err(format!(
-                "only {reachable} of the {} remaining voters would be reachable, but a quorum \
-                 needs {needed}; restart a node or add one first",
-                remaining.len()
-            )),
+            false => Err(MembershipError::WouldLoseQuorum {
+                reachable,
+                remaining: remaining.len(),
+                needed,
+            }),
         }
     }
 
@@ -350,34 +353,31 @@ impl MembershipManager {
         raft: &Raft,
         old: NodeId,
         new: JoinRequest,
-    ) -> Result<CommandStatus, String> {
+    ) -> Result<CommandStatus, MembershipError> {
         let id = new.id;
         if old == id {
-            return Err(
-                "the replacement needs a different id, because it has a different data directory"
-                    .into(),
-            );
+            return Err(MembershipError::ReplacementHasSameId);
         }
         let members = self.replica.members();
         if !members.contains_key(&old) {
             return match members.contains_key(&id) {
                 // A retry after a lost response.
                 true => Ok(CommandStatus::Done),
-                false => Err(format!("node {old} is not a member")),
+                false => Err(MembershipError::NotMember(old)),
             };
         }
         if members
             .get(&id)
             .is_some_and(|existing| existing.incarnation != new.incarnation)
         {
-            return Err(wiped_message(id));
+            return Err(WipedNode(id).into());
         }
         let voters = self.replica.voters();
         if !members.contains_key(&id) {
             match raft.add_learner(id, member(&new), false).await {
                 Ok(_) => {}
                 Err(e) if is_retryable(&e) => return Ok(CommandStatus::Retry),
-                Err(e) => return Err(to_message(e)),
+                Err(e) => return Err(Box::new(e).into()),
             }
         }
         if !self.has_caught_up(raft, id, CATCH_UP_TIMEOUT).await {
@@ -408,17 +408,20 @@ impl MembershipManager {
         Ok(done)
     }
 
-    async fn transfer_as_leader(&self, to: Option<NodeId>) -> Result<CommandStatus, String> {
+    async fn transfer_as_leader(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<CommandStatus, MembershipError> {
         match to {
             Some(to) if to == self.ctx.node => return Ok(CommandStatus::Done),
             Some(to) if !self.replica.voters().contains(&to) => {
-                return Err(format!("node {to} is not a voter"));
+                return Err(MembershipError::NotVoter(to));
             }
             Some(to) if !self.nodes.is_reachable(to) => {
-                return Err(format!("node {to} is not responding"));
+                return Err(MembershipError::NotResponding(to));
             }
             Some(to) if self.nodes.declines_shards(to) => {
-                return Err(format!("node {to} is drained, stalled or about to stop"));
+                return Err(MembershipError::DeclinesLeadership(to));
             }
             _ => {}
         }
@@ -432,12 +435,12 @@ impl MembershipManager {
     }
 
     /// Transfers leadership to `to` and returns whether that node took over.
-    async fn transfer_to(&self, to: Option<NodeId>) -> Result<bool, String> {
-        let to = to.ok_or("no other voter is reachable")?;
+    async fn transfer_to(&self, to: Option<NodeId>) -> Result<bool, MembershipError> {
+        let to = to.ok_or(MembershipError::NoSuccessor)?;
         let transfer = self.transfer.clone();
         // Spawned, because a transfer must not be cancelled halfway.
         let transferred = tokio::spawn(async move { transfer.transfer_to(to).await });
-        transferred.await.map_err(|e| e.to_string())?
+        Ok(transferred.await??)
     }
 }
 
@@ -453,11 +456,11 @@ fn member(join: &JoinRequest) -> Member {
 async fn apply_change(
     raft: &Raft,
     change: ChangeMembers<NodeId, Member>,
-) -> Result<CommandStatus, String> {
+) -> Result<CommandStatus, MembershipError> {
     match raft.change_membership(change, false).await {
         Ok(_) => Ok(CommandStatus::Done),
         Err(e) if is_retryable(&e) => Ok(CommandStatus::Retry),
-        Err(e) => Err(to_message(e)),
+        Err(e) => Err(Box::new(e).into()),
     }
 }
 
@@ -471,10 +474,4 @@ pub(crate) fn is_retryable(e: &ChangeError) -> bool {
                 | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))
         )
     )
-}
-
-type ChangeError = RaftError<Types, ClientWriteError<Types>>;
-
-fn to_message(e: ChangeError) -> String {
-    e.to_string()
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::MembershipManager;
+use super::error::DrainError;
 use crate::model::NodeId;
 use crate::raft::peer::rpc_kind;
 
@@ -13,20 +14,17 @@ const FORWARDING_GRACE: Duration = Duration::from_secs(1);
 
 impl MembershipManager {
     /// Drains a node and waits until it owns no shards, or undrains it and returns immediately.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
-    pub(crate) async fn drain(&self, node: NodeId, drain: bool) -> Result<(), String> {
+    pub(crate) async fn drain(&self, node: NodeId, drain: bool) -> Result<(), DrainError> {
         if node == self.ctx.node {
             return self.drain_local(drain).await;
         }
         if !self.replica.members().contains_key(&node) {
-            return Err(format!("node {node} is not in this cluster"));
+            return Err(DrainError::NotMember(node));
         }
         let timeout = DRAIN_TIMEOUT + FORWARDING_GRACE;
         let response = self.replica.request(node, rpc_kind::DRAIN, &drain, timeout);
-        let drained: Result<(), String> = response.await.map_err(|e| e.to_string())?;
-        drained?;
+        let drained: Result<(), String> = response.await?;
+        drained.map_err(DrainError::Remote)?;
         if drain {
             self.wait_visible(|members| !members.replica.owns_shards(node))
                 .await;
@@ -35,7 +33,7 @@ impl MembershipManager {
     }
 
     /// Drains or undrains this node.
-    pub(crate) async fn drain_local(&self, drain: bool) -> Result<(), String> {
+    pub(crate) async fn drain_local(&self, drain: bool) -> Result<(), DrainError> {
         self.local.drain(drain);
         tracing::info!(drain, "the drain flag was changed");
         self.nodes.announce_status();
@@ -43,10 +41,7 @@ impl MembershipManager {
             return Ok(());
         }
         let drained = tokio::time::timeout(DRAIN_TIMEOUT, self.wait_until_drained());
-        drained.await.map_err(|_| {
-            "the node still owns shards and keeps draining; check that another node can take them"
-                .into()
-        })
+        drained.await.map_err(|_| DrainError::Timeout)
     }
 
     /// Drains this node for shutdown. Returns when it owns no shards or no other node can take

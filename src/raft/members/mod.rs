@@ -10,6 +10,7 @@
 //! quorum_recovery.rs  restarts from one survivor after quorum loss
 //! restore.rs          creates a new cluster from a backup
 //! offline_backup.rs   builds a backup from a stopped node's files
+//! error.rs            the errors of bootstrap, changes and draining
 //! ```
 
 pub(crate) mod address_change;
@@ -17,6 +18,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod change;
 pub(crate) mod discovery;
 pub(crate) mod drain;
+pub(crate) mod error;
 pub(crate) mod offline_backup;
 pub(crate) mod promotion;
 pub(crate) mod quorum_recovery;
@@ -89,16 +91,4 @@ impl MembershipManager {
         self.replica.peers.set_cluster_id(cluster);
         Ok(())
     }
-}
-
-/// Returns the rejection for a node whose incarnation differs from the member's.
-///
-/// Protocol 1 peers, including older releases, match on "a disk that was wiped must not vote", so
-/// that phrase must not change.
-pub(crate) fn wiped_message(node: u64) -> String {
-    format!(
-        "node {node} is known with another data directory: a disk that was wiped must not vote \
-         under its old id. Give back the old directory, or start with a new --id and --join; \
-         then remove the old node from the cluster"
-    )
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::MembershipManager;
 use super::bootstrap::{JoinRequest, JoinResponse};
 use super::change::is_retryable;
+use super::error::MembershipError;
 use crate::model::NodeId;
 use crate::raft::base::retry::POLL_INTERVAL;
 use crate::raft::consensus::replica::acknowledged;
@@ -90,9 +91,9 @@ impl MembershipManager {
         });
     }
 
-    async fn promote_when_caught_up(&self, join: &JoinRequest) -> Result<(), String> {
+    async fn promote_when_caught_up(&self, join: &JoinRequest) -> Result<(), MembershipError> {
         let replica = &self.replica;
-        let (id, raft) = (join.id, replica.raft().ok_or("Raft is not running yet")?);
+        let (id, raft) = (join.id, replica.raft().ok_or(MembershipError::NotRunning)?);
         while replica.leader_term().is_some() && replica.members().contains_key(&id) {
             if replica.voters().contains(&id) {
                 tracing::info!(node = id, "promoted a learner to voter");
@@ -111,7 +112,7 @@ impl MembershipManager {
                 match raft.change_membership(change, true).await {
                     // Raft allows only one membership change at a time.
                     Err(e) if is_retryable(&e) => wait().await,
-                    Err(e) => return Err(e.to_string()),
+                    Err(e) => return Err(Box::new(e).into()),
                     Ok(_) => {}
                 }
             }

@@ -15,6 +15,30 @@ use crate::model::NodeId;
 /// longer than a read barrier does.
 const MAX_LAG: Duration = Duration::from_secs(5);
 
+/// Why nothing can be committed at present.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoLiveLeader {
+    #[error("the cluster is bootstrapping")]
+    Bootstrapping,
+    #[error("this node has just become the leader")]
+    JustElected,
+    #[error("no leader: this node was elected but cannot reach a majority")]
+    NoQuorum,
+    #[error("no leader is reachable")]
+    Unreachable,
+    /// A peer rejects this node, with this message.
+    #[error("no leader is reachable: {0}")]
+    Rejected(String),
+}
+
+/// This node has not yet applied the log up to `target`.
+#[derive(Debug, thiserror::Error)]
+#[error("catching up from the log or a snapshot: at log index {applied} of {target}")]
+pub(crate) struct CatchingUp {
+    applied: u64,
+    target: u64,
+}
+
 /// The latest evidence of a live leader. All times are on the monotonic clock.
 #[derive(Default)]
 pub(crate) struct LeaderTracker(Mutex<Inner>);
@@ -76,14 +100,14 @@ impl Nodes {
     ///
     /// # Errors
     /// Returns the reason why nothing can be committed at present.
-    pub(crate) fn live_leader(&self) -> Result<NodeId, String> {
-        self.replica.raft().ok_or("the cluster is bootstrapping")?;
+    pub(crate) fn live_leader(&self) -> Result<NodeId, NoLiveLeader> {
+        self.replica.raft().ok_or(NoLiveLeader::Bootstrapping)?;
         let (now, timing) = (self.ctx.now(), self.ctx.timing);
         if self.replica.leader_term().is_some() && self.replica.leader() == Some(self.ctx.node) {
             return match self.proposer.is_open() {
-                false => Err("this node has just become the leader".into()),
+                false => Err(NoLiveLeader::JustElected),
                 true if self.has_quorum(now, timing.unready_after()) => Ok(self.ctx.node),
-                true => Err("no leader: this node was elected but cannot reach a majority".into()),
+                true => Err(NoLiveLeader::NoQuorum),
             };
         }
         let inner = self.leader_tracker.lock();
@@ -92,8 +116,8 @@ impl Nodes {
         match last.filter(|(leader, at)| self.replica.leader() == Some(*leader) && fresh(*at)) {
             Some((leader, _)) => Ok(leader),
             None => Err(match &inner.rejection {
-                Some(reason) => format!("no leader is reachable: {reason}"),
-                None => "no leader is reachable".into(),
+                Some(reason) => NoLiveLeader::Rejected(reason.clone()),
+                None => NoLiveLeader::Unreachable,
             }),
         }
     }
@@ -115,10 +139,7 @@ impl Nodes {
     }
 
     /// Checks that this node has replayed its own log and caught up with the leader.
-    ///
-    /// # Errors
-    /// Returns a description of its progress.
-    pub(crate) fn check_caught_up(&self, applied: u64) -> Result<(), String> {
+    pub(crate) fn check_caught_up(&self, applied: u64) -> Result<(), CatchingUp> {
         let replay_end = self.replica.index_at_startup();
         let behind = match () {
             () if applied < replay_end => Some(replay_end),
@@ -127,9 +148,7 @@ impl Nodes {
         };
         match behind {
             None => Ok(()),
-            Some(target) => Err(format!(
-                "catching up from the log or a snapshot: at log index {applied} of {target}"
-            )),
+            Some(target) => Err(CatchingUp { applied, target }),
         }
     }
 }

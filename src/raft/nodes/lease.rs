@@ -134,6 +134,11 @@ impl Leases {
     }
 }
 
+/// A vote request arrived during the vote hold.
+#[derive(Debug, thiserror::Error)]
+#[error("no vote yet: a lease of the previous leader may still be valid")]
+pub(crate) struct VoteWithheld;
+
 impl Nodes {
     /// Handles an owner's lease request and returns the quorum age if it is granted. The owner must
     /// have applied every shard assignment that the leader has; otherwise it could start attempts
@@ -176,9 +181,9 @@ impl Nodes {
     ///
     /// # Errors
     /// The vote hold is active.
-    pub(crate) fn check_vote_hold(&self, transfer: bool) -> Result<(), String> {
+    pub(crate) fn check_vote_hold(&self, transfer: bool) -> Result<(), VoteWithheld> {
         match !transfer && self.is_holding_votes(self.ctx.now()) {
-            true => Err("no vote yet: a lease of the previous leader may still be valid".into()),
+            true => Err(VoteWithheld),
             false => Ok(()),
         }
     }

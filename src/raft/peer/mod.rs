@@ -46,8 +46,8 @@ pub(crate) use rejection::PeerRejection;
 pub(crate) use rpc_connection::CallError;
 pub(crate) use secret::ClusterSecret;
 pub use tls::{
-    CertificateAuthority, IssuedCertificate, PeerTls, TlsFiles, add_ca_certificates,
-    certificate_expiry, load_certified_key,
+    CertificateAuthority, IssueError, IssuedCertificate, PeerTls, PeerTlsError, TlsFileError,
+    TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key,
 };
 
 /// The kind of traffic on a connection. Separate connections avoid head-of-line blocking.

@@ -29,11 +29,18 @@ pub struct IssuedCertificate {
     pub key: String,
 }
 
-type IssueResult<T> = Result<T, String>;
-
-fn failed(e: rcgen::Error) -> String {
-    format!("cannot create a certificate: {e}")
+/// Why a CA cannot be created or loaded, or cannot issue a certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    #[error("cannot create a certificate: {0}")]
+    Create(rcgen::Error),
+    #[error("it holds no private key in PEM format")]
+    NoKey,
+    #[error("{0}")]
+    UnsupportedKey(rcgen::Error),
 }
+
+type IssueResult<T> = Result<T, IssueError>;
 
 impl CertificateAuthority {
     /// Creates a CA and returns it with its self-signed certificate.
@@ -44,12 +51,12 @@ impl CertificateAuthority {
         now: Time,
         lifetime: Span,
     ) -> IssueResult<(CertificateAuthority, IssuedCertificate)> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate().map_err(IssueError::Create)?;
         let ca = CertificateAuthority {
             params: ca_params(now, lifetime),
             key,
         };
-        let cert = ca.params.self_signed(&ca.key).map_err(failed)?;
+        let cert = ca.params.self_signed(&ca.key).map_err(IssueError::Create)?;
         let issued = IssuedCertificate {
             cert: pem("CERTIFICATE", cert.der()),
             key: pem("PRIVATE KEY", &ca.key.serialize_der()),
@@ -62,10 +69,9 @@ impl CertificateAuthority {
     /// # Errors
     /// `text` is not a valid private key.
     pub fn from_key(text: &str) -> IssueResult<CertificateAuthority> {
-        let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-            .map_err(|_| "it holds no private key in PEM format".to_owned())?;
+        let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| IssueError::NoKey)?;
         Ok(CertificateAuthority {
-            key: KeyPair::try_from(&key).map_err(|e| e.to_string())?,
+            key: KeyPair::try_from(&key).map_err(IssueError::UnsupportedKey)?,
             // Only the CA's name appears in issued certificates, so the dates are arbitrary.
             params: ca_params(Time::default(), Span::days(1)),
         })
@@ -109,15 +115,17 @@ impl CertificateAuthority {
         now: Time,
         lifetime: Span,
     ) -> IssueResult<IssuedCertificate> {
-        let key = KeyPair::generate().map_err(failed)?;
-        let mut params = CertificateParams::new(names).map_err(failed)?;
+        let key = KeyPair::generate().map_err(IssueError::Create)?;
+        let mut params = CertificateParams::new(names).map_err(IssueError::Create)?;
         params.distinguished_name = common_name(names.first().map_or("", String::as_str));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes;
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, now, lifetime);
         let issuer = Issuer::from_params(&self.params, &self.key);
-        let cert = params.signed_by(&key, &issuer).map_err(failed)?;
+        let cert = params
+            .signed_by(&key, &issuer)
+            .map_err(IssueError::Create)?;
         Ok(IssuedCertificate {
             cert: pem("CERTIFICATE", cert.der()),
             key: pem("PRIVATE KEY", &key.serialize_der()),

@@ -14,6 +14,7 @@
 
 mod ca;
 mod errors;
+mod load_error;
 mod pem_files;
 #[cfg(test)]
 mod tests;
@@ -35,10 +36,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Connecting, Network, PeerConnection, TransportAcceptor};
 use crate::model::{NodeId, Span, Time};
+use load_error::NodeNameError;
 use pem_files::TlsMaterial;
 
-pub use ca::{CertificateAuthority, IssuedCertificate};
+pub use ca::{CertificateAuthority, IssueError, IssuedCertificate};
 pub(crate) use errors::explain_tls_error;
+pub use load_error::{PeerTlsError, TlsFileError};
 pub use pem_files::{TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key};
 
 /// Warn when the certificate expires within this time.
@@ -71,7 +74,7 @@ impl PeerTls {
     ///
     /// # Errors
     /// The message names the setting, the file and the problem.
-    pub fn load(files: TlsFiles, node: NodeId, now: Time) -> Result<PeerTls, String> {
+    pub fn load(files: TlsFiles, node: NodeId, now: Time) -> Result<PeerTls, PeerTlsError> {
         let endpoints = TlsEndpoints::load(&files, node, now)?;
         Ok(PeerTls {
             files,
@@ -84,7 +87,7 @@ impl PeerTls {
     ///
     /// # Errors
     /// See [`PeerTls::load`]. The previous certificates stay in use.
-    pub fn reload(&self, now: Time) -> Result<Time, String> {
+    pub fn reload(&self, now: Time) -> Result<Time, PeerTlsError> {
         let endpoints = Arc::new(TlsEndpoints::load(&self.files, self.node, now)?);
         let expires_at = endpoints.expires_at;
         *self
@@ -109,7 +112,7 @@ impl PeerTls {
 }
 
 impl TlsEndpoints {
-    fn load(files: &TlsFiles, node: NodeId, now: Time) -> Result<TlsEndpoints, String> {
+    fn load(files: &TlsFiles, node: NodeId, now: Time) -> Result<TlsEndpoints, PeerTlsError> {
         let loaded = TlsMaterial::read(files)?;
         let expires_at = loaded.check(files, node, now)?;
         if now.plus(EXPIRY_WARNING) >= expires_at {
@@ -118,7 +121,11 @@ impl TlsEndpoints {
                 files.cert.display()
             );
         }
-        let unusable = |e: Error| format!("{}: {}", files.key.display(), unusable(e));
+        let path = files.key.clone();
+        let unusable = |cause| match cause {
+            Error::InconsistentKeys(_) => PeerTlsError::KeyMismatch { path },
+            cause => PeerTlsError::UnusableKey { path, cause },
+        };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let (client, server) = loaded.configs(provider).map_err(unusable)?;
         Ok(TlsEndpoints {
@@ -126,17 +133,6 @@ impl TlsEndpoints {
             acceptor: TlsAcceptor::from(Arc::new(server)),
             expires_at,
         })
-    }
-}
-
-fn unusable(e: Error) -> String {
-    match e {
-        Error::InconsistentKeys(_) => {
-            "is not the key of the certificate in cluster.tls.cert; use the key that was created \
-             with it"
-                .into()
-        }
-        e => format!("cannot be used: {e}"),
     }
 }
 
@@ -237,9 +233,9 @@ pub(super) fn dns_name(node: NodeId) -> String {
 }
 
 /// Returns the node that a certificate names.
-fn node_id_of(certificate: &CertificateDer<'_>) -> Result<NodeId, String> {
+fn node_id_of(certificate: &CertificateDer<'_>) -> Result<NodeId, NodeNameError> {
     let parsed = webpki::EndEntityCert::try_from(certificate);
-    let parsed = parsed.map_err(|e| format!("cannot be read: {e}"))?;
+    let parsed = parsed.map_err(NodeNameError::Unreadable)?;
     let parse_node_id = |name: &str| -> Option<NodeId> {
         let number = name.strip_prefix("node-")?.strip_suffix(".horolog")?;
         let id = number.parse().ok().filter(|id| *id != 0)?;
@@ -248,12 +244,8 @@ fn node_id_of(certificate: &CertificateDer<'_>) -> Result<NodeId, String> {
     let mut nodes = parsed.valid_dns_names().filter_map(parse_node_id);
     match (nodes.next(), nodes.next()) {
         (Some(node), None) => Ok(node),
-        (None, _) => Err(
-            "names no node: its subject alternative names need the DNS name node-N.horolog, with \
-             the node's number"
-                .into(),
-        ),
-        (Some(a), Some(b)) => Err(format!("names two nodes, {a} and {b}: each has its own")),
+        (None, _) => Err(NodeNameError::Missing),
+        (Some(a), Some(b)) => Err(NodeNameError::Ambiguous(a, b)),
     }
 }
 

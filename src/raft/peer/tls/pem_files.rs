@@ -10,15 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::errors::describe_certificate_error;
-use super::{dns_name, node_id_of};
+use super::load_error::{FileProblem, PemItem, TlsFileError};
+use super::node_id_of;
 use crate::model::{NodeId, Time, unmarked};
 
 /// Larger files are rejected as not being PEM.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Names of the expected content, for error messages.
-const CERTIFICATE: &str = "certificate";
-const KEY: &str = "private key";
 
 /// Paths of a node's CA, certificate and key, all in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +36,7 @@ pub(super) struct TlsMaterial {
 }
 
 impl TlsMaterial {
-    pub fn read(files: &TlsFiles) -> Result<TlsMaterial, String> {
+    pub fn read(files: &TlsFiles) -> Result<TlsMaterial, TlsFileError> {
         let mut roots = RootCertStore::empty();
         add_ca_certificates(&mut roots, "cluster.tls.ca", &files.ca)?;
         let (cert, key) = (&*files.cert, &*files.key);
@@ -49,18 +46,19 @@ impl TlsMaterial {
     }
 
     /// Verifies this node's certificate as its peers will, and returns its expiry time.
-    pub fn check(&self, files: &TlsFiles, node: NodeId, now: Time) -> Result<Time, String> {
-        let bad = |reason: &str| file_error("cluster.tls.cert", &files.cert, reason);
-        let (first, intermediates) = self.chain.split_first().ok_or_else(|| bad("is empty"))?;
-        let named = node_id_of(first).map_err(|reason| bad(&reason))?;
+    pub fn check(&self, files: &TlsFiles, node: NodeId, now: Time) -> Result<Time, TlsFileError> {
+        let bad = |problem| TlsFileError::new("cluster.tls.cert", &files.cert, problem);
+        let (first, intermediates) = self
+            .chain
+            .split_first()
+            .ok_or_else(|| bad(FileProblem::Empty))?;
+        let named = node_id_of(first).map_err(|e| bad(FileProblem::NodeName(e)))?;
         if named != node {
-            return Err(bad(&format!(
-                "belongs to node {named}, but this is node {node}: it needs a certificate for {}",
-                dns_name(node)
-            )));
+            return Err(bad(FileProblem::WrongNode { named, node }));
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let parsed = ParsedCertificate::try_from(first).map_err(|e| bad(&e.to_string()))?;
+        let parsed =
+            ParsedCertificate::try_from(first).map_err(|e| bad(FileProblem::Unparsable(e)))?;
         let roots = Arc::new(self.roots.clone());
         let algorithms = provider.signature_verification_algorithms.all;
         let as_server = |at: UnixTime| {
@@ -75,21 +73,12 @@ impl TlsMaterial {
         let as_client =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
                 .build()
-                .map_err(|e| bad(&e.to_string()))?;
+                .map_err(|e| bad(FileProblem::Verifier(e)))?;
         let at = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
-        let describe = |e: Error| match e {
-            Error::InvalidCertificate(reason) => bad(&describe_certificate_error(&reason)),
-            e => bad(&format!("is invalid: {e}")),
-        };
-        as_server(at).map_err(describe)?;
+        as_server(at).map_err(|e| bad(FileProblem::InvalidForServer(e)))?;
         let client = as_client.verify_client_cert(first, intermediates, at);
-        client.map_err(|e| {
-            format!(
-                "{} (it must be valid for both server and client authentication)",
-                describe(e)
-            )
-        })?;
-        certificate_expiry(first).map_err(|e| bad(&e.to_string()))
+        client.map_err(|e| bad(FileProblem::InvalidForClient(e)))?;
+        certificate_expiry(first).map_err(|e| bad(FileProblem::Unparsable(e)))
     }
 }
 
@@ -115,34 +104,31 @@ pub fn certificate_expiry(certificate: &CertificateDer<'_>) -> Result<Time, Erro
     }
 }
 
-fn file_error(key: &str, path: &Path, reason: &str) -> String {
-    format!("{key}: {}: {reason}", path.display())
-}
-
 /// Reads a PEM file, trimming the whitespace that copy and paste leaves around lines.
-fn read_pem(key: &str, path: &Path) -> Result<Vec<u8>, String> {
-    let unreadable = |e: std::io::Error| file_error(key, path, &format!("cannot be read: {e}"));
+fn read_pem(key: &str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
+    let unreadable = |e| TlsFileError::new(key, path, FileProblem::Unreadable(e));
     if std::fs::metadata(path).map_err(unreadable)?.len() > FILE_BYTES_MAX {
-        return Err(file_error(key, path, "is too large to be PEM"));
+        return Err(TlsFileError::new(key, path, FileProblem::TooLarge));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
-    let text = unmarked(&bytes).map_err(|reason| file_error(key, path, &reason))?;
+    let text = unmarked(&bytes)
+        .map_err(|reason| TlsFileError::new(key, path, FileProblem::Encoding(reason)))?;
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     Ok(lines.collect::<Vec<_>>().join(&b'\n'))
 }
 
 /// Reads the certificates in a PEM file. `key` is the setting to name in errors.
-fn read_certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+fn read_certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let pem = read_pem(key, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(file_error(
+        Ok(_) => Err(TlsFileError::new(
             key,
             path,
-            &describe_wrong_content(&pem, CERTIFICATE),
+            diagnose_content(&pem, PemItem::Certificate),
         )),
-        Err(e) => Err(file_error(key, path, &format!("is malformed: {e}"))),
+        Err(e) => Err(TlsFileError::new(key, path, FileProblem::Malformed(e))),
     }
 }
 
@@ -154,10 +140,9 @@ pub fn add_ca_certificates(
     roots: &mut RootCertStore,
     key: &str,
     path: &Path,
-) -> Result<(), String> {
+) -> Result<(), TlsFileError> {
     for root in read_certificates(key, path)? {
-        let unusable =
-            |e: Error| file_error(key, path, &format!("is not a valid CA certificate: {e}"));
+        let unusable = |e: Error| TlsFileError::new(key, path, FileProblem::InvalidCa(e));
         roots.add(root).map_err(unusable)?;
     }
     Ok(())
@@ -172,12 +157,13 @@ pub fn add_ca_certificates(
 pub fn load_certified_key(
     (cert, cert_file): (&str, &Path),
     (key, key_file): (&str, &Path),
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsFileError> {
     let mut chain = read_certificates(cert, cert_file)?;
     let pem = read_pem(key, key_file)?;
     let private = PrivateKeyDer::from_pem_slice(&pem);
-    let private =
-        private.map_err(|_| file_error(key, key_file, &describe_wrong_content(&pem, KEY)))?;
+    let private = private.map_err(|_| {
+        TlsFileError::new(key, key_file, diagnose_content(&pem, PemItem::PrivateKey))
+    })?;
     check_key_permissions(key, key_file)?;
     if let Ok(signing_key) = rustls::crypto::ring::sign::any_supported_type(&private) {
         let alone = |der: &CertificateDer<'static>| vec![der.clone()];
@@ -192,36 +178,31 @@ pub fn load_certified_key(
     Ok((chain, private))
 }
 
-/// Describes what a file contains instead of the `wanted` item, as the predicate of a sentence.
-fn describe_wrong_content(pem: &[u8], wanted: &str) -> String {
+/// Determines what a file contains instead of the `wanted` item.
+fn diagnose_content(pem: &[u8], wanted: PemItem) -> FileProblem {
     let text = String::from_utf8_lossy(pem);
     let labels = text
         .lines()
         .filter_map(|line| line.strip_prefix("-----BEGIN "));
-    let labels: Vec<&str> = labels.map(|label| label.trim_end_matches('-')).collect();
-    if wanted == KEY && text.contains("ENCRYPTED") {
-        return "is encrypted: `openssl pkey -in FILE` writes the key without its password".into();
+    let labels: Vec<String> = labels
+        .map(|label| label.trim_end_matches('-').to_owned())
+        .collect();
+    if wanted == PemItem::PrivateKey && text.contains("ENCRYPTED") {
+        return FileProblem::Encrypted;
     }
     match pem {
-        [] => "is empty".into(),
+        [] => FileProblem::Empty,
         // An ASN.1 SEQUENCE, with which DER and PKCS #12 files start.
-        [0x30, 0x80..=0xff, ..] => format!(
-            "holds no {wanted} in PEM format: it is binary; convert it with `openssl {} -inform \
-             der -in FILE` or, for a .pfx or .p12 file, `openssl pkcs12 -nodes -in FILE`",
-            if wanted == KEY { "pkey" } else { "x509" }
-        ),
-        _ if labels.is_empty() => format!("holds no {wanted} in PEM format"),
-        _ => format!(
-            "holds no {wanted} in PEM format, only: {}",
-            labels.join(", ")
-        ),
+        [0x30, 0x80..=0xff, ..] => FileProblem::Binary(wanted),
+        _ if labels.is_empty() => FileProblem::NotPem(wanted),
+        _ => FileProblem::OtherItems { wanted, labels },
     }
 }
 
 /// Checks that only the owner can access a key file. Group read is allowed if root owns the file,
 /// as with mounted secrets.
-fn check_key_permissions(key: &str, path: &Path) -> Result<(), String> {
-    let unreadable = |e: std::io::Error| file_error(key, path, &format!("cannot be read: {e}"));
+fn check_key_permissions(key: &str, path: &Path) -> Result<(), TlsFileError> {
+    let unreadable = |e| TlsFileError::new(key, path, FileProblem::Unreadable(e));
     let meta = std::fs::metadata(path).map_err(unreadable)?;
     let mode = meta.mode() & 0o777;
     let excess = match meta.uid() {
@@ -231,9 +212,9 @@ fn check_key_permissions(key: &str, path: &Path) -> Result<(), String> {
     if excess == 0 {
         return Ok(());
     }
-    Err(file_error(
+    Err(TlsFileError::new(
         key,
         path,
-        &format!("is accessible to other users (mode {mode:03o}): run chmod 600 on it"),
+        FileProblem::Permissions { mode },
     ))
 }

@@ -188,7 +188,7 @@ async fn reload_applies_to_new_connections() {
     };
     let fresh = new.files(1, real_now(), Span::days(9));
     copy(&fresh.cert, &files.cert);
-    let half = tls.reload(real_now()).unwrap_err();
+    let half = tls.reload(real_now()).unwrap_err().to_string();
     assert!(half.contains("cluster.tls"), "{half}");
     assert!(
         connect(old.tls(2), tls.clone(), (2, 1)).await.is_ok(),
@@ -259,6 +259,7 @@ fn load_errors_name_setting_and_file() {
         let Err(reason) = PeerTls::load(files, 1, NOW) else {
             panic!("{pattern}: it was loaded");
         };
+        let reason = reason.to_string();
         let mut rest = reason.as_str();
         for part in pattern.split(".*") {
             let at = rest.find(part);
