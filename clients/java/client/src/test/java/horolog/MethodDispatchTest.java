@@ -8,7 +8,7 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import org.junit.jupiter.api.Test;
 
-class MethodsTest {
+class MethodDispatchTest {
     private static final String TEXT = "{'type':'text','value':'a'},";
     private static final String INT = "{'type':'int','value':4}";
     private static final String ALL = TEXT
