@@ -41,7 +41,7 @@ fn receiver_prints_requests_and_exits_on_closed_pipe() {
     );
     assert_eq!(line().trim(), r"two\nlines");
     send(at, "GET", "/", &[], b"").expect(503);
-    assert!(line().ends_with("Z  GET /  answered 503"));
+    assert!(line().ends_with("Z  GET /  responded 503"));
     drop(out);
     // A process that another test is spawning holds a copy of the read end until it calls exec,
     // so the first write may still succeed. The receiver may also exit before it responds.

@@ -203,7 +203,7 @@ fn every_route_enforces_its_decision() {
             Decision::Read if route.starts_with("POST") => (Value::Null, 201, "", 201),
             Decision::Read => (Value::Null, 200, "", 200),
             Decision::Internal => (Value::Null, 401, "", 401),
-            Decision::Operator => (Value::Null, 403, "needs operate", 403),
+            Decision::Operator => (Value::Null, 403, "requires operate", 403),
             Decision::Denied(body) => (body, 403, "is for shop only", 403),
             Decision::Filtered(body, text) => (body, 200, text, 403),
         };

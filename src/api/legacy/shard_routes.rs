@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::task_routes::{Envelope, LegacyJson};
+use super::task_routes::{Envelope, Json};
 use crate::api::admin::shard_sets::PopRequest;
 use crate::api::base::problem::ApiResult;
 use crate::api::base::request_body::read_json_bytes;
@@ -41,7 +41,7 @@ pub struct LegacyFillRequest {
 pub async fn create(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
-    LegacyJson(LegacyShardSet { k, total }): LegacyJson<LegacyShardSet>,
+    Json(LegacyShardSet { k, total }): Json<LegacyShardSet>,
 ) -> ApiResult {
     let (index, set) = api.put_set(&k, Some(total), by).await?;
     let data = vec![("k", k.into()), ("total", set.total.into())];

@@ -43,14 +43,16 @@ pub struct Envelope {
 }
 
 /// Extractor for a JSON body that uses the configured legacy field names.
-pub struct LegacyJson<T>(pub T);
+///
+/// It must be named `Json`, because utoipa recognises request bodies by that name.
+pub struct Json<T>(pub T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<Api>> for LegacyJson<T> {
+impl<T: DeserializeOwned> FromRequest<Arc<Api>> for Json<T> {
     type Rejection = Problem;
 
-    async fn from_request(request: Request, api: &Arc<Api>) -> Result<LegacyJson<T>, Problem> {
+    async fn from_request(request: Request, api: &Arc<Api>) -> Result<Json<T>, Problem> {
         let bytes = read_json_bytes(request).await?;
-        api.settings.compat.parse(&bytes).map(LegacyJson)
+        api.settings.compat.parse(&bytes).map(Json)
     }
 }
 
@@ -60,7 +62,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Api>> for LegacyJson<T> {
 pub async fn submit(
     api: State<Arc<Api>>,
     submitter: Submitter,
-    task: LegacyJson<LegacyTask>,
+    task: Json<LegacyTask>,
 ) -> ApiResult {
     inner_submit(api, submitter, task).await
 }
@@ -71,7 +73,7 @@ pub async fn submit(
 pub async fn inner_submit(
     State(api): State<Arc<Api>>,
     submitter: Submitter,
-    LegacyJson(task): LegacyJson<LegacyTask>,
+    Json(task): Json<LegacyTask>,
 ) -> ApiResult {
     if task.sync.is_some() {
         let detail = "unknown field `sync`: it belongs to /execute";
@@ -93,7 +95,7 @@ pub async fn uuid(State(api): State<Arc<Api>>) -> Response {
 pub async fn task_done(
     api: State<Arc<Api>>,
     by: Principal,
-    name: LegacyJson<LegacyTaskKey>,
+    name: Json<LegacyTaskKey>,
 ) -> ApiResult {
     inner_done(api, by, name).await
 }
@@ -103,7 +105,7 @@ pub async fn task_done(
 pub async fn inner_done(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
-    LegacyJson(name): LegacyJson<LegacyTaskKey>,
+    Json(name): Json<LegacyTaskKey>,
 ) -> ApiResult {
     let key = Key::new(&name.app_id, &name.uuid)?;
     let event = Complete {
@@ -128,7 +130,7 @@ pub async fn inner_done(
 pub async fn execute(
     State(api): State<Arc<Api>>,
     submitter: Submitter,
-    LegacyJson(task): LegacyJson<LegacyTask>,
+    Json(task): Json<LegacyTask>,
 ) -> ApiResult {
     let sync = task.sync.unwrap_or(false);
     let mut written = api.execute_legacy(task, submitter).await?;

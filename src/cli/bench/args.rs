@@ -9,8 +9,8 @@ use crate::model::Span;
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
-    /// Benchmarks to run, in order. Default: baselines.
-    #[arg(default_value = "floors", hide_default_value = true, value_enum)]
+    /// Benchmarks to run, in order.
+    #[arg(default_value = "floors", value_enum)]
     pub what: Vec<Scenario>,
     /// Directory on the disk to measure. Default: the temporary directory.
     ///
@@ -91,7 +91,8 @@ pub struct BenchArgs {
 /// A benchmark scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// The best results that this machine's disk, HTTP stack, timers and memory allow.
+    /// The best results that this machine's disk, HTTP stack, timers and memory allow. Alias:
+    /// floors.
     #[value(name = "baselines", alias = "floors")]
     Floors,
     /// Throughput and latency of submits, with one task per request.

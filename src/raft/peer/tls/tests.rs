@@ -142,7 +142,7 @@ async fn rejects_certificate_from_other_ca() {
     let (ca, other) = (TestCa::new(), TestCa::new());
     // The dialer verifies first. Both CAs have the same name.
     let result = connect(other.tls(2), ca.tls(1), (2, 1)).await;
-    assert_rejected(result, &["the peer's certificate", "authority"]);
+    assert_rejected(result, &["the peer's certificate", "CA"]);
     // A dialer that trusts both CAs is rejected by the acceptor, which trusts one.
     let mut files = other.files(2, real_now(), YEAR);
     let both = [&ca, &other].map(|s| std::fs::read_to_string(s.dir.path().join("ca.pem")));
@@ -151,18 +151,21 @@ async fn rejects_certificate_from_other_ca() {
     files.ca = path;
     let trusting = Arc::new(PeerTls::load(files, 2, real_now()).unwrap());
     let result = connect(trusting, ca.tls(1), (2, 1)).await;
-    assert_rejected(result, &["refuses this node's certificate", "authority"]);
+    assert_rejected(result, &["rejects this node's certificate", "CA"]);
 }
 
 #[tokio::test]
 async fn rejects_certificate_of_other_node() {
     let ca = TestCa::new();
     let result = connect(ca.tls(3), ca.tls(1), (2, 1)).await;
-    assert_rejected(result, &["node 2 shows the certificate of node 3"]);
+    assert_rejected(result, &["node 2 presented the certificate of node 3"]);
     let result = connect(ca.tls(2), ca.tls(3), (2, 1)).await;
-    assert_rejected(result, &["node 3's certificate is shown where node 1"]);
+    assert_rejected(
+        result,
+        &["expected node 1, but the peer presented the certificate of node 3"],
+    );
     let result = connect(ca.tls(2), ca.tls(3), (2, 0)).await;
-    assert_rejected(result, &["node 1 shows the certificate of node 3"]);
+    assert_rejected(result, &["node 1 presented the certificate of node 3"]);
 }
 
 #[tokio::test]
@@ -172,7 +175,7 @@ async fn rejects_expired_peer_certificate() {
     let files = ca.files(2, then, Span::days(5));
     let stale = Arc::new(PeerTls::load(files, 2, then).unwrap());
     let result = connect(stale.clone(), ca.tls(1), (2, 1)).await;
-    assert_rejected(result, &["refuses this node's certificate", "expired"]);
+    assert_rejected(result, &["rejects this node's certificate", "expired"]);
     let result = connect(ca.tls(1), stale, (1, 2)).await;
     assert_rejected(result, &["the peer's certificate expired at"]);
 }
@@ -217,7 +220,7 @@ fn load_errors_name_setting_and_file() {
         ("cluster.tls.key: .*holds no private key", |_, f| {
             f.key = f.cert.clone()
         }),
-        ("cluster.tls.ca: .*this is UTF-16", |_, f| {
+        ("cluster.tls.ca: .*is UTF-16", |_, f| {
             std::fs::write(&f.ca, b"\xff\xfe-\0-\0").unwrap()
         }),
         ("cluster.tls.cert: .*it is binary.*openssl x509", |_, f| {
