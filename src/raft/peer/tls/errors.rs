@@ -19,7 +19,7 @@ pub(crate) fn explain_tls_error(e: io::Error) -> io::Error {
             describe_certificate_error(reason)
         )),
         Some(Error::AlertReceived(alert)) => denied(describe_alert(*alert)),
-        Some(Error::NoCertificatesPresented) => denied("the peer showed no certificate"),
+        Some(Error::NoCertificatesPresented) => denied("the peer presented no certificate"),
         Some(Error::InvalidMessage(_)) => {
             denied("the peer does not speak TLS: set cluster.tls.* on every node or on none")
         }

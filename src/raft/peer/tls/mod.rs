@@ -221,7 +221,7 @@ pub(super) async fn linger(mut stream: TcpStream) {
 }
 
 fn peer_node(chain: Option<&[CertificateDer<'_>]>) -> io::Result<NodeId> {
-    let none = || super::rejection::denied("the peer showed no certificate");
+    let none = || super::rejection::denied("the peer presented no certificate");
     let first = chain.and_then(<[_]>::first).ok_or_else(none)?;
     node_id_of(first)
         .map_err(|reason| super::rejection::denied(format!("the peer's certificate {reason}")))

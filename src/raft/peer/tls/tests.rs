@@ -250,7 +250,7 @@ fn load_errors_name_setting_and_file() {
         ("cluster.tls.cert: .*expired at 2027", |s, f| {
             *f = s.files(1, Time(NOW.0 - Span::days(9).0), Span::days(8));
         }),
-        ("cluster.tls.cert: .*authority", |_, f| {
+        ("cluster.tls.cert: .*the CA in cluster.tls.ca", |_, f| {
             let other = TestCa::new();
             std::fs::copy(other.dir.path().join("ca.pem"), &f.ca).unwrap();
         }),
