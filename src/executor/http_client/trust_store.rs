@@ -13,7 +13,7 @@ use rustls::{CertificateError, ClientConfig, Error, OtherError, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use crate::model::Time;
-use crate::raft::add_ca_certificates;
+use crate::raft::{TlsFileError, add_ca_certificates};
 
 /// Directories of the system CA store on the common Linux distributions.
 const SYSTEM_CA_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
@@ -22,8 +22,8 @@ const SYSTEM_CA_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TrustError {
     /// The CA file is unusable. The message names the setting, the file and the problem.
-    #[error("{0}")]
-    CaFile(String),
+    #[error(transparent)]
+    CaFile(#[from] TlsFileError),
     #[error(transparent)]
     Tls(#[from] Error),
 }
@@ -70,7 +70,7 @@ impl TrustStore {
             }
         }
         if let Some(file) = &self.file {
-            add_ca_certificates(&mut roots, self.setting, file).map_err(TrustError::CaFile)?;
+            add_ca_certificates(&mut roots, self.setting, file)?;
         }
         let ring = Arc::new(rustls::crypto::ring::default_provider());
         let config =
