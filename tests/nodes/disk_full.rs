@@ -197,7 +197,7 @@ fn full_disk_recovers_after_cancel_and_purge() {
     let mut client = node.client();
     let (accepted, rejected) = fill_with_tasks(&mut client);
     let detail = rejected["detail"].as_str().unwrap();
-    let expected = format!("of node 1 at {}", node.http);
+    let expected = format!("on node 1 at {}", node.http);
     assert!(detail.contains(&expected), "{detail}");
     println!("disk full after {accepted} tasks of 3 kB");
     assert!(accepted > 2_000, "only {accepted} tasks fit");

@@ -114,7 +114,7 @@ fn rejects_joining_node_with_wrong_certificate() {
     };
     for (with, name, expected) in [
         (None, "plain", "this node speaks TLS with its peers"),
-        (Some((&*foreign, 4)), "foreign", "was not issued by the CA"),
+        (Some((&*foreign, 4)), "foreign", "the CA in cluster.tls.ca"),
         (
             Some((&*dir, 3)),
             "another",

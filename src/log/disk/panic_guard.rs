@@ -35,7 +35,7 @@ pub fn catch_engine_panic<T>(work: impl FnOnce() -> T) -> Result<T, EnginePanic>
 
 /// A panic in a storage engine call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the storage engine panicked: {}", .message.as_deref().unwrap_or("no reason given"))]
+#[error("the storage engine aborted: {}", .message.as_deref().unwrap_or("no reason given"))]
 pub struct EnginePanic {
     /// `None` if the panic's payload is not text.
     message: Option<String>,
@@ -131,7 +131,7 @@ mod tests {
             catch_engine_panic(|| catch_engine_panic(|| panic!("page {}", 7)).unwrap_err());
         assert_eq!(
             message.unwrap().to_string(),
-            "the storage engine panicked: page 7"
+            "the storage engine aborted: page 7"
         );
         assert!(SCOPE.with_borrow(|scope| matches!(scope, GuardScope::Outside)));
     }
