@@ -7,8 +7,8 @@ use std::iter::Peekable;
 
 use super::plan::Plan;
 use super::time_zone::tz_version;
-use super::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 use crate::model::Time;
+use crate::model::limits::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 
 /// The difference between the occurrences of two plans in a time range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

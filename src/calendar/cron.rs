@@ -8,12 +8,13 @@ use jiff::tz::Offset;
 
 use super::cron_days::{DayFields, DayMatch, MonthLayout};
 use super::cron_field::{
-    DAY, FieldToken, HOUR, MINUTE, MONTH, SECOND, WEEKDAY_QUARTZ, WEEKDAY_UNIX, YEAR,
+    DAY, FieldToken, HOUR, MINUTE, MONTH, SECOND, WEEKDAY_QUARTZ, WEEKDAY_UNIX, YEAR, YEAR_FIRST,
+    YEAR_LAST,
 };
 use super::dialect::{DayRule, Reading, SixFields};
 use super::error::PlanError;
 use super::excluded_days::Exclusions;
-use super::{EXPRESSION_BYTES_MAX, YEAR_FIRST, YEAR_LAST};
+use crate::model::limits::EXPRESSION_BYTES_MAX;
 
 /// A local time, as seconds since 1970-01-01T00:00:00 on the local clock.
 pub(super) type LocalSeconds = i64;

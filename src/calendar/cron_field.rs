@@ -3,6 +3,11 @@
 use super::error::PlanError;
 use super::name_hash;
 
+/// The first year that cron expressions support, as in Quartz.
+pub const YEAR_FIRST: i16 = 1970;
+/// The last year that cron expressions support. Only `at` can fire after it.
+pub const YEAR_LAST: i16 = 2099;
+
 /// The valid values of a cron field.
 pub(super) struct CronField {
     pub name: &'static str,
@@ -61,7 +66,7 @@ pub(super) const WEEKDAY_QUARTZ: CronField = CronField {
 /// The year field. Its ranges do not wrap, and it does not support `H`.
 pub(super) const YEAR: CronField = CronField {
     hash_max: None,
-    ..numeric_field("year", super::YEAR_FIRST as u16, super::YEAR_LAST as u16)
+    ..numeric_field("year", YEAR_FIRST as u16, YEAR_LAST as u16)
 };
 
 impl CronField {

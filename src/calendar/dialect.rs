@@ -1,12 +1,6 @@
-//! Cron dialect options, and the JSON form in which a plan is stored. A stored plan includes its
-//! options, so its meaning never changes when defaults do.
+//! The options that select how a cron expression is interpreted.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-
-use super::error::PlanError;
-use super::named_calendar::CalendarsSpec;
-use super::plan::{Plan, PlanSpec};
 
 /// The dialect of expressions with six or seven fields. Expressions with five fields are always
 /// Unix cron.
@@ -47,76 +41,4 @@ pub struct Reading {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-/// The stored JSON form of a plan.
-#[derive(Serialize)]
-struct StoredPlan<'a> {
-    #[serde(flatten)]
-    spec: &'a PlanSpec,
-    #[serde(flatten)]
-    reading: Reading,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    calendars: Option<&'a CalendarsSpec>,
-}
-
-/// Serialises a plan, its dialect options and its calendar settings as one JSON object.
-///
-/// # Errors
-/// Does not fail with the current field types.
-pub fn to_text(
-    spec: &PlanSpec,
-    reading: Reading,
-    calendars: Option<&CalendarsSpec>,
-) -> Result<String, serde_json::Error> {
-    serde_json::to_string(&StoredPlan {
-        spec,
-        reading,
-        calendars,
-    })
-}
-
-/// Parses the output of `to_text`.
-///
-/// # Errors
-/// The text is not a valid stored plan.
-pub fn from_text(text: &str) -> Result<(PlanSpec, Reading), serde_json::Error> {
-    parse_stored(text).map(|(spec, reading, _)| (spec, reading))
-}
-
-fn parse_stored(
-    text: &str,
-) -> Result<(PlanSpec, Reading, Option<CalendarsSpec>), serde_json::Error> {
-    let mut fields: Map<String, Value> = serde_json::from_str(text)?;
-    let mut reading = Map::new();
-    for name in ["dialect", "day_rule"] {
-        reading.extend(fields.remove_entry(name));
-    }
-    let calendars = fields.remove("calendars");
-    let calendars = calendars.map(serde_json::from_value).transpose()?;
-    let spec = serde_json::from_value(Value::Object(fields))?;
-    let reading = serde_json::from_value(Value::Object(reading))?;
-    Ok((spec, reading, calendars))
-}
-
-impl Plan {
-    /// Parses a stored plan.
-    ///
-    /// # Errors
-    /// Returns a message if the text is invalid or not supported by this version.
-    pub fn from_text(name: &str, text: &str) -> Result<Plan, String> {
-        let (spec, reading, calendars) = parse_stored(text).map_err(|e| e.to_string())?;
-        let mut plan = Plan::read(name, &spec, reading).map_err(|e| e.to_string())?;
-        plan.calendars = calendars;
-        Ok(plan)
-    }
-
-    /// Sets the plan's calendar settings.
-    ///
-    /// # Errors
-    /// The list of calendars is empty, is too long or contains a duplicate.
-    pub fn naming(mut self, calendars: Option<CalendarsSpec>) -> Result<Plan, PlanError> {
-        self.calendars = calendars.map(CalendarsSpec::validated).transpose()?;
-        Ok(self)
-    }
 }

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use super::OCCURRENCES_LISTED_MAX;
 use super::cron::{Cron, LocalSeconds, to_datetime};
 use super::plan::{Plan, PlanRule};
 use super::time_zone::{Gap, OffsetPeriod, Overlap};
+use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Span, Time};
 
 /// Maximum number of affected local times that a [`Jump`] lists. Further ones are only counted.

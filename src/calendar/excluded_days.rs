@@ -4,10 +4,10 @@ use jiff::civil::{Date, DateTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::EXCLUDED_DATES_MAX;
 use super::cron_days::{DayBits, MonthLayout};
 use super::cron_field::WEEKDAYS;
 use super::error::PlanError;
+use crate::model::limits::EXCLUDED_DATES_MAX;
 
 /// The days on which a plan does not fire, as submitted. Days are in the plan's time zone.
 ///

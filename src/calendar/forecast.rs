@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::plan::{Occurrences, Plan};
-use super::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
+use crate::model::limits::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 use crate::model::{Span, Time};
 
 /// The distribution of occurrences over the seconds of a time range.

@@ -2,8 +2,9 @@
 //! drift.
 
 use super::error::PlanError;
-use super::{EVERY_MIN, name_hash};
+use super::name_hash;
 use crate::model::Span;
+use crate::model::limits::EVERY_MIN;
 
 /// A fixed interval with an optional phase: `90s`, `90s phase 10s` or `90s phase H`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

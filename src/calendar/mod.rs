@@ -47,31 +47,26 @@ mod name_hash;
 mod named_calendar;
 mod normalise;
 mod plan;
+mod plan_spec;
 mod storage;
+mod stored_plan;
 #[cfg(test)]
 mod tests;
 mod time_zone;
 
 pub use compare::{Difference, Foreseen, Move, compare, moved};
 pub use cron::Dialect;
-pub use dialect::{DayRule, Reading, SixFields, from_text, to_text};
+pub use cron_field::{YEAR_FIRST, YEAR_LAST};
+pub use dialect::{DayRule, Reading, SixFields};
 pub use dst_preview::{Effect, Jump, preview};
 pub use error::PlanError;
 pub use excluded_days::ExclusionSpec;
 pub use forecast::{Forecast, forecast};
 pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
-pub use plan::{Count, Occurrences, Plan, PlanSpec};
+pub use plan::{Count, Occurrences, Plan};
+pub use plan_spec::PlanSpec;
 pub use storage::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
+pub use stored_plan::{from_text, to_text};
 pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
-
-use crate::model::limits::{
-    EVERY_MIN, EXCLUDED_DATES_MAX, EXPRESSION_BYTES_MAX, EXPRESSIONS_MAX,
-    OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX, SCHEDULE_JITTER_MAX,
-};
-
-/// The first year that cron expressions support, as in Quartz.
-pub const YEAR_FIRST: i16 = 1970;
-/// The last year that cron expressions support. Only `at` can fire after it.
-pub const YEAR_LAST: i16 = 2099;

@@ -2,19 +2,16 @@
 //! run.
 //!
 //! A plan without attached calendars yields all its occurrences, which is what the run history
-//! accounts for. [`Plan::ruling`] reports how the calendars affect each one, and previews omit the
-//! excluded ones.
+//! accounts for. [`Plan::ruling`](super::Plan::ruling) reports how the calendars affect each one,
+//! and previews omit the excluded ones.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use super::error::PlanError;
 use super::excluded_days::{ExclusionSpec, Exclusions};
-use super::plan::{Plan, PlanRule};
-use super::time_zone::{OffsetPeriod, Zone};
-use crate::model::limits::{
-    CALENDAR_SPANS_MAX, CALENDARS_OBSERVED_MAX, NEXT_DAY_WITHIN, PASSED_OVER_MAX,
-};
+use super::time_zone::Zone;
+use crate::model::limits::{CALENDAR_SPANS_MAX, CALENDARS_OBSERVED_MAX};
 use crate::model::{Instead, Time};
 
 /// The number of seconds in a day of local time.
@@ -218,121 +215,15 @@ pub struct Ruling {
 /// The calendars attached to a plan, and the policy for excluded occurrences.
 #[derive(Clone, Debug)]
 pub(super) struct AttachedCalendars {
-    calendars: Vec<(Arc<str>, Arc<Calendar>)>,
-    then: Then,
+    pub calendars: Vec<(Arc<str>, Arc<Calendar>)>,
+    pub then: Then,
 }
 
 impl AttachedCalendars {
     /// Returns the first calendar that excludes `at`, and a time until which it stays excluded.
     /// Times are epoch milliseconds.
-    fn find_exclusion(&self, at: i64, zone: &Zone) -> Option<(&Arc<str>, i64)> {
+    pub fn find_exclusion(&self, at: i64, zone: &Zone) -> Option<(&Arc<str>, i64)> {
         let mut all = self.calendars.iter();
         all.find_map(|(name, calendar)| Some((name, calendar.excluded_until(at, zone)?)))
-    }
-}
-
-impl Plan {
-    /// Returns the plan's calendar settings.
-    pub fn calendars(&self) -> Option<&CalendarsSpec> {
-        self.calendars.as_ref()
-    }
-
-    /// Attaches the plan's calendars, looking up each name with `find`. Missing calendars are
-    /// ignored. The returned plan omits occurrences that will not run.
-    #[must_use]
-    pub fn observing(mut self, find: impl Fn(&str) -> Option<Arc<Calendar>>) -> Plan {
-        let Some(spec) = &self.calendars else {
-            return self;
-        };
-        let found = |name: &String| Some((name.as_str().into(), find(name)?));
-        self.attached = Some(AttachedCalendars {
-            calendars: spec.except.iter().filter_map(found).collect(),
-            then: spec.then,
-        });
-        self
-    }
-
-    /// Returns how the attached calendars affect the occurrence at `planned`, or `None` if it runs
-    /// as planned.
-    pub fn ruling(&self, planned: Time) -> Option<Ruling> {
-        let attached = self.attached.as_ref()?;
-        let (calendar, _) = attached.find_exclusion(planned.0 as i64, &self.zone)?;
-        let instead = match attached.then {
-            Then::Skip => Instead::Nothing,
-            Then::NextDay => self.postpone(attached, planned.0 as i64),
-        };
-        Some(Ruling {
-            calendar: calendar.clone(),
-            instead,
-        })
-    }
-
-    /// Returns the new run time of an occurrence, if a calendar postpones it.
-    pub fn moved(&self, planned: Time) -> Option<Time> {
-        match self.ruling(planned)?.instead {
-            Instead::Later(at) => Some(at),
-            Instead::Nothing | Instead::Another => None,
-        }
-    }
-
-    /// Finds the day to which an excluded occurrence is postponed. If the schedule already has an
-    /// occurrence at that time, the two are coalesced.
-    fn postpone(&self, attached: &AttachedCalendars, planned: i64) -> Instead {
-        for days in 1..=NEXT_DAY_WITHIN {
-            let Some(second) = self.zone.add_local_days(planned.div_euclid(1_000), days) else {
-                break;
-            };
-            let at = second * 1_000 + planned.rem_euclid(1_000);
-            if self.has_occurrence_at(at) {
-                return Instead::Another;
-            }
-            if !self.is_before_end(at) {
-                break;
-            }
-            if attached.find_exclusion(at, &self.zone).is_none() {
-                let at = Time(at as u64);
-                return Instead::Later(at.plus(self.jitter_delay(Time(planned as u64))));
-            }
-        }
-        Instead::Nothing
-    }
-
-    /// Returns the first occurrence of `rule` at or after `from` that the attached calendars do not
-    /// drop. Times are epoch milliseconds.
-    pub(super) fn next_occurrence(
-        &self,
-        rule: &PlanRule,
-        from: i64,
-        cached_period: &mut Option<OffsetPeriod>,
-    ) -> Option<i64> {
-        let mut from = from;
-        for _ in 0..PASSED_OVER_MAX {
-            let at = self.next_planned(rule, from, cached_period)?;
-            match self.resume_after_exclusion(at) {
-                None => return Some(at),
-                Some(next) => from = next,
-            }
-        }
-        None
-    }
-
-    /// Returns whether the plan has an occurrence at `at`, ignoring calendars.
-    fn has_occurrence_at(&self, at: i64) -> bool {
-        let mut rules = self.rules.iter();
-        rules.any(|(_, rule)| self.next_planned(rule, at, &mut None) == Some(at))
-    }
-
-    /// If the calendars drop the occurrence at `at`, returns the time from which to resume the
-    /// search, in epoch milliseconds.
-    fn resume_after_exclusion(&self, at: i64) -> Option<i64> {
-        let attached = self.attached.as_ref()?;
-        let (_, until) = attached.find_exclusion(at, &self.zone)?;
-        match attached.then {
-            Then::Skip => Some(until.max(at + 1)),
-            Then::NextDay => {
-                let is_postponed = matches!(self.postpone(attached, at), Instead::Later(_));
-                (!is_postponed).then_some(at + 1)
-            }
-        }
     }
 }

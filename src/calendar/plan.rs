@@ -1,113 +1,30 @@
 //! Plans, which turn cron expressions, intervals, a time zone and a DST policy into occurrence
 //! times.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use std::sync::Arc;
 
 use super::cron::{Cron, Dialect, LocalSeconds};
+use super::cron_field::YEAR_LAST;
 use super::dialect::Reading;
 use super::error::PlanError;
-use super::excluded_days::{ExclusionSpec, Exclusions};
+use super::excluded_days::Exclusions;
 use super::interval::FixedInterval;
-use super::named_calendar::{AttachedCalendars, CalendarsSpec};
-use super::normalise::{normalise_expression, normalise_for_storage};
+use super::name_hash;
+use super::named_calendar::{AttachedCalendars, Calendar, CalendarsSpec, Ruling, Then};
+use super::normalise::normalise_expression;
+use super::plan_spec::PlanSpec;
 use super::time_zone::{Dst, Gap, OffsetPeriod, Overlap, Zone};
-use super::{
-    EXPRESSIONS_MAX, OCCURRENCES_ENUMERATED_MAX, SCHEDULE_JITTER_MAX, YEAR_LAST, name_hash,
-};
 use crate::bugs::{self, Bug};
-use crate::model::{Span, Time};
+use crate::model::limits::{
+    EXPRESSIONS_MAX, NEXT_DAY_WITHIN, OCCURRENCES_ENUMERATED_MAX, PASSED_OVER_MAX,
+    SCHEDULE_JITTER_MAX,
+};
+use crate::model::{Instead, Span, Time};
 
 const WEEKDAY_NAMES: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
 /// An upper bound on any zone's offset from UTC, in seconds.
 const MAX_OFFSET_SECONDS: i64 = 26 * 3_600;
-
-/// The timing rules of a schedule, as submitted. The plan fires at the union of `crons`, `every`
-/// and `at`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct PlanSpec {
-    /// Cron expressions: Unix (5 fields), Quartz (6 or 7), aliases such as `@daily`, or `@every
-    /// 90s`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub crons: Vec<String>,
-    /// A fixed interval, such as `90s` or `90s phase 10s`, counted from `start` or else from the
-    /// Unix epoch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub every: Option<String>,
-    /// A single occurrence.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub at: Option<Time>,
-    /// The time zone of `crons` and `exclude`, such as an IANA name. Defaults to `UTC`.
-    pub zone: String,
-    /// The policy for daylight saving time transitions.
-    pub dst: Dst,
-    /// Days on which the plan does not fire.
-    pub exclude: ExclusionSpec,
-    /// The inclusive start of the period in which the plan fires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start: Option<Time>,
-    /// The exclusive end of the period in which the plan fires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub end: Option<Time>,
-    /// Maximum number of runs. A plan does not track past runs; see [`Occurrences::having_run`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_runs: Option<u64>,
-    /// Maximum delay added to each occurrence. The delay is a deterministic hash of the schedule
-    /// name and the planned time.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub jitter: Option<Span>,
-}
-
-impl Default for PlanSpec {
-    fn default() -> PlanSpec {
-        PlanSpec {
-            crons: Vec::new(),
-            every: None,
-            at: None,
-            zone: "UTC".to_owned(),
-            dst: Dst::default(),
-            exclude: ExclusionSpec::default(),
-            start: None,
-            end: None,
-            max_runs: None,
-            jitter: None,
-        }
-    }
-}
-
-impl PlanSpec {
-    /// Creates a spec with one cron expression in UTC.
-    pub fn cron(expression: &str) -> PlanSpec {
-        PlanSpec {
-            crons: vec![expression.to_owned()],
-            ..PlanSpec::default()
-        }
-    }
-
-    /// Sets the time zone.
-    pub fn in_zone(self, zone: &str) -> PlanSpec {
-        PlanSpec {
-            zone: zone.to_owned(),
-            ..self
-        }
-    }
-
-    /// Normalises the spec into the stored form, which every version can parse. `zone` is the zone
-    /// that the user set explicitly, if any. Without one, a `CRON_TZ=…` prefix overrides the
-    /// default `UTC`.
-    ///
-    /// # Errors
-    /// The spec names conflicting zones or an unknown zone.
-    pub fn kept(&self, zone: Option<&str>) -> Result<PlanSpec, PlanError> {
-        let zone = zone.or(Some(&*self.zone).filter(|zone| *zone != "UTC"));
-        let (crons, zone) = normalise_for_storage(&self.crons, zone)?;
-        Ok(PlanSpec {
-            crons,
-            zone: zone.unwrap_or_else(|| "UTC".to_owned()),
-            ..self.clone()
-        })
-    }
-}
 
 /// One source of occurrences in a plan.
 #[derive(Clone, Debug)]
@@ -129,7 +46,7 @@ pub struct Plan {
     pub(super) exclusions: Exclusions,
     pub(super) calendars: Option<CalendarsSpec>,
     /// The attached calendars. Occurrences that they drop are omitted.
-    pub(super) attached: Option<AttachedCalendars>,
+    attached: Option<AttachedCalendars>,
     /// The inclusive start and exclusive end of the plan, in epoch milliseconds.
     active_range: (i64, i64),
     max_runs: Option<u64>,
@@ -310,7 +227,7 @@ impl Plan {
     }
 
     /// Returns the jitter delay of an occurrence.
-    pub(super) fn jitter_delay(&self, planned: Time) -> Span {
+    fn jitter_delay(&self, planned: Time) -> Span {
         if self.jitter == Span::ZERO {
             return Span::ZERO;
         }
@@ -352,7 +269,7 @@ impl Plan {
     }
 
     /// Returns whether `at` is before the plan's end.
-    pub(super) fn is_before_end(&self, at: i64) -> bool {
+    fn is_before_end(&self, at: i64) -> bool {
         at < self.active_range.1
     }
 
@@ -361,7 +278,7 @@ impl Plan {
     ///
     /// `cached_period` holds the offset period in which the last search ended, where the next
     /// search usually starts.
-    pub(super) fn next_planned(
+    fn next_planned(
         &self,
         rule: &PlanRule,
         from: i64,
@@ -455,6 +372,121 @@ impl Plan {
         let earliest_local = end + offset - 2 * MAX_OFFSET_SECONDS;
         let next = cron.at_or_after(earliest_local, &self.exclusions)?;
         Some(end.max(next - MAX_OFFSET_SECONDS))
+    }
+}
+
+impl Plan {
+    /// Sets the plan's calendar settings.
+    ///
+    /// # Errors
+    /// The list of calendars is empty, is too long or contains a duplicate.
+    pub fn naming(mut self, calendars: Option<CalendarsSpec>) -> Result<Plan, PlanError> {
+        self.calendars = calendars.map(CalendarsSpec::validated).transpose()?;
+        Ok(self)
+    }
+
+    /// Returns the plan's calendar settings.
+    pub fn calendars(&self) -> Option<&CalendarsSpec> {
+        self.calendars.as_ref()
+    }
+
+    /// Attaches the plan's calendars, looking up each name with `find`. Missing calendars are
+    /// ignored. The returned plan omits occurrences that will not run.
+    #[must_use]
+    pub fn observing(mut self, find: impl Fn(&str) -> Option<Arc<Calendar>>) -> Plan {
+        let Some(spec) = &self.calendars else {
+            return self;
+        };
+        let found = |name: &String| Some((name.as_str().into(), find(name)?));
+        self.attached = Some(AttachedCalendars {
+            calendars: spec.except.iter().filter_map(found).collect(),
+            then: spec.then,
+        });
+        self
+    }
+
+    /// Returns how the attached calendars affect the occurrence at `planned`, or `None` if it runs
+    /// as planned.
+    pub fn ruling(&self, planned: Time) -> Option<Ruling> {
+        let attached = self.attached.as_ref()?;
+        let (calendar, _) = attached.find_exclusion(planned.0 as i64, &self.zone)?;
+        let instead = match attached.then {
+            Then::Skip => Instead::Nothing,
+            Then::NextDay => self.postpone(attached, planned.0 as i64),
+        };
+        Some(Ruling {
+            calendar: calendar.clone(),
+            instead,
+        })
+    }
+
+    /// Returns the new run time of an occurrence, if a calendar postpones it.
+    pub fn moved(&self, planned: Time) -> Option<Time> {
+        match self.ruling(planned)?.instead {
+            Instead::Later(at) => Some(at),
+            Instead::Nothing | Instead::Another => None,
+        }
+    }
+
+    /// Finds the day to which an excluded occurrence is postponed. If the schedule already has an
+    /// occurrence at that time, the two are coalesced.
+    fn postpone(&self, attached: &AttachedCalendars, planned: i64) -> Instead {
+        for days in 1..=NEXT_DAY_WITHIN {
+            let Some(second) = self.zone.add_local_days(planned.div_euclid(1_000), days) else {
+                break;
+            };
+            let at = second * 1_000 + planned.rem_euclid(1_000);
+            if self.has_occurrence_at(at) {
+                return Instead::Another;
+            }
+            if !self.is_before_end(at) {
+                break;
+            }
+            if attached.find_exclusion(at, &self.zone).is_none() {
+                let at = Time(at as u64);
+                return Instead::Later(at.plus(self.jitter_delay(Time(planned as u64))));
+            }
+        }
+        Instead::Nothing
+    }
+
+    /// Returns the first occurrence of `rule` at or after `from` that the attached calendars do not
+    /// drop. Times are epoch milliseconds.
+    fn next_occurrence(
+        &self,
+        rule: &PlanRule,
+        from: i64,
+        cached_period: &mut Option<OffsetPeriod>,
+    ) -> Option<i64> {
+        let mut from = from;
+        for _ in 0..PASSED_OVER_MAX {
+            let at = self.next_planned(rule, from, cached_period)?;
+            match self.resume_after_exclusion(at) {
+                None => return Some(at),
+                Some(next) => from = next,
+            }
+        }
+        None
+    }
+
+    /// Returns whether the plan has an occurrence at `at`, ignoring calendars.
+    fn has_occurrence_at(&self, at: i64) -> bool {
+        let mut rules = self.rules.iter();
+        rules.any(|(_, rule)| self.next_planned(rule, at, &mut None) == Some(at))
+    }
+
+    /// If the calendars drop the occurrence at `at`, returns the time from which to resume the
+    /// search, in epoch milliseconds.
+    fn resume_after_exclusion(&self, at: i64) -> Option<i64> {
+        let attached = self.attached.as_ref()?;
+        let (_, until) = attached.find_exclusion(at, &self.zone)?;
+        match attached.then {
+            Then::Skip => Some(until.max(at + 1)),
+            Then::NextDay => {
+                let is_postponed = matches!(self.postpone(attached, at), Instead::Later(_));
+                (!is_postponed).then_some(at + 1)
+            }
+        }
     }
 }
 

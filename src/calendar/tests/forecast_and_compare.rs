@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::model::Span;
+use crate::model::limits::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 
 #[test]
 fn forecast_sums_occurrences_per_second() {
