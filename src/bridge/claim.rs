@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::supervisor::BridgeContext;
+use super::context::BridgeContext;
 use crate::api::Kind;
 use crate::api::bridges::{self, BridgeStatus};
 

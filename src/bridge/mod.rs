@@ -26,6 +26,7 @@
 )]
 
 mod claim;
+mod context;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod preflight;
@@ -40,10 +41,8 @@ mod supervisor;
 mod task_targets;
 mod template;
 
+pub use context::{BRIDGE_ACTOR, BridgeContext};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
-pub use supervisor::{BridgeContext, Bridges};
+pub use supervisor::Bridges;
 pub use task_targets::add_targets;
 pub use template::{RecordAction, Records, SourceRecord, to_id_within};
-
-/// The actor that the log records for a bridge's requests.
-pub const BRIDGE_ACTOR: &str = "bridge";

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tower::ServiceExt as _;
 
 use super::claim::{BridgeClaim, StopReason, poll_delay};
-use super::supervisor::BridgeContext;
+use super::context::BridgeContext;
 use super::template::{RecordAction, Records, SourceRecord};
 
 /// Header with the id of the cluster that wrote a record. A source skips its own cluster's records.

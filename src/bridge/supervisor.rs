@@ -1,12 +1,11 @@
 //! Runs each bridge on the node that owns it, and restarts it with back-off after a failure.
 
-use axum::Router;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::claim::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
+use super::context::BridgeContext;
 #[cfg(feature = "kafka")]
 use super::kafka;
 #[cfg(feature = "redis")]
@@ -16,27 +15,12 @@ use super::settings::{Destination, Origin, SinkSettings, SourceSettings};
 use super::sql;
 #[allow(unused_imports)] // reason: a build without any bridge needs neither
 use super::{sink, source};
-use crate::api::Compat;
-use crate::model::{Clock, Key, Shard};
-use crate::raft::Cluster;
 use crate::supervisor::essential;
 
 /// Initial and maximum delay before a failed bridge is restarted.
 const RESTART_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// Time allowed for bridges to stop at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The services that all bridges on a node share.
-#[derive(Clone)]
-pub struct BridgeContext {
-    pub cluster: Cluster,
-    pub clock: Arc<dyn Clock>,
-    /// The node's API router, called in-process.
-    pub api: Router,
-    /// Field names and stage numbers of the legacy format.
-    pub compat: Compat,
-    pub stop: CancellationToken,
-}
 
 /// The settings of one source or sink.
 #[derive(Clone)]
@@ -89,22 +73,6 @@ impl Bridges {
                 "a bridge did not stop in time; its next owner will repeat the last step"
             );
         }
-    }
-}
-
-impl BridgeContext {
-    /// Returns whether this node owns the shard that a bridge's name hashes to.
-    pub fn owns(&self, name: &str) -> bool {
-        let key = Key {
-            app: "bridge".into(),
-            id: name.into(),
-        };
-        let me = (self.cluster.node(), self.cluster.starts());
-        self.cluster.state().read(|state| {
-            let shard: Shard = key.shard(state.shard_total());
-            let mut shards = state.shards();
-            shards.any(|(number, owner)| number == shard && (owner.node, owner.boot) == me)
-        })
     }
 }
 

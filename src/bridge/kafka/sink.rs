@@ -5,9 +5,9 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
-use super::{PRODUCER_DEFAULTS, config};
+use super::client::{PRODUCER_DEFAULTS, config};
 use crate::api::{Compat, to_legacy_record};
-use crate::bridge::BRIDGE_ACTOR;
+use crate::bridge::context::BRIDGE_ACTOR;
 use crate::bridge::settings::KafkaTopic;
 use crate::bridge::sink::{self, SinkEvent};
 use crate::bridge::source::CLUSTER_ID_HEADER;

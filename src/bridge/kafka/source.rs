@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{PRODUCER_DEFAULTS, config};
+use super::client::{PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::settings::{Begin, KafkaTopics};
 use crate::bridge::source;
@@ -20,8 +20,6 @@ use crate::model::Time;
 
 /// Maximum number of records per batch.
 const BATCH_MAX: usize = 1_000;
-/// Timeout for requests to a broker.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to refresh the partitions' end offsets and look for new partitions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Consumer settings: manual commits, no automatic offset reset, and at most 16 MiB of read-ahead.
@@ -146,16 +144,6 @@ enum StartPosition {
     Saved(PartitionOffsets),
     /// A position requested by an operator: `oldest`, `newest` or a time.
     Requested(String),
-}
-
-/// Returns the partitions of a topic. Blocks on a broker request.
-pub fn partitions(consumer: &impl Consumer, topic: &str) -> Result<Vec<i32>, String> {
-    let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
-    let metadata = metadata.map_err(|error| format!("{topic}: {error}"))?;
-    let found = metadata.topics().iter().find(|found| found.name() == topic);
-    let found = found.filter(|found| found.error().is_none() && !found.partitions().is_empty());
-    let found = found.ok_or(format!("topic {topic} does not exist"))?;
-    Ok(found.partitions().iter().map(|one| one.id()).collect())
 }
 
 /// Returns the last record of the first non-empty partition, without committing.

@@ -6,7 +6,7 @@
 use redis::cmd;
 use tokio::sync::Mutex;
 
-use super::{BLOCK_TIMEOUT, RedisConnection};
+use super::connection::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::settings::{RedisList, RedisTarget};
 use crate::bridge::source;
 use crate::bridge::template::SourceRecord;

@@ -4,7 +4,7 @@ use redis::{Cmd, cmd};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::RedisConnection;
+use super::connection::RedisConnection;
 use crate::api::Compat;
 use crate::bridge::claim::BridgeClaim;
 use crate::bridge::settings::{RedisEvents, RedisStages};

@@ -4,7 +4,7 @@
 use redis::cmd;
 use redis::streams::{StreamId, StreamInfoGroupsReply, StreamRangeReply, StreamReadReply};
 
-use super::{BLOCK_TIMEOUT, RedisConnection};
+use super::connection::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::settings::{Begin, RedisStream};
 use crate::bridge::source;

@@ -8,7 +8,8 @@ use sqlx::Row as _;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{Dialect, SqlConnection, statement, with_timeout};
+use super::connection::{SqlConnection, statement, with_timeout};
+use super::dialect::Dialect;
 use crate::bridge::claim::poll_delay;
 use crate::bridge::settings::SqlOutbox;
 use crate::bridge::source;

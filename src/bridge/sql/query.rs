@@ -7,7 +7,7 @@ use sqlx::{
 };
 use std::collections::BTreeMap;
 
-use super::Dialect;
+use super::dialect::Dialect;
 
 /// A row's values by lower-case column name. Null values are omitted.
 pub type SqlRow = BTreeMap<String, String>;

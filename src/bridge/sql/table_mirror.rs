@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Dialect, SqlConnection, statement};
+use super::connection::{SqlConnection, statement};
+use super::dialect::Dialect;
 use crate::bridge::settings::SqlTable;
 use crate::bridge::sink::{self, SinkEvent};
 use crate::model::{Key, News, Spec, Task, Time};

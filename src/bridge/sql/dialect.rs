@@ -1,0 +1,54 @@
+//! The differences between PostgreSQL, MySQL and SQLite that generated statements depend on.
+
+/// The SQL dialect of a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    Postgres,
+    Mysql,
+    Sqlite,
+}
+
+impl Dialect {
+    pub fn of(url: &str) -> Result<Dialect, String> {
+        match url.split(':').next().unwrap_or_default() {
+            "postgres" | "postgresql" => Ok(Dialect::Postgres),
+            "mysql" | "mariadb" => Ok(Dialect::Mysql),
+            "sqlite" => Ok(Dialect::Sqlite),
+            _ => Err("the URL must start with postgres://, mysql:// or sqlite:".to_owned()),
+        }
+    }
+
+    /// Quotes a table or column name, which may be qualified with dots.
+    pub(super) fn quote_name(self, name: &str) -> String {
+        let quote = if self == Dialect::Mysql { '`' } else { '"' };
+        let parts = name.split('.').map(|part| {
+            let part = part.replace(quote, &format!("{quote}{quote}"));
+            format!("{quote}{part}{quote}")
+        });
+        parts.collect::<Vec<_>>().join(".")
+    }
+
+    /// Returns the placeholder for a bind parameter, numbered from 1.
+    pub(super) fn placeholder(self, number: usize) -> String {
+        match self {
+            Dialect::Postgres => format!("${number}"),
+            _ => "?".to_owned(),
+        }
+    }
+
+    /// Returns the table options that make ids case-sensitive and allow any character, whatever the
+    /// server's defaults are.
+    pub(super) fn charset_clause(self) -> &'static str {
+        match self {
+            Dialect::Mysql => " CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+            _ => "",
+        }
+    }
+
+    pub(super) fn cast_to_text(self, expression: &str) -> String {
+        match self {
+            Dialect::Mysql => format!("CAST({expression} AS CHAR)"),
+            _ => format!("CAST({expression} AS TEXT)"),
+        }
+    }
+}
