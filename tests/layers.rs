@@ -4,8 +4,10 @@
 //! a `use` or inline, but comments do not. The same scan keeps the state machine deterministic by
 //! banning clocks, randomness, I/O and hash maps from the lowest layers.
 //!
-//! The submodules of the largest layers are ordered and checked in the same way.
+//! The submodules of the largest layers are ordered and checked in the same way. The files of some
+//! smaller layers need no fixed order, but must not import each other in a cycle.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -71,6 +73,9 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
         ],
     ),
 ];
+
+/// The modules whose files must not import each other in a cycle.
+const ACYCLIC_MODULES: [&str; 2] = ["bridge", "calendar"];
 
 /// (user, dependency) pairs that are forbidden although the dependency is in a lower layer. The
 /// wheel works in ticks and knows nothing of tasks. The state machine must not depend on time-zone
@@ -139,6 +144,10 @@ fn may_use(user: &str, used: &str) -> bool {
 /// Strips a trailing `//` comment. A `//` inside a string only hides more of the line.
 fn code(line: &str) -> &str {
     line.split("//").next().unwrap_or("")
+}
+
+fn without_inline_tests(source: &str) -> &str {
+    source.split("#[cfg(test)]\nmod tests {").next().unwrap()
 }
 
 /// Returns the module names that directly follow one of `roots` in `line`. Handles a single-line
@@ -218,7 +227,7 @@ fn submodule_violations(layer: &str, submodules: &[&str], file: &str, source: &s
         format!("crate::{layer}::"),
         "super::".repeat(module.split('/').count()),
     );
-    let code_only = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code_only = without_inline_tests(source);
     let mut found = Vec::new();
     for (n, line) in code_only.lines().enumerate() {
         for used in referenced_modules(code(line), [&root, &up]) {
@@ -233,6 +242,94 @@ fn submodule_violations(layer: &str, submodules: &[&str], file: &str, source: &s
         }
     }
     found
+}
+
+/// Expands the path or `use` tree at the start of `text` into `paths`, and returns the remaining
+/// text. `a::{b, c::d}` gives `a::b` and `a::c::d`.
+fn expand_paths<'a>(prefix: &str, text: &'a str, paths: &mut Vec<String>) -> &'a str {
+    let text = text.trim_start();
+    if let Some(mut rest) = text.strip_prefix('{') {
+        while !rest.trim_start().starts_with('}') {
+            rest = expand_paths(prefix, rest, paths);
+            // Skips `*` and `as name`.
+            rest = &rest[rest.find([',', '}']).expect("a closing brace")..];
+            rest = rest.strip_prefix(',').unwrap_or(rest);
+        }
+        return &rest.trim_start()[1..];
+    }
+    let word = first_word(text);
+    let (path, rest) = (format!("{prefix}{word}"), &text[word.len()..]);
+    match rest.strip_prefix("::") {
+        Some(rest) => expand_paths(&format!("{path}::"), rest, paths),
+        None => {
+            paths.push(path);
+            rest
+        }
+    }
+}
+
+/// Returns the paths from the crate root of everything that `module` names through `crate::` or
+/// `super::`, in a `use` or inline. Inline test modules are exempt.
+fn imported_paths(module: &str, source: &str) -> Vec<String> {
+    let lines: Vec<&str> = without_inline_tests(source).lines().map(code).collect();
+    let text = lines.join("\n");
+    let mut paths = Vec::new();
+    for (at, _) in (text.match_indices("crate::")).chain(text.match_indices("super::")) {
+        if !text[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_')
+            && !text[..at].ends_with("::")
+        {
+            expand_paths("", &text[at..], &mut paths);
+        }
+    }
+    let resolve = |path: &String| {
+        let mut resolved: Vec<&str> = module.split("::").collect();
+        for segment in path.split("::") {
+            match segment {
+                "crate" => resolved.clear(),
+                "super" => drop(resolved.pop()),
+                name => resolved.push(name),
+            }
+        }
+        resolved.join("::")
+    };
+    paths.iter().map(resolve).collect()
+}
+
+/// Returns an import cycle, as `a -> b -> a`, among sources keyed by module path.
+///
+/// A module depends on the submodules that it declares, so a file that imports an item from its own
+/// `mod.rs` closes a cycle.
+fn find_import_cycle(sources: &BTreeMap<String, String>) -> Option<String> {
+    let modules = || sources.keys().map(String::as_str);
+    let contains =
+        |module: &str, path: &str| format!("{path}::").starts_with(&format!("{module}::"));
+    let mut graph: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (module, source) in sources {
+        let paths = imported_paths(module, source);
+        let imported = paths.iter().filter_map(|path| {
+            let enclosing = modules().filter(|other| contains(other, path));
+            enclosing.max_by_key(|other| other.len())
+        });
+        let submodules = modules().filter(|other| contains(module, other));
+        let dependencies = imported.chain(submodules).filter(|other| other != module);
+        graph.insert(module, dependencies.collect());
+    }
+    // Removing modules without dependencies leaves only those that lead into a cycle.
+    while let Some((&leaf, _)) = graph.iter().find(|(_, uses)| uses.is_empty()) {
+        graph.remove(leaf);
+        for uses in graph.values_mut() {
+            uses.remove(leaf);
+        }
+    }
+    let mut walk = vec![*graph.keys().next()?];
+    loop {
+        let next = *graph[walk.last()?].first()?;
+        let start = walk.iter().position(|module| *module == next);
+        walk.push(next);
+        if let Some(start) = start {
+            return Some(walk[start..].join(" -> "));
+        }
+    }
 }
 
 fn collect_sources(dir: &Path, out: &mut Vec<PathBuf>) {
@@ -292,6 +389,73 @@ fn modules_use_only_lower_layers() {
     }
     assert!(files.len() > LAYERS.len(), "the sources were found");
     assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+}
+
+#[test]
+fn files_have_no_import_cycles() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    for module in ACYCLIC_MODULES {
+        let mut files = Vec::new();
+        collect_sources(&root.join(module), &mut files);
+        let read = |path: &Path| fs::read_to_string(path).unwrap();
+        let tests: Vec<PathBuf> = (files.iter())
+            .flat_map(|path| test_files(path, &read(path)))
+            .collect();
+        let mut sources = BTreeMap::new();
+        for path in &files {
+            let stem = path.with_extension("");
+            if !tests.iter().any(|test| stem.starts_with(test)) {
+                let name = stem.strip_prefix(&root).unwrap().to_str().unwrap();
+                sources.insert(name.trim_end_matches("/mod").replace('/', "::"), read(path));
+            }
+        }
+        assert!(sources.len() > 1, "the sources of `{module}` were found");
+        if let Some(cycle) = find_import_cycle(&sources) {
+            panic!("import cycle: {cycle}; move the shared items into a file of their own");
+        }
+    }
+}
+
+#[test]
+fn detects_import_cycles() {
+    // `m::a` uses `m::b`, which uses `m::sub::c`, whose source varies.
+    let cycle = |source: &str| {
+        let sources = [
+            ("m", "pub use a::A;"),
+            ("m::a", "use super::b::B;"),
+            ("m::b", "use crate::m::sub::c::C;"),
+            ("m::sub", "pub use c::C;"),
+            ("m::sub::c", source),
+            ("m::sub::d", ""),
+        ];
+        let sources = sources.map(|(module, source)| (module.to_owned(), source.to_owned()));
+        find_import_cycle(&sources.into())
+    };
+    for source in [
+        "use super::d::D;",
+        "use super::{\n    d::{self, D},\n};",
+        "use crate::model::a::A;",
+        "pub(super) struct C; // unlike crate::m::a::A",
+        "#[cfg(test)]\nmod tests {\n    use crate::m::a::A;",
+    ] {
+        assert_eq!(cycle(source), None, "{source}");
+    }
+    let through_a = "m::a -> m::b -> m::sub::c -> m::a";
+    let through_parent = "m::sub::c -> m::sub -> m::sub::c";
+    for (source, expected) in [
+        ("use crate::m::b::B;", "m::b -> m::sub::c -> m::b"),
+        ("use crate::m::a;", through_a),
+        ("let a = super::super::a::A::new();", through_a),
+        (
+            "use crate::m::{\n    sub::{d::D as E},\n    a::*,\n};",
+            through_a,
+        ),
+        ("use super::LIMIT;", through_parent),
+        ("use super::*;", through_parent),
+        ("use crate::m::A;", "m -> m::a -> m::b -> m::sub::c -> m"),
+    ] {
+        assert_eq!(cycle(source).as_deref(), Some(expected), "{source}");
+    }
 }
 
 #[test]
