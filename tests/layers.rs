@@ -275,9 +275,10 @@ fn imported_paths(module: &str, source: &str) -> Vec<String> {
     let text = lines.join("\n");
     let mut paths = Vec::new();
     for (at, _) in (text.match_indices("crate::")).chain(text.match_indices("super::")) {
-        if !text[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_')
-            && !text[..at].ends_with("::")
-        {
+        let before = &text[..at];
+        let starts_path =
+            !before.ends_with(|c: char| c.is_alphanumeric() || c == '_') && !before.ends_with("::");
+        if starts_path && !before.ends_with("pub(in ") {
             expand_paths("", &text[at..], &mut paths);
         }
     }
@@ -435,6 +436,7 @@ fn detects_import_cycles() {
         "use super::d::D;",
         "use super::{\n    d::{self, D},\n};",
         "use crate::model::a::A;",
+        "pub(in crate::m) struct C;",
         "pub(super) struct C; // unlike crate::m::a::A",
         "#[cfg(test)]\nmod tests {\n    use crate::m::a::A;",
     ] {
