@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::context::BridgeContext;
+use super::error::{ApiError, BridgeError};
 use crate::api::Kind;
 use crate::api::bridges::{self, BridgeStatus};
 
@@ -15,17 +16,17 @@ pub const OWNERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The reason why a bridge stopped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum StopReason {
     /// Another node took over, or an operator paused, resumed or repositioned the bridge.
     ClaimLost,
     /// An error occurred. The bridge is restarted after a delay.
-    Failed(String),
+    Failed(BridgeError),
 }
 
-impl From<String> for StopReason {
-    fn from(error: String) -> StopReason {
-        StopReason::Failed(error)
+impl<E: Into<BridgeError>> From<E> for StopReason {
+    fn from(error: E) -> StopReason {
+        StopReason::Failed(error.into())
     }
 }
 
@@ -45,8 +46,7 @@ impl BridgeClaim {
         kind: &str,
         system: &str,
     ) -> Result<BridgeClaim, StopReason> {
-        let read = context.cluster.barrier().await;
-        read.map_err(|busy| StopReason::Failed(busy.to_string()))?;
+        context.cluster.barrier().await?;
         let (version, status) = bridges::read_status(&context.cluster, name).unwrap_or_default();
         let mut claim = BridgeClaim {
             context: context.clone(),
@@ -98,7 +98,7 @@ impl BridgeClaim {
                     }
                 }
                 Err(problem) if problem.retry_after.is_none() && problem.kind != Kind::Outcome => {
-                    return Err(StopReason::Failed(problem.detail));
+                    return Err(ApiError::SaveStatus(Box::new(problem)).into());
                 }
                 Err(_) => poll_delay(RETRY_DELAY).await,
             }

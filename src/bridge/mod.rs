@@ -27,6 +27,7 @@
 
 mod claim;
 mod context;
+mod error;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod preflight;
@@ -42,6 +43,7 @@ mod task_targets;
 mod template;
 
 pub use context::{BRIDGE_ACTOR, BridgeContext};
+pub use error::{ConfigError, TargetError};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
 pub use supervisor::Bridges;
 pub use task_targets::add_targets;

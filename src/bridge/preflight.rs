@@ -1,6 +1,7 @@
 //! Checks a bridge's settings without running it: tests the connection, previews the last record,
 //! and creates SQL tables.
 
+use super::error::{BridgeError, ConfigError};
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings, TargetSettings};
 use super::template::{RecordAction, SourceRecord};
 use crate::api::Compat;
@@ -24,18 +25,9 @@ impl SourceSettings {
     /// # Errors
     /// The external system is unreachable, or the topic, key or table does not exist.
     pub async fn check(&self, compat: &Compat) -> Result<Option<RecordPreview>, String> {
-        let record: Option<SourceRecord> = match &self.origin {
-            #[cfg(feature = "kafka")]
-            Origin::Kafka(topics) => kafka::peek(topics).await?,
-            #[cfg(feature = "redis")]
-            Origin::RedisList(list) => redis::ListSource::open(list).await?.peek().await?,
-            #[cfg(feature = "redis")]
-            Origin::RedisStream(stream) => redis::StreamSource::peek(stream).await?,
-            #[cfg(feature = "sql")]
-            Origin::SqlOutbox(outbox) => sql::OutboxSource::open(outbox).await?.peek().await?,
-            #[allow(unreachable_patterns)] // reason: with all features there is nothing left
-            _ => return Err("this build does not support this bridge type".to_owned()),
-        };
+        let record = peek(&self.origin)
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(record.map(|record| RecordPreview {
             action: self.records.read(&record, compat),
             record,
@@ -50,7 +42,10 @@ impl SourceSettings {
         match &self.origin {
             #[cfg(feature = "sql")]
             Origin::SqlOutbox(outbox) => {
-                let dialect = sql::Dialect::of(&outbox.database.url()?)?;
+                let dialect = outbox
+                    .database
+                    .dialect()
+                    .map_err(|error| error.to_string())?;
                 Ok(sql::OutboxSource::schema(outbox, dialect))
             }
             _ => Ok(Vec::new()),
@@ -64,7 +59,10 @@ impl SourceSettings {
     pub async fn create(&self) -> Result<(), String> {
         match &self.origin {
             #[cfg(feature = "sql")]
-            Origin::SqlOutbox(outbox) => sql::run_all(&outbox.database, &self.schema()?).await,
+            Origin::SqlOutbox(outbox) => {
+                let created = sql::run_all(&outbox.database, &self.schema()?).await;
+                created.map_err(|error| error.to_string())
+            }
             _ => Ok(()),
         }
     }
@@ -77,18 +75,9 @@ impl SinkSettings {
     /// # Errors
     /// The system is unreachable, or the topic or table does not exist.
     pub async fn check(&self) -> Result<(), String> {
-        match &self.target {
-            #[cfg(feature = "kafka")]
-            Destination::Kafka(topic) => kafka::find_topic(topic).await,
-            #[cfg(feature = "redis")]
-            Destination::RedisStages(stages) => redis::ping(&stages.redis).await,
-            #[cfg(feature = "redis")]
-            Destination::RedisStream(stream) => redis::ping(&stream.redis).await,
-            #[cfg(feature = "sql")]
-            Destination::SqlTable(table) => sql::TableMirror::open(table).await?.check().await,
-            #[allow(unreachable_patterns)]
-            _ => Err("this build does not support this bridge type".to_owned()),
-        }
+        check_destination(&self.target)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Returns the SQL statements that create this sink's table, if it has one.
@@ -99,7 +88,10 @@ impl SinkSettings {
         match &self.target {
             #[cfg(feature = "sql")]
             Destination::SqlTable(table) => {
-                let dialect = sql::Dialect::of(&table.database.url()?)?;
+                let dialect = table
+                    .database
+                    .dialect()
+                    .map_err(|error| error.to_string())?;
                 Ok(sql::TableMirror::schema(table, dialect))
             }
             _ => Ok(Vec::new()),
@@ -113,7 +105,10 @@ impl SinkSettings {
     pub async fn create(&self) -> Result<(), String> {
         match &self.target {
             #[cfg(feature = "sql")]
-            Destination::SqlTable(table) => sql::run_all(&table.database, &self.schema()?).await,
+            Destination::SqlTable(table) => {
+                let created = sql::run_all(&table.database, &self.schema()?).await;
+                created.map_err(|error| error.to_string())
+            }
             _ => Ok(()),
         }
     }
@@ -125,13 +120,47 @@ impl TargetSettings {
     /// # Errors
     /// The system is unreachable, or the topic does not exist.
     pub async fn check(&self) -> Result<(), String> {
-        match self {
-            #[cfg(feature = "kafka")]
-            TargetSettings::Kafka(topic) => kafka::find_topic(topic).await,
-            #[cfg(feature = "redis")]
-            TargetSettings::RedisList(list) => redis::ping(&list.redis).await,
-            #[allow(unreachable_patterns)]
-            _ => Err("this build does not support this target type".to_owned()),
-        }
+        check_target(self).await.map_err(|error| error.to_string())
+    }
+}
+
+async fn peek(origin: &Origin) -> Result<Option<SourceRecord>, BridgeError> {
+    match origin {
+        #[cfg(feature = "kafka")]
+        Origin::Kafka(topics) => Ok(kafka::peek(topics).await?),
+        #[cfg(feature = "redis")]
+        Origin::RedisList(list) => Ok(redis::ListSource::open(list).await?.peek().await?),
+        #[cfg(feature = "redis")]
+        Origin::RedisStream(stream) => Ok(redis::StreamSource::peek(stream).await?),
+        #[cfg(feature = "sql")]
+        Origin::SqlOutbox(outbox) => Ok(sql::OutboxSource::open(outbox).await?.peek().await?),
+        #[allow(unreachable_patterns)] // reason: with all features there is nothing left
+        _ => Err(ConfigError::UnsupportedBridge.into()),
+    }
+}
+
+async fn check_destination(destination: &Destination) -> Result<(), BridgeError> {
+    match destination {
+        #[cfg(feature = "kafka")]
+        Destination::Kafka(topic) => Ok(kafka::find_topic(topic).await?),
+        #[cfg(feature = "redis")]
+        Destination::RedisStages(stages) => Ok(redis::ping(&stages.redis).await?),
+        #[cfg(feature = "redis")]
+        Destination::RedisStream(stream) => Ok(redis::ping(&stream.redis).await?),
+        #[cfg(feature = "sql")]
+        Destination::SqlTable(table) => Ok(sql::TableMirror::open(table).await?.check().await?),
+        #[allow(unreachable_patterns)]
+        _ => Err(ConfigError::UnsupportedBridge.into()),
+    }
+}
+
+async fn check_target(target: &TargetSettings) -> Result<(), BridgeError> {
+    match target {
+        #[cfg(feature = "kafka")]
+        TargetSettings::Kafka(topic) => Ok(kafka::find_topic(topic).await?),
+        #[cfg(feature = "redis")]
+        TargetSettings::RedisList(list) => Ok(redis::ping(&list.redis).await?),
+        #[allow(unreachable_patterns)]
+        _ => Err(ConfigError::UnsupportedTarget.into()),
     }
 }

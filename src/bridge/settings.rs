@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use super::error::ConfigError;
 use super::template::{Format, Records};
 use crate::api::FeedFilter;
 use crate::model::Span;
@@ -50,13 +51,16 @@ const FILE_SUFFIX: &str = "_file";
 ///
 /// # Errors
 /// A file cannot be read.
-pub fn client(settings: &Client) -> Result<Vec<(String, String)>, String> {
+pub fn client(settings: &Client) -> Result<Vec<(String, String)>, ConfigError> {
     let one = |(name, value): (&String, &Value)| match name.strip_suffix(FILE_SUFFIX) {
         None => Ok((name.clone(), value.to_string())),
         Some(name) => {
             let path = PathBuf::from(value.to_string());
-            let text = std::fs::read_to_string(&path)
-                .map_err(|error| format!("{name}_file: {}: {error}", path.display()))?;
+            let text = std::fs::read_to_string(&path).map_err(|source| ConfigError::ReadFile {
+                setting: name.to_owned(),
+                path,
+                source,
+            })?;
             Ok((name.to_owned(), text.trim_end().to_owned()))
         }
     };
@@ -369,8 +373,13 @@ impl Events {
     /// # Errors
     /// An event kind is unknown.
     pub fn filter(&self) -> Result<FeedFilter, String> {
+        self.feed_filter().map_err(|error| error.to_string())
+    }
+
+    pub(super) fn feed_filter(&self) -> Result<FeedFilter, ConfigError> {
         let labels = self.labels.clone().into_iter().collect();
         FeedFilter::new(self.app.clone(), self.kinds.as_ref(), labels)
+            .map_err(|error| ConfigError::InvalidFilter(error.into()))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::claim::{BridgeClaim, StopReason};
+use super::error::{BridgeError, ConfigError};
 use super::settings::{Begin, Events};
 use crate::api::FeedEvent;
 use crate::feed::{Feed, FeedPosition};
@@ -32,20 +33,29 @@ pub struct SinkEvent {
 
 /// An external system that receives change-feed events.
 pub trait Sink: Send {
+    type Error: Into<BridgeError> + Send;
+
     /// Whether the sink mirrors all tasks and therefore needs an initial full copy.
     const MIRRORS_TASKS: bool = false;
 
     /// Sends events in order, and returns once the external system has confirmed all of them.
-    fn send(&mut self, events: &[SinkEvent]) -> impl Future<Output = Result<(), String>> + Send;
+    fn send(
+        &mut self,
+        events: &[SinkEvent],
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
     /// Writes one page of the initial copy. The tasks are at least as recent as the given log
     /// index.
-    fn copy_page(&mut self, _: &[Task], _: u64) -> impl Future<Output = Result<(), String>> + Send {
+    fn copy_page(
+        &mut self,
+        _: &[Task],
+        _: u64,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
         std::future::ready(Ok(()))
     }
 
     /// Completes the initial copy. The sink may delete data older than the given log index.
-    fn finish_copy(&mut self, _: u64) -> impl Future<Output = Result<(), String>> + Send {
+    fn finish_copy(&mut self, _: u64) -> impl Future<Output = Result<(), Self::Error>> + Send {
         std::future::ready(Ok(()))
     }
 }
@@ -57,12 +67,8 @@ pub async fn run<S: Sink>(
     selection: &Events,
 ) -> Result<(), StopReason> {
     let cluster = claim.context.cluster.clone();
-    let Some(feed) = cluster.feed() else {
-        return Err(StopReason::Failed(
-            "sinks need the change feed: set feed.keep on every node".into(),
-        ));
-    };
-    let (filter, id) = (selection.filter()?, format!("{:032x}", cluster.id()));
+    let feed = cluster.feed().ok_or(ConfigError::FeedDisabled)?;
+    let (filter, id) = (selection.feed_filter()?, format!("{:032x}", cluster.id()));
     let mut after = match start_position(claim, feed, selection.begin)? {
         Some(after) if !S::MIRRORS_TASKS || cluster.follow(after).await.is_ok() => after,
         _ => copy_all(claim, sink, selection).await?,
@@ -70,13 +76,13 @@ pub async fn run<S: Sink>(
     save_offset(claim, feed, after).await?;
     let (mut saved, mut saved_at, mut sent) = (after, claim.context.clock.steady(), 0);
     loop {
-        let batch = cluster.follow(after).await.map_err(|expired| {
-            StopReason::Failed(format!(
-                "events after {after} were deleted before they were sent; the oldest available \
-                 follow {}. Choose where to resume with `horolog bridge seek`",
-                expired.oldest
-            ))
-        })?;
+        let batch = cluster
+            .follow(after)
+            .await
+            .map_err(|expired| BridgeError::EventsDeleted {
+                after,
+                oldest: expired.oldest,
+            })?;
         let shards = (selection.payload).then(|| cluster.state().read(|state| state.shard_total()));
         let events = batch
             .events
@@ -133,12 +139,15 @@ fn start_position(
     claim: &BridgeClaim,
     feed: &Feed,
     start_position: Option<Begin>,
-) -> Result<Option<FeedPosition>, String> {
+) -> Result<Option<FeedPosition>, BridgeError> {
     let status = &claim.status;
     let position = match (&status.from, status.places.get(OFFSET_KEY), start_position) {
         (Some(from), ..) if from == "oldest" => feed.oldest(),
         (Some(from), ..) if from == "newest" => feed.end_position(),
-        (Some(position), ..) | (None, Some(position), _) => position.parse()?,
+        (Some(position), ..) | (None, Some(position), _) => {
+            let parsed = position.parse::<FeedPosition>();
+            parsed.map_err(|error| BridgeError::InvalidPosition(error.into()))?
+        }
         (None, None, Some(Begin::Oldest)) => feed.oldest(),
         (None, None, Some(Begin::Newest)) => feed.end_position(),
         (None, None, None) => return Ok(None),
@@ -151,9 +160,9 @@ async fn copy_all(
     claim: &BridgeClaim,
     sink: &mut impl Sink,
     selection: &Events,
-) -> Result<FeedPosition, String> {
+) -> Result<FeedPosition, StopReason> {
     let cluster = &claim.context.cluster;
-    cluster.barrier().await.map_err(|busy| busy.to_string())?;
+    cluster.barrier().await?;
     let index = cluster.state().read(|state| state.applied());
     let filter = TaskFilter {
         app: selection.app.clone(),
@@ -162,8 +171,7 @@ async fn copy_all(
     };
     let mut after = None;
     loop {
-        let page = cluster.list(&filter, after.as_ref(), PAGE_MAX);
-        let page = page.map_err(|busy| busy.to_string())?;
+        let page = cluster.list(&filter, after.as_ref(), PAGE_MAX)?;
         sink.copy_page(&page.tasks, index).await?;
         after = page.next;
         if after.is_none() {

@@ -12,6 +12,7 @@ use tower::ServiceExt as _;
 
 use super::claim::{BridgeClaim, StopReason, poll_delay};
 use super::context::BridgeContext;
+use super::error::{ApiError, BridgeError, RecordError};
 use super::template::{RecordAction, Records, SourceRecord};
 
 /// Header with the id of the cluster that wrote a record. A source skips its own cluster's records.
@@ -21,19 +22,21 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// An external system whose records become tasks.
 pub trait Source: Send {
+    type Error: Into<BridgeError> + Send;
+
     /// Waits for the next non-empty batch of records.
-    fn next(&mut self) -> impl Future<Output = Result<Vec<SourceRecord>, String>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<Vec<SourceRecord>, Self::Error>> + Send;
     /// Dead-letters an invalid record, unchanged and with the reason.
     fn reject(
         &mut self,
         record: &SourceRecord,
         reason: &str,
-    ) -> impl Future<Output = Result<(), String>> + Send;
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
     /// Acknowledges records upstream, after their tasks and offsets are in the log.
     fn commit(
         &mut self,
         records: &[SourceRecord],
-    ) -> impl Future<Output = Result<(), String>> + Send;
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
     /// Returns the number of unread records, if known.
     fn lag(&self) -> Option<u64>;
 }
@@ -52,12 +55,12 @@ pub async fn run(
             headers
                 .any(|(name, value)| name == CLUSTER_ID_HEADER && *value == cluster_id.as_bytes())
         };
-        let read = |record| mapping.read(record, &claim.context.compat);
-        let read: Vec<(&SourceRecord, Result<RecordAction, String>)> = batch
+        let read = |record| mapping.action(record, &claim.context.compat);
+        let read: Vec<(&SourceRecord, Result<RecordAction, RecordError>)> = batch
             .iter()
             .filter(|record| !is_own(record))
             .map(|record| (record, read(record)))
-            .filter(|(_, read)| *read != Ok(RecordAction::Skip))
+            .filter(|(_, read)| !matches!(read, Ok(RecordAction::Skip)))
             .collect();
         let mut results = submit(&claim.context, &read).await?.into_iter();
         for (record, read) in read {
@@ -75,7 +78,7 @@ pub async fn run(
                         record = record.name,
                         "record dead-lettered: {reason}"
                     );
-                    source.reject(record, &reason).await?;
+                    source.reject(record, &reason.to_string()).await?;
                     claim.status.rejected += 1;
                 }
             }
@@ -94,14 +97,14 @@ pub async fn run(
 /// the reason for its rejection.
 async fn submit(
     context: &BridgeContext,
-    read: &[(&SourceRecord, Result<RecordAction, String>)],
-) -> Result<Vec<Option<String>>, String> {
+    read: &[(&SourceRecord, Result<RecordAction, RecordError>)],
+) -> Result<Vec<Option<RecordError>>, ApiError> {
     let submits = read.iter().filter_map(|(_, read)| match read {
         Ok(RecordAction::Submit(submit)) => Some(submit),
         _ => None,
     });
     let submits: Vec<&Value> = submits.collect();
-    let mut results: Vec<Option<Option<String>>> = vec![None; submits.len()];
+    let mut results: Vec<Option<Option<RecordError>>> = submits.iter().map(|_| None).collect();
     loop {
         let pending: Vec<usize> = (0..submits.len())
             .filter(|n| results[*n].is_none())
@@ -122,7 +125,7 @@ async fn submit(
                 // The submit failed or its outcome is unknown. Retrying is safe, because submits
                 // are idempotent.
                 None | Some(429 | 500..) => None,
-                Some(_) => Some(Some(problem_text(&response))),
+                Some(_) => Some(Some(rejection(&response))),
             };
         }
         if results.iter().any(Option::is_none) {
@@ -132,7 +135,7 @@ async fn submit(
 }
 
 /// Starts a manual run of a schedule. Returns the reason if it is rejected.
-async fn run_now(context: &BridgeContext, schedule: &str) -> Result<Option<String>, String> {
+async fn run_now(context: &BridgeContext, schedule: &str) -> Result<Option<RecordError>, ApiError> {
     loop {
         let path = format!("/v1/schedules/{schedule}/run");
         let response = post(context, &path, String::new()).await?;
@@ -140,23 +143,24 @@ async fn run_now(context: &BridgeContext, schedule: &str) -> Result<Option<Strin
         match response["status"].as_u64() {
             None => return Ok(None),
             Some(429 | 500..) => poll_delay(RETRY_DELAY).await,
-            Some(_) => return Ok(Some(problem_text(&response))),
+            Some(_) => return Ok(Some(rejection(&response))),
         }
     }
 }
 
-fn problem_text(problem: &Value) -> String {
-    let field = |name: &str| problem[name].as_str().unwrap_or_default();
-    format!("{}: {}", field("title"), field("detail"))
+fn rejection(problem: &Value) -> RecordError {
+    let field = |name: &str| problem[name].as_str().unwrap_or_default().to_owned();
+    RecordError::Rejected {
+        title: field("title"),
+        detail: field("detail"),
+    }
 }
 
 /// Sends a POST request to the in-process API and returns the response body.
-async fn post(context: &BridgeContext, path: &str, body: String) -> Result<Bytes, String> {
+async fn post(context: &BridgeContext, path: &str, body: String) -> Result<Bytes, ApiError> {
     let request = Request::post(path)
         .header(header::CONTENT_TYPE, "application/x-ndjson")
-        .body(Body::from(body))
-        .map_err(|error| error.to_string())?;
+        .body(Body::from(body))?;
     let Ok(response) = context.api.clone().oneshot(request).await;
-    let body = response.into_body().collect().await;
-    Ok(body.map_err(|error| error.to_string())?.to_bytes())
+    Ok(response.into_body().collect().await?.to_bytes())
 }

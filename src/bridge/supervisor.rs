@@ -6,6 +6,7 @@ use tokio_util::task::TaskTracker;
 
 use super::claim::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
 use super::context::BridgeContext;
+use super::error::ConfigError;
 #[cfg(feature = "kafka")]
 use super::kafka;
 #[cfg(feature = "redis")]
@@ -126,8 +127,9 @@ async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> 
     };
     match result {
         Err(StopReason::Failed(error)) => {
-            if claim.status.error.as_ref() != Some(&error) {
-                claim.status.error = Some(error.clone());
+            let message = Some(error.to_string());
+            if claim.status.error != message {
+                claim.status.error = message;
                 // This write fails if another node has taken over, which is harmless.
                 let _ = claim.save_status().await;
             }
@@ -207,8 +209,6 @@ async fn open_and_run(
             sink::run(claim, &mut table, events).await
         }
         #[allow(unreachable_patterns)] // reason: with all features there is nothing left
-        _ => Err(StopReason::Failed(
-            "this build does not support this bridge type".to_owned(),
-        )),
+        _ => Err(ConfigError::UnsupportedBridge.into()),
     }
 }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use super::error::{ConfigError, TargetError};
 use super::settings::TargetSettings;
 use crate::executor::Handlers;
 
@@ -22,7 +23,7 @@ use crate::executor::{HandlerError, Invocation};
 pub fn add_targets(
     targets: &BTreeMap<String, TargetSettings>,
     mut handlers: Handlers,
-) -> Result<Handlers, String> {
+) -> Result<Handlers, TargetError> {
     for (name, target) in targets {
         handlers = match target {
             #[cfg(feature = "kafka")]
@@ -42,22 +43,25 @@ pub fn add_targets(
                 })
             }
             #[allow(unreachable_patterns)] // reason: with all features there is nothing left
-            _ => Err("this build does not support this target type".to_owned()),
-        }
-        .map_err(|error: String| format!("targets.{name}: {error}"))?;
+            _ => Err(TargetError::Config {
+                name: name.clone(),
+                source: ConfigError::UnsupportedTarget,
+            }),
+        }?;
     }
     Ok(handlers)
 }
 
 /// Registers the handler `NAME.send`, which publishes the task's parameters unchanged.
 #[cfg(any(feature = "kafka", feature = "redis"))]
-fn register_sender<Sent>(
+fn register_sender<Sent, E>(
     handlers: Handlers,
     name: &str,
     send: impl Fn(Invocation, String) -> Sent + Send + Sync + 'static,
-) -> Result<Handlers, String>
+) -> Result<Handlers, TargetError>
 where
-    Sent: Future<Output = Result<(), String>> + Send + 'static,
+    Sent: Future<Output = Result<(), E>> + Send + 'static,
+    E: std::error::Error,
 {
     let handler = move |invocation: Invocation| {
         let value = invocation.params.clone().unwrap_or_else(|| "{}".to_owned());
@@ -65,12 +69,13 @@ where
         async move {
             match sent.await {
                 Ok(()) => Ok("sent".to_owned()),
-                Err(error) => Err(HandlerError::Retry(error)),
+                Err(error) => Err(HandlerError::Retry(error.to_string())),
             }
         }
     };
     let added = handlers.handler(&format!("{name}.{SEND_METHOD}"), handler);
-    added.map_err(|_| {
-        "the name must start with a letter and contain only letters, digits and `_`".to_owned()
+    added.map_err(|source| TargetError::Register {
+        name: name.to_owned(),
+        source,
     })
 }

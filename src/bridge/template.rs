@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::error::RecordError;
 use crate::api::{Compat, to_v1_submission};
 use crate::model::limits::ID_BYTES_MAX;
 use crate::model::{Span, Time, schedule_id};
@@ -80,11 +81,20 @@ impl Records {
     /// # Errors
     /// The record is invalid.
     pub fn read(&self, record: &SourceRecord, compat: &Compat) -> Result<RecordAction, String> {
+        self.action(record, compat)
+            .map_err(|error| error.to_string())
+    }
+
+    pub(super) fn action(
+        &self,
+        record: &SourceRecord,
+        compat: &Compat,
+    ) -> Result<RecordAction, RecordError> {
         if self.format == Format::Cron {
             let value = record.value.as_deref().unwrap_or_default();
             return parse_schedule_id(value).map(RecordAction::Run);
         }
-        let submission = self.submission(record, compat)?;
+        let submission = self.build_submission(record, compat)?;
         let app = submission["app"].as_str().unwrap_or_default();
         match self.apps.is_empty() || self.apps.iter().any(|own| own == app) {
             true => Ok(RecordAction::Submit(submission)),
@@ -97,22 +107,34 @@ impl Records {
     /// # Errors
     /// The record is not a valid submit, or its target is not allowed.
     pub fn submission(&self, record: &SourceRecord, compat: &Compat) -> Result<Value, String> {
+        self.build_submission(record, compat)
+            .map_err(|error| error.to_string())
+    }
+
+    fn build_submission(
+        &self,
+        record: &SourceRecord,
+        compat: &Compat,
+    ) -> Result<Value, RecordError> {
         let value = record.value.as_deref();
-        let value = value.ok_or("the record has no value (a tombstone in a compacted topic)")?;
+        let value = value.ok_or(RecordError::Tombstone)?;
         let value = read_json(value)?;
         let submission = match (&self.map, self.format) {
             (Some(map), _) => fill_template(&Value::Object(map.clone()), record, &value)?,
             (None, Format::Horolog | Format::Cron) => Some(value),
-            (None, Format::Old) => Some(to_v1_submission(compat, &value)?),
+            (None, Format::Old) => {
+                let converted = to_v1_submission(compat, &value);
+                Some(converted.map_err(|error| RecordError::InvalidLegacyTask(error.into()))?)
+            }
         };
         let Some(Value::Object(mut submission)) = submission else {
-            return Err("the record is not a JSON object".to_owned());
+            return Err(RecordError::NotAnObject);
         };
         let id = match submission.get("id") {
             Some(Value::String(id)) => to_id(id.as_bytes()),
             Some(Value::Number(id)) => id.to_string(),
             Some(Value::Null) | None => to_id(record.name.as_bytes()),
-            Some(other) => return Err(format!("`id` must be a string or a number, not {other}")),
+            Some(other) => return Err(RecordError::InvalidId(other.clone())),
         };
         submission.insert("id".to_owned(), id.into());
         self.resolve_delay(&mut submission, record)?;
@@ -126,18 +148,18 @@ impl Records {
         &self,
         submission: &mut Map<String, Value>,
         record: &SourceRecord,
-    ) -> Result<(), String> {
+    ) -> Result<(), RecordError> {
         let (Some(at), Some(delay)) = (record.at, submission.get("delay")) else {
             return Ok(());
         };
         let delay: Span =
-            serde_json::from_value(delay.clone()).map_err(|e| format!("`delay`: {e}"))?;
+            serde_json::from_value(delay.clone()).map_err(RecordError::InvalidDelay)?;
         submission.remove("delay");
         submission.insert("due_at".to_owned(), at.plus(delay).0.into());
         Ok(())
     }
 
-    fn check_target(&self, submission: &Map<String, Value>) -> Result<(), String> {
+    fn check_target(&self, submission: &Map<String, Value>) -> Result<(), RecordError> {
         if self.allow.is_empty() {
             return Ok(());
         }
@@ -145,7 +167,9 @@ impl Records {
         let url = url.as_str().unwrap_or_default();
         match self.allow.iter().any(|prefix| is_under_prefix(url, prefix)) {
             true => Ok(()),
-            false => Err(format!("the URL {url:?} is not permitted by `allow`")),
+            false => Err(RecordError::UrlNotAllowed {
+                url: url.to_owned(),
+            }),
         }
     }
 }
@@ -162,7 +186,7 @@ fn is_under_prefix(url: &str, prefix: &str) -> bool {
 }
 
 /// Parses JSON, skipping a leading schema id or Java string header.
-pub fn read_json(bytes: &[u8]) -> Result<Value, String> {
+pub fn read_json(bytes: &[u8]) -> Result<Value, RecordError> {
     let json = match bytes {
         [0, _, _, _, _, json @ ..] => json,
         _ => strip_java_header(bytes),
@@ -171,7 +195,7 @@ pub fn read_json(bytes: &[u8]) -> Result<Value, String> {
     // Java's serializers write `12L` and `1.5D`.
     plain
         .or_else(|error| serde_json::from_slice(&strip_number_suffixes(json)).map_err(|_| error))
-        .map_err(|error| format!("the record is not valid JSON: {error}"))
+        .map_err(RecordError::InvalidJson)
 }
 
 /// Removes Java's type suffixes from the numbers in JSON.
@@ -195,7 +219,7 @@ fn strip_number_suffixes(json: &[u8]) -> Vec<u8> {
 /// Returns the schedule id in a legacy cron message: `{"taskId": "group.name", …}`, or the id
 /// alone, with or without quotes. Any node named in the message is ignored, because the schedule
 /// defines its placement.
-fn parse_schedule_id(message: &[u8]) -> Result<String, String> {
+fn parse_schedule_id(message: &[u8]) -> Result<String, RecordError> {
     let id = match read_json(message) {
         Ok(Value::String(id)) => Some(id),
         Ok(message) => message["taskId"].as_str().map(str::to_owned),
@@ -210,7 +234,7 @@ fn parse_schedule_id(message: &[u8]) -> Result<String, String> {
     id.filter(is_valid).ok_or_else(|| {
         let text = String::from_utf8_lossy(message);
         let excerpt: String = text.chars().take(60).collect();
-        format!("{excerpt:?} names no schedule: expected a message with `taskId`, or `group.name`")
+        RecordError::NoSchedule { excerpt }
     })
 }
 
@@ -229,7 +253,7 @@ fn fill_template(
     template: &Value,
     record: &SourceRecord,
     value: &Value,
-) -> Result<Option<Value>, String> {
+) -> Result<Option<Value>, RecordError> {
     Ok(match template {
         Value::String(text) if text.starts_with('$') => {
             let (path, optional) = match text.strip_suffix('?') {
@@ -238,7 +262,11 @@ fn fill_template(
             };
             match resolve_placeholder(path, record, value) {
                 None if optional => None,
-                None => return Err(format!("the record has no {path}")),
+                None => {
+                    return Err(RecordError::MissingValue {
+                        placeholder: path.to_owned(),
+                    });
+                }
                 found => found,
             }
         }
@@ -401,7 +429,7 @@ mod tests {
         let schema = [&[0, 0, 0, 0, 9], &b"{\"a\":1}"[..]].concat();
         let java = [&[0xac, 0xed, 0, 5, 0x74, 0, 7], &b"{\"a\":1}"[..]].concat();
         for bytes in [&schema[..], &java, b" {\"a\":1}\n"] {
-            assert_eq!(read_json(bytes), Ok(json!({ "a": 1 })));
+            assert_eq!(read_json(bytes).unwrap(), json!({ "a": 1 }));
         }
         assert!(read_json(&[0, 1]).is_err() && read_json(&java[..5]).is_err());
     }
@@ -416,19 +444,20 @@ mod tests {
             b"shop.report",
             &java,
         ] {
-            assert_eq!(parse_schedule_id(message).as_deref(), Ok("shop.report"));
+            assert_eq!(parse_schedule_id(message).unwrap(), "shop.report");
         }
         for bad in [&b"{}"[..], b"hello world", b"17", &[0xff, 0xfe]] {
             assert!(
                 parse_schedule_id(bad)
                     .unwrap_err()
+                    .to_string()
                     .contains("names no schedule"),
                 "{bad:?}"
             );
         }
         assert_eq!(
-            read_json(br#"{"a":"12L \" 3D"}"#),
-            Ok(json!({ "a": "12L \" 3D" }))
+            read_json(br#"{"a":"12L \" 3D"}"#).unwrap(),
+            json!({ "a": "12L \" 3D" })
         );
     }
 

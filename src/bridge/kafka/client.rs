@@ -4,6 +4,7 @@ use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use std::time::Duration;
 
+use crate::bridge::error::{ConfigError, KafkaBridgeError};
 use crate::bridge::settings::{Client, KafkaTopic, client};
 
 /// Timeout for requests to a broker.
@@ -17,15 +18,14 @@ pub const PRODUCER_DEFAULTS: [(&str, &str); 3] = [
 ];
 
 /// Checks that a topic exists.
-pub async fn find_topic(settings: &KafkaTopic) -> Result<(), String> {
+pub async fn find_topic(settings: &KafkaTopic) -> Result<(), KafkaBridgeError> {
     let config = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
     let topic = settings.topic.clone();
     let find = move || {
-        let consumer: BaseConsumer = config.create().map_err(|error| error.to_string())?;
+        let consumer: BaseConsumer = config.create()?;
         partitions(&consumer, &topic).map(drop)
     };
-    let found = tokio::task::spawn_blocking(find).await;
-    found.map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(find).await?
 }
 
 /// Builds the librdkafka configuration. The user's settings override `defaults`.
@@ -33,7 +33,7 @@ pub fn config(
     brokers: &[String],
     defaults: &[(&str, &str)],
     overrides: &Client,
-) -> Result<ClientConfig, String> {
+) -> Result<ClientConfig, ConfigError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", brokers.join(","));
     config.set("client.id", "horolog");
@@ -47,11 +47,16 @@ pub fn config(
 }
 
 /// Returns the partitions of a topic. Blocks on a broker request.
-pub fn partitions(consumer: &impl Consumer, topic: &str) -> Result<Vec<i32>, String> {
+pub fn partitions(consumer: &impl Consumer, topic: &str) -> Result<Vec<i32>, KafkaBridgeError> {
     let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
-    let metadata = metadata.map_err(|error| format!("{topic}: {error}"))?;
+    let metadata = metadata.map_err(|source| KafkaBridgeError::Topic {
+        topic: topic.to_owned(),
+        source,
+    })?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let found = found.filter(|found| found.error().is_none() && !found.partitions().is_empty());
-    let found = found.ok_or(format!("topic {topic} does not exist"))?;
+    let found = found.ok_or_else(|| KafkaBridgeError::UnknownTopic {
+        topic: topic.to_owned(),
+    })?;
     Ok(found.partitions().iter().map(|one| one.id()).collect())
 }

@@ -8,6 +8,7 @@ use rdkafka::util::Timeout;
 use super::client::{PRODUCER_DEFAULTS, config};
 use crate::api::{Compat, to_legacy_record};
 use crate::bridge::context::BRIDGE_ACTOR;
+use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::settings::KafkaTopic;
 use crate::bridge::sink::{self, SinkEvent};
 use crate::bridge::source::CLUSTER_ID_HEADER;
@@ -38,10 +39,10 @@ fn legacy_record(compat: &Compat, news: &News) -> Option<String> {
 }
 
 impl KafkaSink {
-    pub fn open(settings: &KafkaTopic, compat: &Compat) -> Result<KafkaSink, String> {
+    pub fn open(settings: &KafkaTopic, compat: &Compat) -> Result<KafkaSink, KafkaBridgeError> {
         let config = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
         Ok(KafkaSink {
-            producer: config.create().map_err(|error| error.to_string())?,
+            producer: config.create()?,
             topic: settings.topic.clone(),
             compat: (settings.format == Format::Old).then(|| compat.clone()),
         })
@@ -49,7 +50,9 @@ impl KafkaSink {
 }
 
 impl sink::Sink for KafkaSink {
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
+    type Error = KafkaBridgeError;
+
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), KafkaBridgeError> {
         let mut sent = Vec::with_capacity(events.len());
         for event in events {
             let task = event.news.task();
@@ -83,7 +86,7 @@ impl sink::Sink for KafkaSink {
                 .payload(&value)
                 .headers(headers);
             let queued = self.producer.send_result(record);
-            sent.push((event, queued.map_err(|(error, _)| error.to_string())?));
+            sent.push((event, queued.map_err(|(error, _)| error)?));
         }
         for (event, delivery) in sent {
             match delivery.await {
@@ -98,8 +101,11 @@ impl sink::Sink for KafkaSink {
                         self.topic
                     );
                 }
-                Ok(Err((error, _))) => return Err(format!("{}: {error}", self.topic)),
-                Err(_) => return Err("the producer has shut down".to_owned()),
+                Ok(Err((source, _))) => {
+                    let topic = self.topic.clone();
+                    return Err(KafkaBridgeError::Topic { topic, source });
+                }
+                Err(_) => return Err(KafkaBridgeError::ProducerClosed),
             }
         }
         Ok(())
@@ -113,19 +119,22 @@ pub struct KafkaTarget {
 }
 
 impl KafkaTarget {
-    pub fn open(settings: &KafkaTopic) -> Result<KafkaTarget, String> {
+    pub fn open(settings: &KafkaTopic) -> Result<KafkaTarget, KafkaBridgeError> {
         let config = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
         Ok(KafkaTarget {
-            producer: config.create().map_err(|error| error.to_string())?,
+            producer: config.create()?,
             topic: settings.topic.clone(),
         })
     }
 
     /// Publishes a record and waits for the broker's acknowledgement.
-    pub async fn send(&self, key: &str, value: &str) -> Result<(), String> {
+    pub async fn send(&self, key: &str, value: &str) -> Result<(), KafkaBridgeError> {
         let record = FutureRecord::to(&self.topic).key(key).payload(value);
         let sent = self.producer.send(record, Timeout::Never).await;
         sent.map(drop)
-            .map_err(|(error, _)| format!("{}: {error}", self.topic))
+            .map_err(|(source, _)| KafkaBridgeError::Topic {
+                topic: self.topic.clone(),
+                source,
+            })
     }
 }

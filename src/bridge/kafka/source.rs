@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::client::{PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::bridge::claim::{BridgeClaim, StopReason};
+use crate::bridge::error::{ConfigError, KafkaBridgeError};
 use crate::bridge::settings::{Begin, KafkaTopics};
 use crate::bridge::source;
 use crate::bridge::template::SourceRecord;
@@ -57,18 +58,16 @@ impl KafkaSource {
         settings: &KafkaTopics,
         claim: &mut BridgeClaim,
     ) -> Result<KafkaSource, StopReason> {
-        let text = |error: rdkafka::error::KafkaError| error.to_string();
         let mut consumer = config(&settings.brokers, &CONSUMER_DEFAULTS, &settings.client)?;
         consumer.set("group.id", &settings.group);
-        let consumer: StreamConsumer = consumer.create().map_err(text)?;
+        let consumer: StreamConsumer = consumer.create().map_err(KafkaBridgeError::Client)?;
         let dead_letter_producer = config(&settings.brokers, &PRODUCER_DEFAULTS, &settings.client)?;
-        let first = settings
-            .topics
-            .first()
-            .ok_or("`topics` must not be empty".to_owned())?;
+        let first = settings.topics.first().ok_or(ConfigError::NoTopics)?;
         let mut source = KafkaSource {
             consumer: Arc::new(consumer),
-            dead_letter_producer: dead_letter_producer.create().map_err(text)?,
+            dead_letter_producer: dead_letter_producer
+                .create()
+                .map_err(KafkaBridgeError::Client)?,
             dead_letters: match &settings.dead_letters {
                 Some(topic) => topic.clone(),
                 None => format!("{first}.rejected"),
@@ -86,7 +85,7 @@ impl KafkaSource {
             None => StartPosition::Saved(saved.collect()),
         };
         source.offsets = source.start_offsets(start, settings.begin).await?;
-        source.assign().map_err(text)?;
+        source.assign()?;
         let offsets = source.offsets.iter();
         status.places = offsets
             .map(|(name, at)| (name.clone(), at.to_string()))
@@ -101,14 +100,13 @@ impl KafkaSource {
         &self,
         start: StartPosition,
         start_offsets: Begin,
-    ) -> Result<PartitionOffsets, String> {
+    ) -> Result<PartitionOffsets, KafkaBridgeError> {
         let (consumer, topics) = (self.consumer.clone(), self.topics.clone());
         let find = move || find_start_offsets(&consumer, &topics, &start, start_offsets);
-        let found = tokio::task::spawn_blocking(find).await;
-        found.map_err(|error| error.to_string())?
+        tokio::task::spawn_blocking(find).await?
     }
 
-    fn assign(&self) -> rdkafka::error::KafkaResult<()> {
+    fn assign(&self) -> Result<(), KafkaBridgeError> {
         let mut all = TopicPartitionList::new();
         for (name, offset) in &self.offsets {
             if let Some((topic, partition)) = name.rsplit_once('/') {
@@ -116,11 +114,11 @@ impl KafkaSource {
                 all.add_partition_offset(topic, partition, Offset::Offset(*offset))?;
             }
         }
-        self.consumer.assign(&all)
+        Ok(self.consumer.assign(&all)?)
     }
 
     /// Periodically refreshes the end offsets. New partitions are read from their beginning.
-    async fn refresh(&mut self) -> Result<(), String> {
+    async fn refresh(&mut self) -> Result<(), KafkaBridgeError> {
         if self.refreshed_at.elapsed() < REFRESH_INTERVAL {
             return Ok(());
         }
@@ -132,7 +130,7 @@ impl KafkaSource {
         let found = self.start_offsets(start, Begin::Oldest).await?;
         if found.len() > self.offsets.len() {
             self.offsets = found;
-            self.assign().map_err(|error| error.to_string())?;
+            self.assign()?;
         }
         Ok(())
     }
@@ -147,32 +145,28 @@ enum StartPosition {
 }
 
 /// Returns the last record of the first non-empty partition, without committing.
-pub async fn peek(settings: &KafkaTopics) -> Result<Option<SourceRecord>, String> {
+pub async fn peek(settings: &KafkaTopics) -> Result<Option<SourceRecord>, KafkaBridgeError> {
     let mut config = config(&settings.brokers, &CONSUMER_DEFAULTS, &settings.client)?;
     config.set("group.id", &settings.group);
     let topics = settings.topics.clone();
     let read_last = move || {
-        let text = |error: rdkafka::error::KafkaError| error.to_string();
-        let consumer: BaseConsumer = config.create().map_err(text)?;
+        let consumer: BaseConsumer = config.create()?;
         for topic in &topics {
             for partition in partitions(&consumer, topic)? {
-                let watermarks = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
-                let (low, high) = watermarks.map_err(text)?;
+                let (low, high) = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)?;
                 if high > low {
                     let mut last = TopicPartitionList::new();
                     let offset = Offset::Offset(high - 1);
-                    last.add_partition_offset(topic, partition, offset)
-                        .map_err(text)?;
-                    consumer.assign(&last).map_err(text)?;
-                    let read = consumer.poll(REQUEST_TIMEOUT).transpose().map_err(text)?;
+                    last.add_partition_offset(topic, partition, offset)?;
+                    consumer.assign(&last)?;
+                    let read = consumer.poll(REQUEST_TIMEOUT).transpose()?;
                     return Ok(read.map(|message| to_source_record(&message)));
                 }
             }
         }
         Ok(None)
     };
-    let seen = tokio::task::spawn_blocking(read_last).await;
-    seen.map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(read_last).await?
 }
 
 /// Determines the start offset of every partition. Blocks on broker requests.
@@ -181,24 +175,22 @@ fn find_start_offsets(
     topics: &[String],
     start: &StartPosition,
     begin: Begin,
-) -> Result<PartitionOffsets, String> {
+) -> Result<PartitionOffsets, KafkaBridgeError> {
     let mut partitions = TopicPartitionList::new();
     for topic in topics {
         for partition in self::partitions(consumer, topic)? {
             partitions.add_partition(topic, partition);
         }
     }
-    let text = |error: rdkafka::error::KafkaError| error.to_string();
     let committed = match start {
-        StartPosition::Saved(_) => consumer
-            .committed_offsets(partitions.clone(), REQUEST_TIMEOUT)
-            .map_err(text)?,
+        StartPosition::Saved(_) => {
+            consumer.committed_offsets(partitions.clone(), REQUEST_TIMEOUT)?
+        }
         StartPosition::Requested(from) => match Time::parse(from) {
             Ok(at) if from != "oldest" && from != "newest" => {
                 let at = Offset::Offset(i64::try_from(at.0).unwrap_or(i64::MAX));
-                partitions.set_all_offsets(at).map_err(text)?;
-                let found = consumer.offsets_for_times(partitions.clone(), REQUEST_TIMEOUT);
-                found.map_err(text)?
+                partitions.set_all_offsets(at)?;
+                consumer.offsets_for_times(partitions.clone(), REQUEST_TIMEOUT)?
             }
             _ => partitions.clone(),
         },
@@ -211,8 +203,7 @@ fn find_start_offsets(
     let mut offsets = PartitionOffsets::new();
     for element in committed.elements() {
         let (topic, partition) = (element.topic(), element.partition());
-        let watermarks = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
-        let (low, high) = watermarks.map_err(text)?;
+        let (low, high) = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)?;
         let name = partition_name(topic, partition);
         let saved = match start {
             StartPosition::Saved(offsets) => offsets.get(&name).copied(),
@@ -266,7 +257,9 @@ fn to_source_record(message: &BorrowedMessage<'_>) -> SourceRecord {
 }
 
 impl source::Source for KafkaSource {
-    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
+    type Error = KafkaBridgeError;
+
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, KafkaBridgeError> {
         let mut batch = Vec::new();
         while batch.is_empty() {
             self.refresh().await?;
@@ -277,7 +270,7 @@ impl source::Source for KafkaSource {
                 match message {
                     Ok(message) => batch.push(to_source_record(&message)),
                     // librdkafka reconnects by itself. Process the records received so far first.
-                    Err(error) if batch.is_empty() => return Err(error.to_string()),
+                    Err(error) if batch.is_empty() => return Err(error.into()),
                     Err(_) => break,
                 }
                 next = match batch.len() < BATCH_MAX {
@@ -294,7 +287,11 @@ impl source::Source for KafkaSource {
         Ok(batch)
     }
 
-    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), String> {
+    async fn reject(
+        &mut self,
+        record: &SourceRecord,
+        reason: &str,
+    ) -> Result<(), KafkaBridgeError> {
         let extra = [("horolog-reason", reason), ("horolog-record", &record.name)];
         let extra = extra.map(|(name, text)| (name.to_owned(), text.as_bytes().to_vec()));
         let mut headers = OwnedHeaders::new();
@@ -310,10 +307,13 @@ impl source::Source for KafkaSource {
             .send(dead_letter, Timeout::Never)
             .await;
         sent.map(drop)
-            .map_err(|(error, _)| format!("dead_letters: {}: {error}", self.dead_letters))
+            .map_err(|(source, _)| KafkaBridgeError::DeadLetter {
+                topic: self.dead_letters.clone(),
+                source,
+            })
     }
 
-    async fn commit(&mut self, _: &[SourceRecord]) -> Result<(), String> {
+    async fn commit(&mut self, _: &[SourceRecord]) -> Result<(), KafkaBridgeError> {
         let mut all = TopicPartitionList::new();
         for (name, offset) in &self.offsets {
             if let Some((topic, partition)) = name.rsplit_once('/') {

@@ -9,6 +9,7 @@ use redis::{
 };
 use std::time::Duration;
 
+use crate::bridge::error::{ConfigError, RedisBridgeError};
 use crate::bridge::settings::{RedisServers, Value};
 
 /// Timeout of a blocking read.
@@ -23,12 +24,8 @@ pub enum RedisConnection {
     Cluster(ClusterConnection),
 }
 
-fn error_text(error: RedisError) -> String {
-    error.to_string()
-}
-
 /// Checks that Redis is reachable.
-pub async fn ping(settings: &RedisServers) -> Result<(), String> {
+pub async fn ping(settings: &RedisServers) -> Result<(), RedisBridgeError> {
     RedisConnection::connect(settings)
         .await?
         .query(&redis::cmd("PING"))
@@ -36,20 +33,21 @@ pub async fn ping(settings: &RedisServers) -> Result<(), String> {
 }
 
 impl RedisConnection {
-    pub async fn connect(settings: &RedisServers) -> Result<RedisConnection, String> {
+    pub async fn connect(settings: &RedisServers) -> Result<RedisConnection, RedisBridgeError> {
         let password = match &settings.password_file {
             Some(path) => {
                 let read = std::fs::read_to_string(path);
-                let read = read.map_err(|e| format!("password_file: {}: {e}", path.display()))?;
+                let read = read.map_err(|source| ConfigError::ReadFile {
+                    setting: "password".to_owned(),
+                    path: path.clone(),
+                    source,
+                })?;
                 Some(read.trim_end().to_owned())
             }
             None => None,
         };
-        let info = |server: &Value| -> Result<ConnectionInfo, String> {
-            let info = server
-                .to_string()
-                .into_connection_info()
-                .map_err(error_text)?;
+        let info = |server: &Value| -> Result<ConnectionInfo, RedisError> {
+            let info = server.to_string().into_connection_info()?;
             let Some(password) = &password else {
                 return Ok(info);
             };
@@ -65,40 +63,38 @@ impl RedisConnection {
             let config = AsyncConnectionConfig::new()
                 .set_connection_timeout(Some(RESPONSE_TIMEOUT))
                 .set_response_timeout(Some(RESPONSE_TIMEOUT));
-            let client = Client::open(one.clone()).map_err(error_text)?;
+            let client = Client::open(one.clone())?;
             let connection = client.get_multiplexed_async_connection_with_config(&config);
-            return connection
-                .await
-                .map(RedisConnection::Single)
-                .map_err(error_text);
+            return Ok(RedisConnection::Single(connection.await?));
         }
         let client = ClusterClientBuilder::new(servers)
             .connection_timeout(RESPONSE_TIMEOUT)
             .response_timeout(RESPONSE_TIMEOUT)
-            .build();
-        let connection = client.map_err(error_text)?.get_async_connection().await;
-        connection.map(RedisConnection::Cluster).map_err(error_text)
+            .build()?;
+        Ok(RedisConnection::Cluster(
+            client.get_async_connection().await?,
+        ))
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, String> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisBridgeError> {
         match self.clone() {
             RedisConnection::Single(mut one) => command.query_async(&mut one).await,
             RedisConnection::Cluster(mut cluster) => command.query_async(&mut cluster).await,
         }
-        .map_err(error_text)
+        .map_err(RedisBridgeError::Client)
     }
 
     /// Runs a pipeline of commands for one key, in order.
-    pub async fn run_pipeline(&self, commands: &Pipeline) -> Result<(), String> {
+    pub async fn run_pipeline(&self, commands: &Pipeline) -> Result<(), RedisBridgeError> {
         match self.clone() {
             RedisConnection::Single(mut one) => commands.query_async(&mut one).await,
             RedisConnection::Cluster(mut cluster) => commands.query_async(&mut cluster).await,
         }
-        .map_err(error_text)
+        .map_err(RedisBridgeError::Client)
     }
 
     /// Runs commands concurrently, on any cluster nodes, and waits for all of them.
-    pub async fn run_concurrently(&self, commands: &[Cmd]) -> Result<(), String> {
+    pub async fn run_concurrently(&self, commands: &[Cmd]) -> Result<(), RedisBridgeError> {
         let all = commands
             .iter()
             .map(|command| self.query::<redis::Value>(command));

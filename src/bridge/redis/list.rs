@@ -7,6 +7,7 @@ use redis::cmd;
 use tokio::sync::Mutex;
 
 use super::connection::{BLOCK_TIMEOUT, RedisConnection};
+use crate::bridge::error::RedisBridgeError;
 use crate::bridge::settings::{RedisList, RedisTarget};
 use crate::bridge::source;
 use crate::bridge::template::SourceRecord;
@@ -29,7 +30,7 @@ pub struct ListSource {
 }
 
 impl ListSource {
-    pub async fn open(settings: &RedisList) -> Result<ListSource, String> {
+    pub async fn open(settings: &RedisList) -> Result<ListSource, RedisBridgeError> {
         let list = settings.list.clone();
         let sibling_key = |end: &str| match list.contains('{') {
             true => format!("{list}:{end}"),
@@ -49,7 +50,7 @@ impl ListSource {
     }
 
     /// Returns the next message without consuming it.
-    pub async fn peek(&self) -> Result<Option<SourceRecord>, String> {
+    pub async fn peek(&self) -> Result<Option<SourceRecord>, RedisBridgeError> {
         let next = cmd("LINDEX").arg(&self.list).arg(-1).clone();
         let next: Option<Vec<u8>> = self.connection.query(&next).await?;
         Ok(next.map(|message| self.record(message)))
@@ -66,7 +67,7 @@ impl ListSource {
     }
 
     /// Moves the next message from the tail of the list to the processing list.
-    async fn move_next(&self, wait: bool) -> Result<Option<Vec<u8>>, String> {
+    async fn move_next(&self, wait: bool) -> Result<Option<Vec<u8>>, RedisBridgeError> {
         let mut command = cmd(if wait { "BLMOVE" } else { "LMOVE" });
         command
             .arg(&self.list)
@@ -81,7 +82,9 @@ impl ListSource {
 }
 
 impl source::Source for ListSource {
-    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
+    type Error = RedisBridgeError;
+
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, RedisBridgeError> {
         let mut messages: Vec<Vec<u8>> = Vec::new();
         if !self.recovered {
             let left = cmd("LRANGE")
@@ -111,13 +114,13 @@ impl source::Source for ListSource {
             .collect())
     }
 
-    async fn reject(&mut self, record: &SourceRecord, _: &str) -> Result<(), String> {
+    async fn reject(&mut self, record: &SourceRecord, _: &str) -> Result<(), RedisBridgeError> {
         let value = record.value.as_deref().unwrap_or_default();
         let push = cmd("LPUSH").arg(&self.dead_letters).arg(value).clone();
         self.connection.query(&push).await
     }
 
-    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), String> {
+    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), RedisBridgeError> {
         let values = records.iter().filter_map(|record| record.value.as_deref());
         let remove =
             values.map(|value| cmd("LREM").arg(&self.processing).arg(-1).arg(value).clone());
@@ -147,7 +150,7 @@ impl ListTarget {
     }
 
     /// Pushes a message and waits for the server's reply.
-    pub async fn send(&self, value: &str) -> Result<(), String> {
+    pub async fn send(&self, value: &str) -> Result<(), RedisBridgeError> {
         let mut cached = self.connection.lock().await;
         let connection = match cached.take() {
             Some(connection) => connection,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::connection::RedisConnection;
 use crate::api::Compat;
 use crate::bridge::claim::BridgeClaim;
+use crate::bridge::error::RedisBridgeError;
 use crate::bridge::settings::{RedisEvents, RedisStages};
 use crate::bridge::sink::{self, SinkEvent};
 use crate::model::{Clock, News, Span, Stage, Task};
@@ -23,7 +24,10 @@ pub struct StageMirror {
 }
 
 impl StageMirror {
-    pub async fn open(settings: &RedisStages, bridge: &BridgeClaim) -> Result<StageMirror, String> {
+    pub async fn open(
+        settings: &RedisStages,
+        bridge: &BridgeClaim,
+    ) -> Result<StageMirror, RedisBridgeError> {
         Ok(StageMirror {
             connection: RedisConnection::connect(&settings.redis).await?,
             prefix: settings.prefix.clone(),
@@ -56,9 +60,11 @@ impl StageMirror {
 }
 
 impl sink::Sink for StageMirror {
+    type Error = RedisBridgeError;
+
     const MIRRORS_TASKS: bool = true;
 
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), RedisBridgeError> {
         // Only each task's last event matters.
         let mut last = BTreeMap::new();
         for event in events {
@@ -75,7 +81,7 @@ impl sink::Sink for StageMirror {
         self.connection.run_concurrently(&last).await
     }
 
-    async fn copy_page(&mut self, tasks: &[Task], _: u64) -> Result<(), String> {
+    async fn copy_page(&mut self, tasks: &[Task], _: u64) -> Result<(), RedisBridgeError> {
         let all: Vec<Cmd> = tasks.iter().map(|task| self.set(task)).collect();
         self.connection.run_concurrently(&all).await
     }
@@ -89,7 +95,7 @@ pub struct StreamSink {
 }
 
 impl StreamSink {
-    pub async fn open(settings: &RedisEvents) -> Result<StreamSink, String> {
+    pub async fn open(settings: &RedisEvents) -> Result<StreamSink, RedisBridgeError> {
         Ok(StreamSink {
             connection: RedisConnection::connect(&settings.redis).await?,
             stream: settings.stream.clone(),
@@ -99,7 +105,9 @@ impl StreamSink {
 }
 
 impl sink::Sink for StreamSink {
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
+    type Error = RedisBridgeError;
+
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), RedisBridgeError> {
         let add = |event: &SinkEvent| {
             let mut add = cmd("XADD");
             add.arg(&self.stream)

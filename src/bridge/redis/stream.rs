@@ -6,6 +6,7 @@ use redis::streams::{StreamId, StreamInfoGroupsReply, StreamRangeReply, StreamRe
 
 use super::connection::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::claim::{BridgeClaim, StopReason};
+use crate::bridge::error::RedisBridgeError;
 use crate::bridge::settings::{Begin, RedisStream};
 use crate::bridge::source;
 use crate::bridge::template::SourceRecord;
@@ -61,7 +62,7 @@ impl StreamSource {
             .arg("MKSTREAM");
         match connection.query::<()>(&create_group).await {
             // BUSYGROUP means that the group already exists.
-            Err(error) if !error.contains("BUSYGROUP") => return Err(StopReason::Failed(error)),
+            Err(error) if !error.to_string().contains("BUSYGROUP") => return Err(error.into()),
             _ => {}
         }
         if let Some(from) = claim.status.from.take() {
@@ -90,7 +91,7 @@ impl StreamSource {
     }
 
     /// Returns the last entry without consuming it.
-    pub async fn peek(settings: &RedisStream) -> Result<Option<SourceRecord>, String> {
+    pub async fn peek(settings: &RedisStream) -> Result<Option<SourceRecord>, RedisBridgeError> {
         let connection = RedisConnection::connect(&settings.redis).await?;
         let mut last = cmd("XREVRANGE");
         last.arg(&settings.stream)
@@ -104,7 +105,7 @@ impl StreamSource {
     }
 
     /// Reads pending entries (`after` is `0`) or new ones (`after` is `>`).
-    async fn read(&self, after: &str) -> Result<Vec<StreamId>, String> {
+    async fn read(&self, after: &str) -> Result<Vec<StreamId>, RedisBridgeError> {
         let mut read = cmd("XREADGROUP");
         read.arg("GROUP").arg(&self.group).arg(CONSUMER);
         read.arg("COUNT")
@@ -150,7 +151,9 @@ fn record(stream: &str, entry: StreamId) -> SourceRecord {
 }
 
 impl source::Source for StreamSource {
-    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
+    type Error = RedisBridgeError;
+
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, RedisBridgeError> {
         loop {
             let entries = self.read(if self.recovered { ">" } else { "0" }).await?;
             self.recovered |= entries.is_empty();
@@ -164,7 +167,11 @@ impl source::Source for StreamSource {
         }
     }
 
-    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), String> {
+    async fn reject(
+        &mut self,
+        record: &SourceRecord,
+        reason: &str,
+    ) -> Result<(), RedisBridgeError> {
         let mut add = cmd("XADD");
         add.arg(&self.dead_letters).arg("*");
         for (name, value) in &record.headers {
@@ -177,7 +184,7 @@ impl source::Source for StreamSource {
         self.connection.query(&add).await
     }
 
-    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), String> {
+    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), RedisBridgeError> {
         let mut ack = cmd("XACK");
         ack.arg(&self.stream).arg(&self.group);
         for record in records {

@@ -6,6 +6,7 @@ use sqlx::{Any, AnyConnection, AssertSqlSafe, Connection as _};
 use std::time::Duration;
 
 use super::dialect::Dialect;
+use crate::bridge::error::{ConfigError, SqlError};
 use crate::bridge::settings::Database;
 
 /// Timeout for connecting and for each statement.
@@ -23,13 +24,25 @@ impl Database {
     /// # Errors
     /// Neither or both of `url` and `url_file` are set, or the file cannot be read.
     pub fn url(&self) -> Result<String, String> {
+        self.resolve_url().map_err(|error| error.to_string())
+    }
+
+    pub(in crate::bridge) fn dialect(&self) -> Result<Dialect, ConfigError> {
+        Dialect::of(&self.resolve_url()?)
+    }
+
+    fn resolve_url(&self) -> Result<String, ConfigError> {
         match (&self.url, &self.url_file) {
             (Some(url), None) => Ok(url.to_string()),
             (None, Some(path)) => match std::fs::read_to_string(path) {
                 Ok(url) => Ok(url.trim().to_owned()),
-                Err(error) => Err(format!("url_file: {}: {error}", path.display())),
+                Err(source) => Err(ConfigError::ReadFile {
+                    setting: "url".to_owned(),
+                    path: path.clone(),
+                    source,
+                }),
             },
-            _ => Err("database: set one of url and url_file".to_owned()),
+            _ => Err(ConfigError::MissingOrAmbiguousUrl),
         }
     }
 }
@@ -43,12 +56,10 @@ pub fn statement(text: String) -> Statement<'static> {
 
 pub async fn with_timeout<T>(
     operation: impl Future<Output = sqlx::Result<T>>,
-) -> Result<T, String> {
+) -> Result<T, SqlError> {
     match tokio::time::timeout(STATEMENT_TIMEOUT, operation).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(format!(
-            "the database did not answer within {STATEMENT_TIMEOUT:?}"
-        )),
+        Ok(result) => Ok(result?),
+        Err(_) => Err(SqlError::Timeout(STATEMENT_TIMEOUT)),
     }
 }
 
@@ -56,7 +67,7 @@ pub async fn with_timeout<T>(
 ///
 /// # Errors
 /// The database rejects a statement.
-pub async fn run_all(settings: &Database, statements: &[String]) -> Result<(), String> {
+pub async fn run_all(settings: &Database, statements: &[String]) -> Result<(), SqlError> {
     let mut database = SqlConnection::connect(settings).await?;
     for text in statements {
         database.execute(statement(text.clone())).await?;
@@ -65,9 +76,9 @@ pub async fn run_all(settings: &Database, statements: &[String]) -> Result<(), S
 }
 
 impl SqlConnection {
-    pub async fn connect(settings: &Database) -> Result<SqlConnection, String> {
+    pub async fn connect(settings: &Database) -> Result<SqlConnection, SqlError> {
         install_default_drivers();
-        let url = settings.url()?;
+        let url = settings.resolve_url()?;
         let connection = with_timeout(AnyConnection::connect(&url)).await?;
         Ok(SqlConnection {
             connection,
@@ -76,7 +87,7 @@ impl SqlConnection {
     }
 
     /// Executes a statement and returns the number of affected rows.
-    pub async fn execute(&mut self, statement: Statement<'_>) -> Result<u64, String> {
+    pub async fn execute(&mut self, statement: Statement<'_>) -> Result<u64, SqlError> {
         let result = with_timeout(statement.execute(&mut self.connection)).await?;
         Ok(result.rows_affected())
     }

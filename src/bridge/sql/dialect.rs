@@ -1,5 +1,7 @@
 //! The differences between PostgreSQL, MySQL and SQLite that generated statements depend on.
 
+use crate::bridge::error::ConfigError;
+
 /// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
@@ -9,12 +11,12 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    pub fn of(url: &str) -> Result<Dialect, String> {
+    pub fn of(url: &str) -> Result<Dialect, ConfigError> {
         match url.split(':').next().unwrap_or_default() {
             "postgres" | "postgresql" => Ok(Dialect::Postgres),
             "mysql" | "mariadb" => Ok(Dialect::Mysql),
             "sqlite" => Ok(Dialect::Sqlite),
-            _ => Err("the URL must start with postgres://, mysql:// or sqlite:".to_owned()),
+            _ => Err(ConfigError::UnknownUrlScheme),
         }
     }
 

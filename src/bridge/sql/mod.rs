@@ -9,6 +9,7 @@ mod outbox;
 mod query;
 mod table_mirror;
 
+pub use super::error::SqlError;
 pub use connection::run_all;
 pub use dialect::Dialect;
 pub use outbox::OutboxSource;

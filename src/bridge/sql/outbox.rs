@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::connection::{SqlConnection, statement, with_timeout};
 use super::dialect::Dialect;
 use crate::bridge::claim::poll_delay;
+use crate::bridge::error::SqlError;
 use crate::bridge::settings::SqlOutbox;
 use crate::bridge::source;
 use crate::bridge::template::SourceRecord;
@@ -33,7 +34,7 @@ pub struct OutboxSource {
 }
 
 impl OutboxSource {
-    pub async fn open(settings: &SqlOutbox) -> Result<OutboxSource, String> {
+    pub async fn open(settings: &SqlOutbox) -> Result<OutboxSource, SqlError> {
         let dead_letters = settings.dead_letters.clone();
         Ok(OutboxSource {
             database: SqlConnection::connect(&settings.database).await?,
@@ -73,12 +74,12 @@ impl OutboxSource {
     }
 
     /// Returns the next row without deleting it.
-    pub async fn peek(&mut self) -> Result<Option<SourceRecord>, String> {
+    pub async fn peek(&mut self) -> Result<Option<SourceRecord>, SqlError> {
         Ok(self.read().await?.into_iter().next())
     }
 
     /// Updates the backlog after reading `batch` rows.
-    async fn update_lag(&mut self, batch: usize) -> Result<(), String> {
+    async fn update_lag(&mut self, batch: usize) -> Result<(), SqlError> {
         if batch < BATCH_MAX {
             self.lag = 0;
         } else if self
@@ -88,14 +89,14 @@ impl OutboxSource {
             let table = self.database.dialect.quote_name(&self.settings.table);
             let count = statement(format!("SELECT COUNT(*) FROM {table}"));
             let count = with_timeout(count.fetch_one(&mut self.database.connection)).await?;
-            let all: i64 = count.try_get(0).map_err(|error| error.to_string())?;
+            let all: i64 = count.try_get(0)?;
             self.lag = u64::try_from(all).unwrap_or(0).saturating_sub(batch as u64);
             self.counted_at = Some(Instant::now());
         }
         Ok(())
     }
 
-    async fn read(&mut self) -> Result<Vec<SourceRecord>, String> {
+    async fn read(&mut self) -> Result<Vec<SourceRecord>, SqlError> {
         let (settings, dialect) = (&self.settings, self.database.dialect);
         let id = dialect.quote_name(&settings.id);
         let text = |column: &str| dialect.cast_to_text(&dialect.quote_name(column));
@@ -115,9 +116,10 @@ impl OutboxSource {
         let mut records = Vec::with_capacity(rows.len());
         for row in rows {
             let text = |column: usize| row.try_get::<Option<String>, _>(column);
-            let read = || Ok::<_, sqlx::Error>((text(0)?, text(1)?, text(2)?, text(3)?));
-            let (id, payload, key, id_type) = read().map_err(|error| error.to_string())?;
-            let id = id.ok_or_else(|| format!("`{}` is null", settings.id))?;
+            let (id, payload, key, id_type) = (text(0)?, text(1)?, text(2)?, text(3)?);
+            let id = id.ok_or_else(|| SqlError::NullId {
+                column: settings.id.clone(),
+            })?;
             self.id_type = id_type;
             records.push(SourceRecord {
                 offset: (settings.table.clone(), id.clone()),
@@ -132,7 +134,9 @@ impl OutboxSource {
 }
 
 impl source::Source for OutboxSource {
-    async fn next(&mut self) -> Result<Vec<SourceRecord>, String> {
+    type Error = SqlError;
+
+    async fn next(&mut self) -> Result<Vec<SourceRecord>, SqlError> {
         loop {
             let records = self.read().await?;
             if !records.is_empty() {
@@ -143,7 +147,7 @@ impl source::Source for OutboxSource {
         }
     }
 
-    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), String> {
+    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), SqlError> {
         let dialect = self.database.dialect;
         let values = [1, 2, 3]
             .map(|number| dialect.placeholder(number))
@@ -156,12 +160,12 @@ impl source::Source for OutboxSource {
             .bind(payload.map(|payload| payload.into_owned()))
             .bind(reason.to_owned());
         let result = self.database.execute(insert).await;
-        result.map(drop).map_err(|error| {
-            format!("dead_letters: {error}; create the table with `horolog bridge create`")
-        })
+        result
+            .map(drop)
+            .map_err(|error| SqlError::DeadLetter(Box::new(error)))
     }
 
-    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), String> {
+    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), SqlError> {
         let dialect = self.database.dialect;
         let value = |number: usize| match &self.id_type {
             Some(id_type) => format!("CAST({} AS {id_type})", dialect.placeholder(number)),

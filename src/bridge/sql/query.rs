@@ -6,8 +6,10 @@ use sqlx::{
     MySqlConnection, PgConnection, Row as _, SqliteConnection,
 };
 use std::collections::BTreeMap;
+use std::io;
 
 use super::dialect::Dialect;
+use crate::bridge::error::SqlError;
 
 /// A row's values by lower-case column name. Null values are omitted.
 pub type SqlRow = BTreeMap<String, String>;
@@ -19,20 +21,19 @@ pub type SqlRow = BTreeMap<String, String>;
 pub async fn each_row(
     url: &str,
     query: &str,
-    each: &mut dyn FnMut(SqlRow) -> Result<(), String>,
-) -> Result<(), String> {
-    let text = |error: sqlx::Error| error.to_string();
+    each: &mut dyn FnMut(SqlRow) -> io::Result<()>,
+) -> Result<(), SqlError> {
     match Dialect::of(url)? {
         Dialect::Postgres => {
-            let mut database = PgConnection::connect(url).await.map_err(text)?;
+            let mut database = PgConnection::connect(url).await?;
             read(&mut database, query, each).await
         }
         Dialect::Mysql => {
-            let mut database = MySqlConnection::connect(url).await.map_err(text)?;
+            let mut database = MySqlConnection::connect(url).await?;
             read(&mut database, query, each).await
         }
         Dialect::Sqlite => {
-            let mut database = SqliteConnection::connect(url).await.map_err(text)?;
+            let mut database = SqliteConnection::connect(url).await?;
             read(&mut database, query, each).await
         }
     }
@@ -42,7 +43,7 @@ pub async fn each_row(
 ///
 /// # Errors
 /// The query fails.
-pub async fn all_rows(url: &str, query: &str) -> Result<Vec<SqlRow>, String> {
+pub async fn all_rows(url: &str, query: &str) -> Result<Vec<SqlRow>, SqlError> {
     let mut rows = Vec::new();
     let mut collect = |row| {
         rows.push(row);
@@ -55,8 +56,8 @@ pub async fn all_rows(url: &str, query: &str) -> Result<Vec<SqlRow>, String> {
 async fn read<'c, D: Database>(
     database: impl Executor<'c, Database = D>,
     query: &str,
-    each: &mut dyn FnMut(SqlRow) -> Result<(), String>,
-) -> Result<(), String>
+    each: &mut dyn FnMut(SqlRow) -> io::Result<()>,
+) -> Result<(), SqlError>
 where
     usize: ColumnIndex<D::Row>,
     for<'r> Option<String>: Decode<'r, D>,
@@ -64,12 +65,13 @@ where
     // Without parameters the servers send every type as text.
     let query = sqlx::raw_sql(AssertSqlSafe(query.to_owned()));
     let mut rows = database.fetch(query);
-    while let Some(row) = rows.try_next().await.map_err(|error| error.to_string())? {
+    while let Some(row) = rows.try_next().await? {
         let value = |(at, column): (usize, &D::Column)| {
             let value = row.try_get_unchecked::<Option<String>, _>(at).ok()??;
             Some((column.name().to_lowercase(), value))
         };
-        each(row.columns().iter().enumerate().filter_map(value).collect())?;
+        let values = row.columns().iter().enumerate().filter_map(value);
+        each(values.collect()).map_err(SqlError::Output)?;
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::connection::{SqlConnection, statement};
 use super::dialect::Dialect;
+use crate::bridge::error::{ConfigError, SqlError};
 use crate::bridge::settings::SqlTable;
 use crate::bridge::sink::{self, SinkEvent};
 use crate::model::{Key, News, Spec, Task, Time};
@@ -93,14 +94,12 @@ impl SqlTable {
 }
 
 impl TableMirror {
-    pub async fn open(settings: &SqlTable) -> Result<TableMirror, String> {
+    pub async fn open(settings: &SqlTable) -> Result<TableMirror, SqlError> {
         let known = |name: &&String| COLUMNS.iter().any(|column| column.0 == **name);
         if let Some(name) = settings.columns.keys().find(|name| !known(name)) {
-            let all: Vec<_> = COLUMNS.iter().map(|column| column.0).collect();
-            return Err(format!(
-                "columns.{name}: unknown column; expected one of {}",
-                all.join(", ")
-            ));
+            let name = name.clone();
+            let expected = COLUMNS.iter().map(|column| column.0).collect();
+            return Err(ConfigError::UnknownColumn { name, expected }.into());
         }
         Ok(TableMirror {
             database: SqlConnection::connect(&settings.database).await?,
@@ -109,7 +108,7 @@ impl TableMirror {
     }
 
     /// Checks that the table and its columns exist.
-    pub async fn check(&mut self) -> Result<(), String> {
+    pub async fn check(&mut self) -> Result<(), SqlError> {
         let dialect = self.database.dialect;
         let (table, names) = (
             dialect.quote_name(&self.settings.table),
@@ -123,7 +122,7 @@ impl TableMirror {
         let found = self.database.execute(statement(select)).await;
         found
             .map(drop)
-            .map_err(|error| format!("{error}; create the table with `horolog bridge create`"))
+            .map_err(|error| SqlError::TableCheck(Box::new(error)))
     }
 
     /// Returns the statements that create the table and its index.
@@ -199,7 +198,7 @@ impl TableMirror {
         )
     }
 
-    async fn put(&mut self, tasks: &[(&Task, u64)]) -> Result<(), String> {
+    async fn put(&mut self, tasks: &[(&Task, u64)]) -> Result<(), SqlError> {
         let dialect = self.database.dialect;
         for tasks in tasks.chunks(ROWS_MAX) {
             let mut upsert = statement(self.upsert(tasks.len()));
@@ -226,7 +225,7 @@ impl TableMirror {
         Ok(())
     }
 
-    async fn remove(&mut self, keys: &[(&Key, u64)]) -> Result<(), String> {
+    async fn remove(&mut self, keys: &[(&Key, u64)]) -> Result<(), SqlError> {
         let (dialect, names) = (
             self.database.dialect,
             self.settings.names(self.database.dialect),
@@ -256,9 +255,11 @@ impl TableMirror {
 }
 
 impl sink::Sink for TableMirror {
+    type Error = SqlError;
+
     const MIRRORS_TASKS: bool = true;
 
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), String> {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), SqlError> {
         // Only each task's last event matters, and an upsert may touch a row only once.
         let mut last = BTreeMap::new();
         for event in events {
@@ -283,12 +284,12 @@ impl sink::Sink for TableMirror {
         self.remove(&removed).await
     }
 
-    async fn copy_page(&mut self, tasks: &[Task], index: u64) -> Result<(), String> {
+    async fn copy_page(&mut self, tasks: &[Task], index: u64) -> Result<(), SqlError> {
         let tasks: Vec<_> = tasks.iter().map(|task| (task, index)).collect();
         self.put(&tasks).await
     }
 
-    async fn finish_copy(&mut self, index: u64) -> Result<(), String> {
+    async fn finish_copy(&mut self, index: u64) -> Result<(), SqlError> {
         let dialect = self.database.dialect;
         let table = dialect.quote_name(&self.settings.table);
         let column = &self.settings.names(dialect)[COLUMNS.len() - 1];

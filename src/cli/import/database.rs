@@ -83,16 +83,16 @@ async fn import_query(args: &ImportArgs, url: &str, query: &str) -> Result<()> {
         };
         return each_row(url, query, &mut print)
             .await
-            .map_err(|reason| anyhow!(reason));
+            .map_err(anyhow::Error::msg);
     }
     let work_dir = WorkDir::temporary(&std::env::temp_dir(), "import")?;
     let path = work_dir.path().join("tasks.ndjson");
     let file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;
     let mut file = BufWriter::new(file);
-    let mut write = |row| writeln!(file, "{}", row_to_task(row)).map_err(|error| error.to_string());
+    let mut write = |row| writeln!(file, "{}", row_to_task(row));
     each_row(url, query, &mut write)
         .await
-        .map_err(|reason| anyhow!(reason))?;
+        .map_err(anyhow::Error::msg)?;
     file.flush()?;
     drop(file);
     import(

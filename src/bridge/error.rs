@@ -1,0 +1,190 @@
+//! The errors of bridges and task targets.
+//!
+//! Each message includes the text of its source, because a bridge's status and a dead letter's
+//! reason hold a single line. Print an error alone, without its chain of sources.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::api::Problem;
+use crate::executor::RegisterError;
+use crate::feed::FeedPosition;
+use crate::raft::Busy;
+
+/// An error of a lower layer that a bridge only passes on.
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a bridge failed, or did not pass its check.
+#[derive(Debug, thiserror::Error)]
+pub enum BridgeError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[cfg(feature = "kafka")]
+    #[error(transparent)]
+    Kafka(#[from] KafkaBridgeError),
+    #[cfg(feature = "redis")]
+    #[error(transparent)]
+    Redis(#[from] RedisBridgeError),
+    #[cfg(feature = "sql")]
+    #[error(transparent)]
+    Sql(#[from] SqlError),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error(transparent)]
+    Cluster(#[from] Busy),
+    /// A sink's saved or requested offset is not a feed position.
+    #[error(transparent)]
+    InvalidPosition(BoxError),
+    #[error(
+        "events after {after} were deleted before they were sent; the oldest available follow \
+         {oldest}. Choose where to resume with `horolog bridge seek`"
+    )]
+    EventsDeleted {
+        after: FeedPosition,
+        oldest: FeedPosition,
+    },
+}
+
+/// Settings that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file named by the setting `{setting}_file` cannot be read.
+    #[error("{setting}_file: {}: {source}", path.display())]
+    ReadFile {
+        setting: String,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("this build does not support this bridge type")]
+    UnsupportedBridge,
+    #[error("this build does not support this target type")]
+    UnsupportedTarget,
+    #[error("sinks need the change feed: set feed.keep on every node")]
+    FeedDisabled,
+    #[error(transparent)]
+    InvalidFilter(BoxError),
+    #[cfg(feature = "kafka")]
+    #[error("`topics` must not be empty")]
+    NoTopics,
+    #[cfg(feature = "sql")]
+    #[error("database: set one of url and url_file")]
+    MissingOrAmbiguousUrl,
+    #[cfg(feature = "sql")]
+    #[error("the URL must start with postgres://, mysql:// or sqlite:")]
+    UnknownUrlScheme,
+    #[cfg(feature = "sql")]
+    #[error("columns.{name}: unknown column; expected one of {}", expected.join(", "))]
+    UnknownColumn {
+        name: String,
+        expected: Vec<&'static str>,
+    },
+}
+
+/// Why a task target cannot be registered.
+#[derive(Debug, thiserror::Error)]
+pub enum TargetError {
+    #[cfg(feature = "kafka")]
+    #[error(transparent)]
+    Kafka(#[from] KafkaBridgeError),
+    #[error("targets.{name}: {source}")]
+    Config { name: String, source: ConfigError },
+    #[error(
+        "targets.{name}: the name must start with a letter and contain only letters, digits and `_`"
+    )]
+    Register { name: String, source: RegisterError },
+}
+
+/// A failed call to the node's own API.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    #[error(transparent)]
+    Request(#[from] axum::http::Error),
+    #[error(transparent)]
+    ResponseBody(#[from] axum::Error),
+    #[error("{}", .0.detail)]
+    SaveStatus(Box<Problem>),
+}
+
+/// Why a record is dead-lettered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    #[error("the record has no value (a tombstone in a compacted topic)")]
+    Tombstone,
+    #[error("the record is not valid JSON: {0}")]
+    InvalidJson(#[source] serde_json::Error),
+    #[error("the record is not a JSON object")]
+    NotAnObject,
+    #[error("the record has no {placeholder}")]
+    MissingValue { placeholder: String },
+    #[error(transparent)]
+    InvalidLegacyTask(BoxError),
+    #[error("`id` must be a string or a number, not {0}")]
+    InvalidId(serde_json::Value),
+    #[error("`delay`: {0}")]
+    InvalidDelay(#[source] serde_json::Error),
+    #[error("the URL {url:?} is not permitted by `allow`")]
+    UrlNotAllowed { url: String },
+    #[error("{excerpt:?} names no schedule: expected a message with `taskId`, or `group.name`")]
+    NoSchedule { excerpt: String },
+    /// The API rejected the record's request.
+    #[error("{title}: {detail}")]
+    Rejected { title: String, detail: String },
+}
+
+/// A failure of a Kafka source, sink or target.
+#[cfg(feature = "kafka")]
+#[derive(Debug, thiserror::Error)]
+pub enum KafkaBridgeError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Client(#[from] rdkafka::error::KafkaError),
+    #[error("{topic}: {source}")]
+    Topic {
+        topic: String,
+        source: rdkafka::error::KafkaError,
+    },
+    #[error("topic {topic} does not exist")]
+    UnknownTopic { topic: String },
+    #[error("dead_letters: {topic}: {source}")]
+    DeadLetter {
+        topic: String,
+        source: rdkafka::error::KafkaError,
+    },
+    #[error("the producer has shut down")]
+    ProducerClosed,
+    /// A blocking broker request panicked or was cancelled.
+    #[error(transparent)]
+    Join(#[from] tokio::task::JoinError),
+}
+
+/// A failure of a Redis source, sink or target.
+#[cfg(feature = "redis")]
+#[derive(Debug, thiserror::Error)]
+pub enum RedisBridgeError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Client(#[from] redis::RedisError),
+}
+
+/// A failure of an SQL source, sink or query.
+#[cfg(feature = "sql")]
+#[derive(Debug, thiserror::Error)]
+pub enum SqlError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Database(#[from] sqlx::Error),
+    #[error("the database did not answer within {0:?}")]
+    Timeout(std::time::Duration),
+    #[error("`{column}` is null")]
+    NullId { column: String },
+    #[error("dead_letters: {0}; create the table with `horolog bridge create`")]
+    DeadLetter(#[source] Box<SqlError>),
+    #[error("{0}; create the table with `horolog bridge create`")]
+    TableCheck(#[source] Box<SqlError>),
+    /// The consumer of a query's rows failed.
+    #[error(transparent)]
+    Output(io::Error),
+}
