@@ -1,12 +1,12 @@
 //! Runs each bridge on the node that owns it, and restarts it with back-off after a failure.
 
-use axum::Router;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::claim::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
+use super::context::BridgeContext;
+use super::error::ConfigError;
 #[cfg(feature = "kafka")]
 use super::kafka;
 #[cfg(feature = "redis")]
@@ -16,27 +16,12 @@ use super::settings::{Destination, Origin, SinkSettings, SourceSettings};
 use super::sql;
 #[allow(unused_imports)] // reason: a build without any bridge needs neither
 use super::{sink, source};
-use crate::api::Compat;
-use crate::model::{Clock, Key, Shard};
-use crate::raft::Cluster;
 use crate::supervisor::essential;
 
 /// Initial and maximum delay before a failed bridge is restarted.
 const RESTART_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// Time allowed for bridges to stop at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The services that all bridges on a node share.
-#[derive(Clone)]
-pub struct BridgeContext {
-    pub cluster: Cluster,
-    pub clock: Arc<dyn Clock>,
-    /// The node's API router, called in-process.
-    pub api: Router,
-    /// Field names and stage numbers of the legacy format.
-    pub compat: Compat,
-    pub stop: CancellationToken,
-}
 
 /// The settings of one source or sink.
 #[derive(Clone)]
@@ -92,22 +77,6 @@ impl Bridges {
     }
 }
 
-impl BridgeContext {
-    /// Returns whether this node owns the shard that a bridge's name hashes to.
-    pub fn owns(&self, name: &str) -> bool {
-        let key = Key {
-            app: "bridge".into(),
-            id: name.into(),
-        };
-        let me = (self.cluster.node(), self.cluster.starts());
-        self.cluster.state().read(|state| {
-            let shard: Shard = key.shard(state.shard_total());
-            let mut shards = state.shards();
-            shards.any(|(number, owner)| number == shard && (owner.node, owner.boot) == me)
-        })
-    }
-}
-
 /// Runs a bridge whenever this node owns it, until shutdown.
 async fn supervise(context: BridgeContext, name: String, settings: BridgeSettings) {
     let stop = context.stop.clone();
@@ -158,8 +127,9 @@ async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> 
     };
     match result {
         Err(StopReason::Failed(error)) => {
-            if claim.status.error.as_ref() != Some(&error) {
-                claim.status.error = Some(error.clone());
+            let message = Some(error.to_string());
+            if claim.status.error != message {
+                claim.status.error = message;
                 // This write fails if another node has taken over, which is harmless.
                 let _ = claim.save_status().await;
             }
@@ -239,8 +209,6 @@ async fn open_and_run(
             sink::run(claim, &mut table, events).await
         }
         #[allow(unreachable_patterns)] // reason: with all features there is nothing left
-        _ => Err(StopReason::Failed(
-            "this build does not support this bridge type".to_owned(),
-        )),
+        _ => Err(ConfigError::UnsupportedBridge.into()),
     }
 }
