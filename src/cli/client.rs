@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -374,6 +375,14 @@ impl<'a> IntoFuture for ApiRequest<'a> {
 }
 
 impl ApiResponse {
+    /// Parses the response as one of the types in [`crate::api::models`].
+    ///
+    /// # Errors
+    /// Fails if the response does not have that shape.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
+        serde_json::from_str(&self.text).context("cannot parse the server's response")
+    }
+
     /// Prints the raw response with `--json`; otherwise calls `print_text` to format it.
     pub fn print(&self, print_text: impl FnOnce(&Value)) {
         if self.as_json {
