@@ -5,13 +5,15 @@
 //! else as an integer. The strings are therefore converted instead of being parsed with the invoke
 //! target grammar.
 
+use anyhow::{Result, anyhow};
+
 use crate::model::{Argument, Invoke};
 
 /// Converts a legacy invocation string to an invoke target.
 ///
 /// # Errors
 /// Fails if the string is not a call of a bean or class method.
-pub fn convert_invoke(legacy: &str) -> Result<String, String> {
+pub fn convert_invoke(legacy: &str) -> Result<String> {
     let legacy = legacy.trim();
     let (name, rest) = match legacy.split_once('(') {
         Some((name, rest)) => (name, rest.trim_end().strip_suffix(')').unwrap_or(rest)),
@@ -20,14 +22,14 @@ pub fn convert_invoke(legacy: &str) -> Result<String, String> {
     let arguments = split_arguments(rest).into_iter().map(parse_argument);
     let arguments: Vec<String> = arguments
         .map(|argument| argument.map(|argument| argument.to_string()))
-        .collect::<Result<_, _>>()?;
+        .collect::<Result<_>>()?;
     let text = match arguments.is_empty() {
         true => name.trim().to_owned(),
         false => format!("{}({})", name.trim(), arguments.join(", ")),
     };
     match text.parse::<Invoke>() {
         Ok(_) => Ok(text),
-        Err(error) => Err(format!(
+        Err(error) => Err(anyhow!(
             "{legacy:?} is not a call of a bean method: {error}"
         )),
     }
@@ -52,14 +54,14 @@ fn split_arguments(text: &str) -> Vec<&str> {
     parts
 }
 
-fn parse_argument(text: &str) -> Result<Argument, String> {
+fn parse_argument(text: &str) -> Result<Argument> {
     let quoted = ['\'', '"'].into_iter();
     let quoted = quoted.filter_map(|mark| text.strip_prefix(mark)?.strip_suffix(mark));
     if let Some(text) = quoted.into_iter().next() {
         return Ok(Argument::Text(text.to_owned()));
     }
-    let invalid = |_| format!("the argument {text:?} is neither text nor a number");
-    let invalid_number = |_| format!("the argument {text:?} is not a number");
+    let invalid = |_| anyhow!("the argument {text:?} is neither text nor a number");
+    let invalid_number = |_| anyhow!("the argument {text:?} is not a number");
     let number = |marks: [char; 2]| text.strip_suffix(marks);
     match text {
         "true" | "TRUE" | "True" => Ok(Argument::Bool(true)),
@@ -92,7 +94,7 @@ mod tests {
             ),
             ("com.shop.Report.run(\"x\")", "com.shop.Report.run(\"x\")"),
         ] {
-            assert_eq!(convert_invoke(legacy).as_deref(), Ok(new), "{legacy}");
+            assert_eq!(convert_invoke(legacy).unwrap(), new, "{legacy}");
         }
         let argument = convert_invoke(r"a.b('C:\new\table')").unwrap();
         let argument = argument.parse::<Invoke>().unwrap();

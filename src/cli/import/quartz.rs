@@ -5,6 +5,7 @@
 //! (`--jobs sys_job`). That table then takes precedence, and Quartz supplies only the time zone.
 //! Other jobs are invoked by class name.
 
+use anyhow::{Result, anyhow, bail};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,7 +69,8 @@ pub fn convert(
             text(trigger, "trigger_group"),
             text(trigger, "trigger_name")
         );
-        convert_trigger(trigger, schedulers.len() > 1, options).map_err(|reason| (name, reason))
+        convert_trigger(trigger, schedulers.len() > 1, options)
+            .map_err(|reason| (name, reason.to_string()))
     });
     let zones: BTreeMap<&str, &String> = triggers
         .iter()
@@ -77,7 +79,8 @@ pub fn convert(
     let jobs = jobs.iter().map(|job| {
         let name = format!("job {} ({})", text(job, "job_id"), text(job, "job_name"));
         let trigger_zone = zones.get(&*format!("{JOB_TRIGGER_PREFIX}{}", text(job, "job_id")));
-        convert_job(job, trigger_zone.copied(), options).map_err(|reason| (name, reason))
+        convert_job(job, trigger_zone.copied(), options)
+            .map_err(|reason| (name, reason.to_string()))
     });
     standalone.chain(jobs).collect()
 }
@@ -100,7 +103,7 @@ fn convert_job(
     job: &SqlRow,
     trigger_zone: Option<&String>,
     options: &ConvertOptions,
-) -> Result<ImportedSchedule, String> {
+) -> Result<ImportedSchedule> {
     let zone = match trigger_zone {
         Some(trigger_zone) => trigger_zone.clone().into(),
         None => default_zone(options)?,
@@ -130,18 +133,18 @@ fn convert_trigger(
     trigger: &SqlRow,
     multiple_schedulers: bool,
     options: &ConvertOptions,
-) -> Result<ImportedSchedule, String> {
+) -> Result<ImportedSchedule> {
     let state = text(trigger, "trigger_state");
     if state == "COMPLETE"
         || trigger
             .get("next_fire_time")
             .is_none_or(|at| at == "-1" || at == "0")
     {
-        return Err("the trigger is exhausted and will not fire again".to_owned());
+        bail!("the trigger is exhausted and will not fire again");
     }
     if let Some(calendar) = trigger.get("calendar_name") {
         let reason = "is a serialised Java object: list its days in the schedule's `exclude`";
-        return Err(format!("its calendar {calendar:?} {reason}"));
+        bail!("its calendar {calendar:?} {reason}");
     }
     let name = text(trigger, "trigger_name");
     let name = match multiple_schedulers {
@@ -169,7 +172,7 @@ fn convert_trigger(
         "SIMPLE" => simple_timing(trigger)?,
         "CAL_INT" => calendar_interval_timing(trigger)?,
         "DAILY_I" => daily_interval_timing(trigger, options)?,
-        other => return Err(format!("trigger type {other} is not supported")),
+        other => bail!("trigger type {other} is not supported"),
     };
     for (name, value) in when {
         definition[name] = value;
@@ -182,7 +185,7 @@ fn convert_trigger(
 
 type TimingFields = Vec<(&'static str, Value)>;
 
-fn cron_timing(trigger: &SqlRow, options: &ConvertOptions) -> Result<TimingFields, String> {
+fn cron_timing(trigger: &SqlRow, options: &ConvertOptions) -> Result<TimingFields> {
     let zone = match trigger.get("time_zone_id") {
         Some(zone) => zone.clone().into(),
         None => default_zone(options)?,
@@ -202,7 +205,7 @@ fn interval_timing(trigger: &SqlRow, period: String) -> TimingFields {
     vec![("every", period.into()), ("start", next.into())]
 }
 
-fn simple_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
+fn simple_timing(trigger: &SqlRow) -> Result<TimingFields> {
     let value = |name| number(trigger, name).unwrap_or_default();
     let (count, interval) = (value("repeat_count"), value("repeat_interval"));
     let remaining = count + 1 - value("times_triggered");
@@ -217,7 +220,7 @@ fn simple_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
 }
 
 /// Converts a calendar-interval trigger: every N days, weeks, months and so on.
-fn calendar_interval_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
+fn calendar_interval_timing(trigger: &SqlRow) -> Result<TimingFields> {
     let (count, unit) = (
         number(trigger, "int_prop_1").unwrap_or(1),
         text(trigger, "str_prop_1"),
@@ -237,7 +240,7 @@ fn calendar_interval_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
     let zone = text(trigger, "str_prop_2");
     let next = number(trigger, "next_fire_time").unwrap_or_default();
     let next = jiff::Timestamp::from_millisecond(next).and_then(|next| next.in_tz(zone));
-    let next = next.map_err(|error| format!("invalid next fire time in {zone:?}: {error}"))?;
+    let next = next.map_err(|error| anyhow!("invalid next fire time in {zone:?}: {error}"))?;
     let time = format!("{} {} {}", next.second(), next.minute(), next.hour());
     let cron = match (unit, count) {
         ("DAY", 1) => format!("{time} * * ?"),
@@ -246,20 +249,17 @@ fn calendar_interval_timing(trigger: &SqlRow) -> Result<TimingFields, String> {
         ("MONTH", 1) if next.day() <= 28 => format!("{time} {} * ?", next.day()),
         ("YEAR", 1) if next.day() <= 28 => format!("{time} {} {} ?", next.day(), next.month()),
         _ => {
-            return Err(format!(
+            bail!(
                 "every {count} {unit} at the same hour has no cron equivalent: create a schedule \
                  that approximates it"
-            ));
+            );
         }
     };
     Ok(vec![("crons", json!([cron])), ("zone", zone.into())])
 }
 
 /// Converts a daily-interval trigger: every N minutes or hours between two times of day.
-fn daily_interval_timing(
-    trigger: &SqlRow,
-    options: &ConvertOptions,
-) -> Result<TimingFields, String> {
+fn daily_interval_timing(trigger: &SqlRow, options: &ConvertOptions) -> Result<TimingFields> {
     let count = number(trigger, "int_prop_1").unwrap_or(1);
     let step = match text(trigger, "str_prop_1") {
         "MINUTE" => count,
@@ -267,14 +267,12 @@ fn daily_interval_timing(
         _ => 0,
     };
     if step <= 0 || number(trigger, "long_prop_1").is_some_and(|repeat_count| repeat_count >= 0) {
-        return Err(
-            "an interval in seconds or a daily repeat count has no cron equivalent".to_owned(),
-        );
+        bail!("an interval in seconds or a daily repeat count has no cron equivalent");
     }
     let times = text(trigger, "str_prop_3").split(',');
     let times: Vec<i64> = times.filter_map(|part| part.parse().ok()).collect();
     let [from_h, from_m, second, to_h, to_m, to_s] = times[..] else {
-        return Err("cannot parse the trigger's times of day".to_owned());
+        bail!("cannot parse the trigger's times of day");
     };
     let (from, to) = (
         from_h * 60 + from_m,
@@ -331,7 +329,7 @@ mod tests {
         }
     }
 
-    fn trigger(more: &[(&str, &str)]) -> Result<ImportedSchedule, String> {
+    fn trigger(more: &[(&str, &str)]) -> Result<ImportedSchedule> {
         let next = Time::parse(NEXT).unwrap().0.to_string();
         let base = [
             ("sched_name", "main"),
@@ -434,13 +432,14 @@ mod tests {
             (("calendar_name", "holidays"), "holidays"),
             (("trigger_type", "BLOB"), "BLOB"),
         ] {
-            let error = trigger(&[more]).unwrap_err();
+            let error = trigger(&[more]).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
         let cron = row(&[("cron_expression", "0 0 1 * * ?")]);
         assert!(
             super::cron_timing(&cron, &options(None))
                 .unwrap_err()
+                .to_string()
                 .contains("--zone")
         );
     }

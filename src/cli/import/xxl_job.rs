@@ -1,5 +1,6 @@
 //! Converts XXL-JOB jobs to schedules. Before version 2.3, its table had only `job_cron`.
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::{Value, json};
 
 use super::database::{ConversionResults, ConvertOptions};
@@ -12,7 +13,7 @@ pub fn convert(jobs: &[SqlRow], groups: &[SqlRow], options: &ConvertOptions) -> 
     let converted = jobs.iter().map(|job| {
         let text = |name: &str| job.get(name).map_or("", String::as_str);
         let name = format!("job {} ({})", text("id"), text("job_desc"));
-        convert_job(job, groups, options).map_err(|reason| (name, reason))
+        convert_job(job, groups, options).map_err(|reason| (name, reason.to_string()))
     });
     converted.collect()
 }
@@ -21,14 +22,11 @@ fn convert_job(
     job: &SqlRow,
     groups: &[SqlRow],
     options: &ConvertOptions,
-) -> Result<ImportedSchedule, String> {
+) -> Result<ImportedSchedule> {
     let text = |name: &str| job.get(name).map_or("", String::as_str);
     let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
     if !matches!(text("glue_type"), "BEAN" | "") {
-        return Err(format!(
-            "script jobs ({}) are not supported",
-            text("glue_type")
-        ));
+        bail!("script jobs ({}) are not supported", text("glue_type"));
     }
     let group = groups
         .iter()
@@ -61,8 +59,8 @@ fn convert_job(
             }
             ""
         }
-        "NONE" => return Err("the job has no schedule and is only triggered manually".to_owned()),
-        other => return Err(format!("schedule type {other} is not supported")),
+        "NONE" => bail!("the job has no schedule and is only triggered manually"),
+        other => bail!("schedule type {other} is not supported"),
     };
     if !cron.is_empty() {
         definition["crons"] = json!([cron]);
@@ -80,18 +78,14 @@ fn convert_job(
 }
 
 /// Returns the time zone in which the old scheduler evaluated its cron expressions.
-pub fn default_zone(options: &ConvertOptions) -> Result<Value, String> {
+pub fn default_zone(options: &ConvertOptions) -> Result<Value> {
     let reason = "the table has no time zone: pass the zone of the old servers with --zone";
-    options
-        .zone
-        .clone()
-        .map(Value::from)
-        .ok_or_else(|| reason.to_owned())
+    options.zone.clone().map(Value::from).context(reason)
 }
 
 /// Builds the invoke target: handler `demoJobHandler` becomes `xxl.demoJobHandler`, with its
 /// parameter as a string argument.
-fn invoke_target(job: &SqlRow) -> Result<String, String> {
+fn invoke_target(job: &SqlRow) -> Result<String> {
     let handler = job.get("executor_handler").map_or("", String::as_str);
     let param = job.get("executor_param").filter(|param| !param.is_empty());
     let call = match param {
@@ -100,7 +94,7 @@ fn invoke_target(job: &SqlRow) -> Result<String, String> {
     };
     match call.parse::<crate::model::Invoke>() {
         Ok(_) => Ok(call),
-        Err(error) => Err(format!(
+        Err(error) => Err(anyhow!(
             "handler {handler:?} is not a valid invoke target: {error}"
         )),
     }
@@ -117,7 +111,7 @@ mod tests {
         columns.iter().map(column).collect()
     }
 
-    fn convert_with(more: &[(&str, &str)]) -> Result<ImportedSchedule, String> {
+    fn convert_with(more: &[(&str, &str)]) -> Result<ImportedSchedule> {
         let base = [
             ("id", "7"),
             ("job_group", "2"),
