@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::local_cluster::{LocalCluster, LocalNodeHandle};
 use super::output::{StdoutError, print_line, try_print_data};
 use super::receiver::{ReceivedRequest, format_micros};
+use crate::api::models::ClusterDto;
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;
 
@@ -313,7 +314,9 @@ async fn find_leader(nodes: &RefCell<LocalCluster>) -> Option<LocalNodeHandle> {
         let Ok(view) = server.get("/v1/cluster").await else {
             continue;
         };
-        if let Some(id) = view.json["leader"].as_u64() {
+        if let Ok(cluster) = view.parse::<ClusterDto>()
+            && let Some(id) = cluster.leader
+        {
             return handles.into_iter().find(|node| node.id == id);
         }
     }

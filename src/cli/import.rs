@@ -18,7 +18,6 @@ mod xxl_job;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -30,6 +29,7 @@ use self::progress_file::ProgressFile;
 use self::task_reader::{NumberedTask, TaskReader};
 use super::client::{ApiClient, ClientArgs};
 use super::output::{print_data, print_line, print_note};
+use crate::api::models::BatchResult;
 use crate::model::Span;
 use crate::model::limits::TASK_BYTES_MAX;
 
@@ -252,22 +252,18 @@ impl Importer {
                 to_retry.push(task);
                 continue;
             };
-            let result: Value = serde_json::from_str(text)
-                .context("the server's response contains a line that is not JSON")?;
-            match result["status"].as_u64() {
-                Some(status @ (200 | 201)) => {
+            match parse_batch_result(text)? {
+                BatchResult::Accepted(line) => {
                     self.progress_file.record(&task, true);
-                    match status {
+                    match line.status {
                         201 => self.counts.created += 1,
                         _ => self.counts.existed += 1,
                     }
                 }
-                Some(429 | 503 | 504) => to_retry.push(task),
-                _ => {
-                    let field = |name: &str| result[name].as_str().unwrap_or_default();
-                    let reason = format!("{}: {}", field("title"), field("detail"));
-                    self.reject(&task, &reason)?;
-                }
+                BatchResult::Rejected(problem) => match problem.status {
+                    429 | 503 | 504 => to_retry.push(task),
+                    _ => self.reject(&task, &format!("{}: {}", problem.title, problem.detail))?,
+                },
             }
         }
         Ok(to_retry)
@@ -301,5 +297,17 @@ impl Importer {
             1 => bail!("1 {} was rejected", self.lines.unit()),
             n => bail!("{n} {}s were rejected", self.lines.unit()),
         }
+    }
+}
+
+/// Parses one line of the response to a batch.
+fn parse_batch_result(line: &str) -> Result<BatchResult> {
+    const UNEXPECTED: &str = "the server's response contains a line that is not a batch result";
+    match serde_json::from_str(line) {
+        // An incomplete problem can parse as `Accepted`; it must not be recorded as imported.
+        Ok(BatchResult::Accepted(line)) if !matches!(line.status, 200 | 201) => bail!(UNEXPECTED),
+        Ok(result) => Ok(result),
+        Err(error) if error.is_data() => Err(error).context(UNEXPECTED),
+        Err(error) => Err(error).context("the server's response contains a line that is not JSON"),
     }
 }

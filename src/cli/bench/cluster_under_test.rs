@@ -2,7 +2,6 @@
 
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,9 +14,10 @@ use super::poll::poll_until;
 use super::report::accounting::TaskAccounting;
 use super::report::system_info::{ResourceUsage, cpu_time};
 use super::sink::BenchReceiver;
+use crate::api::models::{ClusterDto, NodeDto, TaskStats};
 use crate::cli::client::{ApiClient, ClientArgs};
 use crate::cli::local_cluster::{LocalCluster, PEER_PORT_OFFSET};
-use crate::model::Span;
+use crate::model::{Span, Stage};
 
 /// Port range for benchmark clusters, below the ephemeral ports.
 const PORTS: std::ops::Range<u16> = 12_000..22_000;
@@ -76,11 +76,9 @@ impl BenchCluster {
     /// Counts the voters, and resolves the addresses that requests go to.
     async fn discover(&mut self, urls: &[String], leader_only: bool) -> Result<()> {
         let cluster = self.status().await?;
-        let nodes = cluster["nodes"].as_array().cloned().unwrap_or_default();
-        let voter = |node: &&Value| node["role"] != "learner";
-        self.voters = nodes.iter().filter(voter).count();
-        let leader = nodes.iter().find(|n| n["id"] == cluster["leader"]);
-        let leader = leader.and_then(|n| n["http"].as_str());
+        self.voters = cluster.nodes.iter().filter(|node| is_voter(node)).count();
+        let leader = cluster.nodes.iter().find(|n| Some(n.id) == cluster.leader);
+        let leader = leader.map(|n| n.http.as_str());
         let addresses: Vec<&str> = match (leader_only, leader) {
             (true, Some(leader)) => vec![leader],
             _ => urls.iter().map(String::as_str).collect(),
@@ -106,8 +104,8 @@ impl BenchCluster {
     }
 
     /// Returns the cluster status as the first node reports it.
-    pub async fn status(&self) -> Result<Value> {
-        Ok(self.server.get("/v1/cluster").await?.json)
+    pub async fn status(&self) -> Result<ClusterDto> {
+        self.server.get("/v1/cluster").await?.parse()
     }
 
     /// Returns the durability class: D2 if an acknowledged task is fsynced on one disk, D3 if on a
@@ -125,9 +123,9 @@ impl BenchCluster {
     }
 
     /// Returns an application's task counts by stage.
-    pub async fn stats(&self, app: &str) -> Result<Value> {
+    pub async fn stats(&self, app: &str) -> Result<TaskStats> {
         let stats = self.server.get("/v1/stats").query("app", Some(app));
-        Ok(stats.await?.json)
+        stats.await?.parse()
     }
 
     /// Waits until `tasks` tasks are done. A timeout is not an error; the accounting shows any
@@ -135,7 +133,7 @@ impl BenchCluster {
     pub async fn wait_until_done(&self, app: &str, tasks: u64, timeout: Duration) -> Result<()> {
         let done = async || {
             let stats = self.stats(app).await?;
-            let done = stats["tasks"]["done"].as_u64() >= Some(tasks);
+            let done = stats.tasks.get(Stage::Done.name()) >= Some(&tasks);
             Ok(done.then_some(()))
         };
         poll_until(timeout, done).await.map(drop)
@@ -218,7 +216,7 @@ impl BenchCluster {
 
     /// Returns the leader's id as the first node reports it.
     pub async fn leader(&self) -> Result<u16> {
-        let leader = self.status().await?["leader"].as_u64();
+        let leader = self.status().await?.leader;
         let leader = leader.context("the cluster has no leader")?;
         Ok(u16::try_from(leader)?)
     }
@@ -262,6 +260,10 @@ impl BenchCluster {
             nodes.stop().await;
         }
     }
+}
+
+pub fn is_voter(node: &NodeDto) -> bool {
+    node.role != "learner"
 }
 
 fn new_client(url: &str, token: &Option<String>) -> Result<ApiClient> {

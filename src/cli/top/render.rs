@@ -2,8 +2,9 @@
 
 use crate::cli::output::escape_inline;
 use crate::cli::table::{DEFAULT_WIDTH, render_table};
+use crate::model::Stage;
 
-use super::view::{AppSummary, Dashboard, UpcomingRun};
+use super::view::{AppSummary, Dashboard, OPEN_STAGES, UpcomingRun, WAITING_STAGES};
 
 /// Number of summary rows above the tables.
 const SUMMARY_ROWS: usize = 4;
@@ -196,8 +197,10 @@ fn summary(view: &Dashboard) -> Vec<ScreenRow> {
         Some(leader) => format!("leader: node {leader}"),
         None => "no leader".to_owned(),
     };
-    let count = |stages: &[&str]| {
-        let counts = stages.iter().filter_map(|stage| view.tasks.get(*stage));
+    let count = |stages: &[Stage]| {
+        let counts = stages
+            .iter()
+            .filter_map(|stage| view.tasks.get(stage.name()));
         format_count(counts.sum())
     };
     let rates = &view.per_second;
@@ -227,11 +230,11 @@ fn summary(view: &Dashboard) -> Vec<ScreenRow> {
         ScreenRow {
             text: format!(
                 "tasks     waiting {}   late {}   running {}   dead {}   done {}",
-                count(&["scheduled", "retrying"]),
+                count(&WAITING_STAGES),
                 format_count(view.late),
-                count(&["triggered", "running", "accepted"]),
-                count(&["dead"]),
-                count(&["done"]),
+                count(&OPEN_STAGES),
+                count(&[Stage::Dead]),
+                count(&[Stage::Done]),
             ),
             style: match view.late {
                 0 => RowStyle::Plain,

@@ -2,12 +2,14 @@
 
 use anyhow::Result;
 use futures::future::{join_all, try_join5};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::models::{ClusterDto, NodeDto, OverdueTasks, SchedulePage, Targets, TaskStats};
 use crate::cli::client::{ApiClient, ClientArgs};
-use crate::model::Clock as _;
+use crate::model::{Clock as _, Time};
 use crate::node::SystemClock;
 
 /// A node that does not respond within this time is omitted from the sample.
@@ -18,17 +20,23 @@ const APPS_MAX: usize = 100;
 const SCHEDULES_EVERY: usize = 5;
 
 /// The cluster's status at one point in time.
-#[derive(Default)]
 pub struct ClusterSample {
     /// Monotonic time of the sample.
     pub at: Duration,
-    pub cluster: Value,
-    pub stats: Value,
-    /// Tasks that are overdue for delivery.
-    pub late: Value,
-    pub schedules: Value,
+    pub cluster: ClusterDto,
+    pub stats: TaskStats,
+    /// Number of tasks that are overdue for delivery.
+    pub late: u64,
+    pub schedules: Vec<ScheduleSample>,
     /// Metrics and delivery targets of each node that responded.
-    pub nodes: BTreeMap<u64, (MetricValues, Value)>,
+    pub nodes: BTreeMap<u64, (MetricValues, Targets)>,
+}
+
+/// The part of a schedule that the dashboard shows.
+#[derive(Clone)]
+pub struct ScheduleSample {
+    pub id: Arc<str>,
+    pub next: Option<Time>,
 }
 
 /// A node's metric values, keyed by name including labels.
@@ -66,7 +74,7 @@ pub struct Sampler {
     /// Clients for the other nodes, by URL.
     others: BTreeMap<String, ApiClient>,
     sample_count: usize,
-    schedules: Value,
+    schedules: Vec<ScheduleSample>,
     clock: SystemClock,
 }
 
@@ -77,7 +85,7 @@ impl Sampler {
             remote: remote.clone(),
             others: BTreeMap::new(),
             sample_count: 0,
-            schedules: Value::Null,
+            schedules: Vec::new(),
             clock: SystemClock::default(),
         }
     }
@@ -88,27 +96,26 @@ impl Sampler {
     /// Fails if the `--server` node does not respond. Other nodes that do not respond are omitted.
     pub async fn sample(&mut self) -> Result<ClusterSample> {
         let server = &self.server;
-        let get = async |path: String| anyhow::Ok(server.get(path).await?.json);
         let (cluster, stats, late, targets, metrics) = try_join5(
-            get("/v1/cluster".to_owned()),
-            get(format!("/v1/stats?read=local&apps={APPS_MAX}")),
-            get("/v1/late?read=local&limit=1".to_owned()),
-            get("/v1/targets".to_owned()),
+            get::<ClusterDto>(server, "/v1/cluster"),
+            get::<TaskStats>(server, &format!("/v1/stats?read=local&apps={APPS_MAX}")),
+            get::<OverdueTasks>(server, "/v1/late?read=local&limit=1"),
+            get::<Targets>(server, "/v1/targets"),
             async { anyhow::Ok(MetricValues::parse(&server.get("/metrics").await?.text)) },
         )
         .await?;
         if self.sample_count.is_multiple_of(SCHEDULES_EVERY) {
-            self.schedules = get("/v1/schedules?read=local&limit=1000".to_owned()).await?;
+            self.schedules = sample_schedules(server).await?;
         }
         self.sample_count += 1;
-        let server_id = targets["node"].as_u64().unwrap_or_default();
+        let server_id = targets.node;
         let mut nodes = BTreeMap::from([(server_id, (metrics, targets))]);
         nodes.extend(self.sample_others(&cluster, server_id).await);
         Ok(ClusterSample {
             at: self.clock.steady(),
             cluster,
             stats,
-            late,
+            late: late.count as u64,
             schedules: self.schedules.clone(),
             nodes,
         })
@@ -117,17 +124,14 @@ impl Sampler {
     /// Fetches metrics and targets from the other nodes that are alive and reachable.
     async fn sample_others(
         &mut self,
-        cluster: &Value,
+        cluster: &ClusterDto,
         server_id: u64,
-    ) -> Vec<(u64, (MetricValues, Value))> {
+    ) -> Vec<(u64, (MetricValues, Targets))> {
         let scheme = self.remote.server.split("://").next().unwrap_or("http");
-        let nodes = cluster["nodes"].as_array().into_iter().flatten();
-        let alive = nodes.filter(|node| node["alive"] == true && node["id"] != server_id);
-        let address = |node: &Value| {
-            let (id, http) = (node["id"].as_u64()?, node["http"].as_str()?);
-            Some((id, format!("{scheme}://{http}")))
-        };
-        let alive: Vec<(u64, String)> = alive.filter_map(address).collect();
+        let nodes = cluster.nodes.iter();
+        let alive = nodes.filter(|node| node.alive && node.id != server_id);
+        let address = |node: &NodeDto| (node.id, format!("{scheme}://{}", node.http));
+        let alive: Vec<(u64, String)> = alive.map(address).collect();
         for (_, url) in &alive {
             let remote = ClientArgs {
                 server: url.clone(),
@@ -142,8 +146,8 @@ impl Sampler {
         let fetch = async |id: u64, server: &ApiClient| {
             let both = async {
                 let metrics = server.get("/metrics").await.ok()?;
-                let targets = server.get("/v1/targets").await.ok()?;
-                Some((MetricValues::parse(&metrics.text), targets.json))
+                let targets = get::<Targets>(server, "/v1/targets").await.ok()?;
+                Some((MetricValues::parse(&metrics.text), targets))
             };
             Some((id, tokio::time::timeout(NODE_TIMEOUT, both).await.ok()??))
         };
@@ -153,4 +157,17 @@ impl Sampler {
         let results = join_all(clients.map(|(id, server)| fetch(id, server))).await;
         results.into_iter().flatten().collect()
     }
+}
+
+async fn sample_schedules(server: &ApiClient) -> Result<Vec<ScheduleSample>> {
+    let page: SchedulePage = get(server, "/v1/schedules?read=local&limit=1000").await?;
+    let schedules = page.schedules.into_iter().map(|listed| ScheduleSample {
+        id: listed.schedule.definition.id,
+        next: listed.schedule.next,
+    });
+    Ok(schedules.collect())
+}
+
+async fn get<T: DeserializeOwned>(server: &ApiClient, path: &str) -> Result<T> {
+    server.get(path).await?.parse()
 }

@@ -1,14 +1,20 @@
 //! Derives the dashboard's rates and current totals from samples.
 
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::sampler::{ClusterSample, MetricValues};
+use crate::api::models::{AppStats, NodeDto};
+use crate::model::Stage;
 
 /// Attempt results that do not count as failures: successes, attempts still in progress, and those
 /// that made no request.
 const NON_FAILURE_RESULTS: [&str; 6] = ["done", "accepted", "stale", "away", "lost", "short"];
+/// Stages of tasks that wait for their due time or a retry.
+pub const WAITING_STAGES: [Stage; 2] = [Stage::Scheduled, Stage::Retrying];
+/// Stages of tasks that are due or running.
+pub const OPEN_STAGES: [Stage; 3] = [Stage::Triggered, Stage::Running, Stage::Accepted];
+const FINAL_STAGES: [Stage; 3] = [Stage::Done, Stage::Dead, Stage::Cancelled];
 const ATTEMPTS_PREFIX: &str = "horolog_attempts_total{result=\"";
 const LATENESS_PREFIX: &str = "horolog_lateness_seconds_bucket{le=\"";
 
@@ -93,20 +99,11 @@ pub struct TargetSummary {
     pub failed: u64,
 }
 
-fn array_items<'a>(value: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> {
-    value[list].as_array().into_iter().flatten()
-}
-
-fn number(value: &Value, field: &str) -> u64 {
-    value[field].as_u64().unwrap_or_default()
-}
-
-fn text(value: &Value, field: &str) -> String {
-    value[field].as_str().unwrap_or_default().to_owned()
-}
-
-fn sum(counts: &Value, stages: &[&str]) -> u64 {
-    stages.iter().map(|stage| number(counts, stage)).sum()
+fn count_tasks(app: &AppStats, stages: &[Stage]) -> u64 {
+    let counts = stages
+        .iter()
+        .filter_map(|stage| app.tasks.get(stage.name()));
+    counts.sum()
 }
 
 impl Dashboard {
@@ -120,23 +117,23 @@ impl Dashboard {
             true => growth.max(0.0) / seconds,
             false => 0.0,
         };
-        let tasks = last.stats["tasks"].as_object().into_iter().flatten();
+        let tasks = last.stats.tasks.iter();
         let results = counter_increase(first, last, ATTEMPTS_PREFIX);
         let rate_of = |wanted: fn(&str) -> bool| {
             let wanted = results.iter().filter(|(result, _)| wanted(result));
             rate(wanted.map(|(_, count)| count).sum())
         };
-        let submitted = |sample: &ClusterSample| number(&sample.stats, "submitted") as f64;
+        let submitted = |sample: &ClusterSample| sample.stats.submitted as f64;
         let buckets = counter_increase(first, last, LATENESS_PREFIX);
         let begun = buckets.get("+Inf").copied().unwrap_or_default();
         Dashboard {
-            leader: last.cluster["leader"].as_u64(),
-            feature_level: number(&last.cluster, "feature_level"),
+            leader: last.cluster.leader,
+            feature_level: last.cluster.feature_level.into(),
             nodes: nodes(last),
             tasks: tasks
-                .map(|(stage, count)| (stage.clone(), count.as_u64().unwrap_or_default()))
+                .map(|(stage, count)| (stage.to_string(), *count))
                 .collect(),
-            late: number(&last.late, "count"),
+            late: last.late,
             per_second: TaskRates {
                 submitted: rate(submitted(last) - submitted(first)),
                 begun: rate(begun),
@@ -194,44 +191,42 @@ fn quantile_bound(buckets: &BTreeMap<String, f64>, quantile: f64) -> Option<f64>
 }
 
 fn nodes(last: &ClusterSample) -> Vec<NodeSummary> {
-    let newest = array_items(&last.cluster, "nodes").map(|node| number(node, "last_applied"));
+    let newest = last.cluster.nodes.iter().map(|node| node.last_applied);
     let newest = newest.max().unwrap_or_default();
-    let node = |node: &Value| {
-        let id = number(node, "id");
-        let reported = last.nodes.get(&id);
+    let node = |node: &NodeDto| {
+        let reported = last.nodes.get(&node.id);
         let free = reported.map(|(metrics, _)| metrics.get("horolog_disk_free_bytes") as u64);
         NodeSummary {
-            id,
-            role: text(node, "role"),
-            alive: node["alive"] == true,
+            id: node.id,
+            role: node.role.to_string(),
+            alive: node.alive,
             answers: reported.is_some(),
-            load: node["load"].as_f64().unwrap_or_default(),
-            lag: newest - number(node, "last_applied"),
+            load: node.load,
+            lag: newest - node.last_applied,
             disk_free_bytes: free,
-            waits_ms: number(node, "queue_age_ms"),
-            clock_skew_ms: node["clock_skew_ms"].as_i64().unwrap_or_default(),
-            version: text(node, "version"),
+            waits_ms: node.queue_age_ms,
+            clock_skew_ms: node.clock_skew_ms,
+            version: node.version.clone(),
         }
     };
-    array_items(&last.cluster, "nodes").map(node).collect()
+    last.cluster.nodes.iter().map(node).collect()
 }
 
 fn apps(first: &ClusterSample, last: &ClusterSample, rate: impl Fn(f64) -> f64) -> Vec<AppSummary> {
-    let ended = |app: &Value| sum(&app["tasks"], &["done", "dead", "cancelled"]) as f64;
-    let before: BTreeMap<_, _> = array_items(&first.stats, "apps")
-        .map(|app| (app["app"].as_str(), ended(app)))
-        .collect();
-    let app = |app: &Value| {
-        let previous = before.get(&app["app"].as_str());
+    let ended = |app: &AppStats| count_tasks(app, &FINAL_STAGES) as f64;
+    let before = first.stats.apps.iter().flatten();
+    let before: BTreeMap<&str, f64> = before.map(|app| (&*app.app, ended(app))).collect();
+    let app = |app: &AppStats| {
+        let previous = before.get(&*app.app);
         AppSummary {
-            app: text(app, "app"),
+            app: app.app.to_string(),
             ended_per_second: previous.map_or(0.0, |before| rate(ended(app) - before)),
-            waiting: sum(&app["tasks"], &["scheduled", "retrying"]),
-            open: sum(&app["tasks"], &["triggered", "running", "accepted"]),
-            dead: number(&app["tasks"], "dead"),
+            waiting: count_tasks(app, &WAITING_STAGES),
+            open: count_tasks(app, &OPEN_STAGES),
+            dead: count_tasks(app, &[Stage::Dead]),
         }
     };
-    array_items(&last.stats, "apps").map(app).collect()
+    last.stats.apps.iter().flatten().map(app).collect()
 }
 
 /// Aggregates each target's statistics over all nodes, worst first.
@@ -246,18 +241,18 @@ fn targets(last: &ClusterSample) -> Vec<TargetSummary> {
     for reported in last
         .nodes
         .values()
-        .flat_map(|(_, targets)| array_items(targets, "targets"))
+        .flat_map(|(_, targets)| &targets.targets)
     {
-        let (name, breaker) = (text(reported, "target"), text(reported, "breaker"));
+        let (name, breaker) = (reported.target.clone(), reported.breaker.to_string());
         let target = all.entry(name.clone()).or_default();
         if target.target.is_empty() || rank(&breaker) < rank(&target.breaker) {
             target.breaker = breaker;
         }
         target.target = name;
-        target.queued += number(reported, "queued");
-        target.in_flight += number(reported, "in_flight");
-        target.calls += number(reported, "calls");
-        target.failed += number(reported, "failed");
+        target.queued += reported.queued as u64;
+        target.in_flight += reported.in_flight as u64;
+        target.calls += u64::from(reported.calls);
+        target.failed += u64::from(reported.failed);
     }
     let mut all: Vec<TargetSummary> = all.into_values().collect();
     all.sort_by_key(|target| {
@@ -271,39 +266,67 @@ fn targets(last: &ClusterSample) -> Vec<TargetSummary> {
 }
 
 fn schedules(last: &ClusterSample) -> Vec<UpcomingRun> {
-    let next =
-        array_items(&last.schedules, "schedules").filter(|schedule| schedule["next"].is_string());
-    let mut next: Vec<_> = next.map(|s| (text(s, "next"), text(s, "id"))).collect();
+    let schedules = last.schedules.iter();
+    let mut next: Vec<_> = schedules.filter_map(|s| Some((s.next?, &s.id))).collect();
     next.sort_unstable();
-    let upcoming = next.into_iter().map(|(next, id)| UpcomingRun { id, next });
+    let upcoming = next.into_iter().map(|(next, id)| UpcomingRun {
+        id: id.to_string(),
+        next: next.to_string(),
+    });
     upcoming.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::cli::top::sampler::ScheduleSample;
+    use crate::model::Time;
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
     use std::time::Duration;
+
+    fn parse<T: DeserializeOwned>(response: Value) -> T {
+        serde_json::from_str(&response.to_string()).unwrap()
+    }
+
+    fn node(id: u64, alive: bool, last_applied: u64) -> Value {
+        json!({
+            "id": id, "http": "a:1", "peer": "a:2", "role": "follower", "alive": alive,
+            "load": 0.0, "queue_age_ms": 0, "resigns": false, "last_applied": last_applied,
+            "checkpoint": 0, "clock_skew_ms": 0, "version": "1", "feature_level": 7,
+            "labels": {}, "handlers": [], "state_hashes": [],
+            "scrub": { "passes": 0, "findings": 0, "bytes": 0 },
+        })
+    }
 
     fn sample(second: u64, done: u64, metrics: &str) -> ClusterSample {
         let app = json!({ "app": "shop", "tasks": { "done": done, "dead": 1, "scheduled": 7 } });
-        let targets = json!({ "targets": [
-            { "target": "http://a:1", "breaker": "closed", "queued": 9, "in_flight": 1 },
-            { "target": "http://b:1", "breaker": "open", "queued": 2, "in_flight": 0 },
-        ] });
+        let targets = parse(json!({ "node": 1, "targets": [
+            { "target": "http://a:1", "breaker": "closed", "queued": 9, "in_flight": 1,
+              "calls": 0, "failed": 0, "places": 1 },
+            { "target": "http://b:1", "breaker": "open", "queued": 2, "in_flight": 0,
+              "calls": 0, "failed": 0, "places": 1 },
+        ] }));
+        let schedule = |id: &str, next: Option<&str>| ScheduleSample {
+            id: id.into(),
+            next: next.map(|next| Time::parse(next).unwrap()),
+        };
         ClusterSample {
             at: Duration::from_secs(second),
-            cluster: json!({ "leader": 1, "nodes": [
-                { "id": 1, "alive": true, "last_applied": 90 },
-                { "id": 2, "alive": false, "last_applied": 70 },
-            ] }),
-            stats: json!({ "submitted": 100 + done, "tasks": { "done": done }, "apps": [app] }),
-            late: json!({ "count": 3 }),
-            schedules: json!({ "schedules": [
-                { "id": "a.later", "next": "2027-02-01T00:00:00.000Z" },
-                { "id": "a.never", "next": null },
-                { "id": "a.soon", "next": "2027-01-01T00:00:00.000Z" },
-            ] }),
+            cluster: parse(json!({
+                "feature_level": 7, "leader": 1, "term": 1,
+                "nodes": [node(1, true, 90), node(2, false, 70)],
+                "shards": { "total": 0, "owned": {}, "progress": [] },
+            })),
+            stats: parse(json!({
+                "index": 90, "submitted": 100 + done, "tasks": { "done": done }, "apps": [app],
+            })),
+            late: 3,
+            schedules: vec![
+                schedule("a.later", Some("2027-02-01T00:00:00.000Z")),
+                schedule("a.never", None),
+                schedule("a.soon", Some("2027-01-01T00:00:00.000Z")),
+            ],
             nodes: [(1, (MetricValues::parse(metrics), targets))].into(),
         }
     }

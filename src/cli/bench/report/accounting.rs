@@ -1,11 +1,11 @@
 //! Task accounting: a benchmark run is valid only if no submitted task is missing.
 
 use serde::Serialize;
-use serde_json::Value;
-use std::collections::BTreeMap;
 
+use crate::api::models::TaskStats;
 use crate::cli::bench::load::LoadStats;
 use crate::cli::bench::sink::Arrivals;
+use crate::model::Stage;
 
 /// Task counts of one application, as seen by the load generator, the server and the receiver.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -49,14 +49,12 @@ impl TaskAccounting {
     }
 
     /// Reconciles the counts with the response of `/v1/stats`.
-    pub fn reconcile(mut self, stats: &Value) -> TaskAccounting {
-        let stages: BTreeMap<String, u64> =
-            serde_json::from_value(stats["tasks"].clone()).unwrap_or_default();
-        for (stage, count) in stages {
-            match stage.as_str() {
-                "done" => self.done = count,
-                "dead" => self.dead = count,
-                "cancelled" => self.cancelled = count,
+    pub fn reconcile(mut self, stats: &TaskStats) -> TaskAccounting {
+        for (name, &count) in &stats.tasks {
+            match Stage::ALL.into_iter().find(|stage| name == stage.name()) {
+                Some(Stage::Done) => self.done = count,
+                Some(Stage::Dead) => self.dead = count,
+                Some(Stage::Cancelled) => self.cancelled = count,
                 _ => self.pending += count,
             }
         }
@@ -101,7 +99,7 @@ impl TaskAccounting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     fn accounting(submitted: u64, stats: Value) -> TaskAccounting {
         let open = TaskAccounting {
@@ -110,7 +108,8 @@ mod tests {
             arrived: 7,
             ..TaskAccounting::default()
         };
-        open.reconcile(&json!({ "index": 9, "tasks": stats }))
+        let response = json!({ "index": 9, "tasks": stats }).to_string();
+        open.reconcile(&serde_json::from_str(&response).unwrap())
     }
 
     #[test]
@@ -148,6 +147,6 @@ mod tests {
 
     #[test]
     fn stats_without_stages_do_not_balance() {
-        assert!(!accounting(1, json!(null)).balanced);
+        assert!(!accounting(1, json!({})).balanced);
     }
 }

@@ -320,7 +320,8 @@ mod tests {
             submitted: 3,
             ..TaskAccounting::default()
         };
-        report.add_accounting(books.reconcile(&serde_json::Value::Null));
+        let stats = serde_json::from_str(r#"{"index":9,"tasks":{}}"#).unwrap();
+        report.add_accounting(books.reconcile(&stats));
         let json: serde_json::Value = serde_json::from_str(&report.to_json().unwrap()).unwrap();
         assert_eq!(json["valid"], false);
         assert_eq!(json["figures"][0]["against"]["floor"], "H(64)");

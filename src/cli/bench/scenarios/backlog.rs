@@ -93,12 +93,12 @@ impl BacklogCluster {
 
     /// Writes a checkpoint of everything acknowledged so far.
     async fn checkpoint(&self) -> Result<()> {
-        let index = self.target.stats(&self.accounting.app).await?["index"].as_u64();
+        let index = Some(self.target.stats(&self.accounting.app).await?.index);
         self.target.checkpoint().await?;
         let cluster = self.target.status().await?;
-        let reached = cluster["nodes"][0]["checkpoint"].as_u64();
+        let reached = cluster.nodes.first().map(|node| node.checkpoint);
         ensure!(
-            reached.is_some() && reached >= index,
+            reached >= index,
             "the checkpoint ends at log index {reached:?}, before {index:?}"
         );
         Ok(())

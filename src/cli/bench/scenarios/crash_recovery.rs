@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::backlog::{BacklogCluster, backlog_sizes};
+use crate::api::models::TaskPage;
 use crate::api::to_cursor;
 use crate::cli::bench::load::request::{UNREACHABLE_URL, task_id, task_json};
 use crate::cli::bench::poll::sleep_until;
@@ -167,15 +168,9 @@ async fn sample_ids(server: &ApiClient, app: &str, tasks: u64) -> Result<Vec<Str
             .query("app", Some(app))
             .query("limit", Some(SAMPLE_SIZE))
             .query("cursor", Some(to_cursor(&before)));
-        let page = request.await?.json;
-        let tasks = page["tasks"].as_array();
-        let tasks = tasks.context("the server's response is not a list of tasks")?;
-        ids.extend(
-            tasks
-                .iter()
-                .filter_map(|task| task["id"].as_str())
-                .map(str::to_owned),
-        );
+        let page = request.await?.parse::<TaskPage>();
+        let page = page.context("the server's response is not a list of tasks")?;
+        ids.extend(page.tasks.iter().map(|task| task.id.to_string()));
     }
     ids.sort_unstable();
     ids.dedup();

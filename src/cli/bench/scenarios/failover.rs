@@ -234,10 +234,9 @@ async fn wait_until_healthy(target: &mut BenchCluster) -> Result<()> {
     target.wait_ready().await?;
     let probe = async || {
         let cluster = target.status().await?;
-        let owned = cluster["shards"]["owned"].as_object();
-        let owners = owned.into_iter().flat_map(|owned| owned.values());
-        let active_nodes = owners.filter(|shards| shards.as_u64() > Some(0)).count();
-        let healthy = active_nodes == target.voters && cluster["leader"].is_u64();
+        let owned = cluster.shards.owned.values();
+        let active_nodes = owned.filter(|shards| **shards > 0).count();
+        let healthy = active_nodes == target.voters && cluster.leader.is_some();
         Ok(healthy.then_some(()))
     };
     poll_until(RECOVERY_TIMEOUT, probe)

@@ -7,7 +7,6 @@
 //! killed node's tasks.
 
 use anyhow::{Context as _, Result, ensure};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -139,9 +138,7 @@ fn report_shares(bench: &mut BenchRun, label: &str, arrivals: &Arrivals, all_run
 pub async fn wait_until_balanced(target: &BenchCluster, nodes: u16) -> Result<Duration> {
     let begin = Instant::now();
     let probe = async || {
-        let cluster = target.status().await?;
-        let owned: BTreeMap<String, u64> =
-            serde_json::from_value(cluster["shards"]["owned"].clone()).unwrap_or_default();
+        let owned = target.status().await?.shards.owned;
         let (min, max) = (owned.values().min(), owned.values().max());
         let spread = max.zip(min).map(|(max, min)| max - min);
         let balanced = owned.len() == usize::from(nodes) && spread <= Some(1);

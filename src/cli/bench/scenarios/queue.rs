@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::api::models::FetchResponse;
 use crate::cli::bench::load::{DueTimes, Load};
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::accounting::TaskAccounting;
@@ -123,10 +124,8 @@ async fn run_worker(
         });
         let response = server.post("/v1/leases").json(&request).await?;
         completed.fetch_add(settle.len() as u64, Ordering::Relaxed);
-        let leased = response.json["tasks"].as_array().into_iter().flatten();
-        settle = leased
-            .map(|task| json!({ "lease": task["lease"] }))
-            .collect();
+        let leased = response.parse::<FetchResponse>()?.tasks.into_iter();
+        settle = leased.map(|task| json!({ "lease": task.lease })).collect();
     }
     Ok(())
 }

@@ -14,7 +14,9 @@ use tokio::time::Instant;
 use super::backlog::BacklogCluster;
 use super::load_distribution::wait_until_balanced;
 use super::submit_probe::{ProbeResult, SubmitProbe};
+use crate::api::models::ClusterDto;
 use crate::cli::bench::BenchRun;
+use crate::cli::bench::cluster_under_test;
 use crate::cli::bench::latency::single_value;
 use crate::cli::bench::poll::poll_until;
 use crate::cli::bench::report::Measurement;
@@ -143,9 +145,8 @@ fn report_duration(bench: &mut BenchRun, label: String, time: Duration) {
 
 async fn is_voter(backlog: &BacklogCluster, id: u16) -> Result<bool> {
     let cluster = backlog.target.status().await?;
-    let mut nodes = cluster["nodes"].as_array().into_iter().flatten();
-    let node = nodes.find(|node| node["id"] == id);
-    Ok(node.is_some_and(|node| node["role"] != "learner"))
+    let node = cluster.nodes.iter().find(|node| node.id == u64::from(id));
+    Ok(node.is_some_and(cluster_under_test::is_voter))
 }
 
 /// Kills a node that is not the leader, waits until the others have its shards, and replaces it.
@@ -191,16 +192,11 @@ async fn compare_states(backlog: &BacklogCluster) -> Result<usize> {
         let mut hashes_at: BTreeMap<u64, Vec<Value>> = BTreeMap::new();
         let mut count = 0;
         for (id, server) in backlog.target.clients()? {
-            let cluster = server.get("/v1/cluster").await?.json;
-            let nodes = cluster["nodes"].as_array().cloned().unwrap_or_default();
-            let own = nodes.iter().find(|node| node["id"] == id);
-            let own = own.and_then(|own| own["state_hashes"].as_array().cloned());
-            for hash in own.context("a node reports no state hashes")? {
-                let index = hash["index"].as_u64().context("a hash has no log index")?;
-                hashes_at
-                    .entry(index)
-                    .or_default()
-                    .push(hash["hash"].clone());
+            let cluster: ClusterDto = server.get("/v1/cluster").await?.parse()?;
+            let own = cluster.nodes.into_iter().find(|node| node.id == id);
+            for state in own.context("a node reports no state hashes")?.state_hashes {
+                let hashes = hashes_at.entry(state.index).or_default();
+                hashes.push(state.hash.into());
             }
             count += 1;
         }

@@ -113,8 +113,7 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
 }
 
 async fn current_term(target: &BenchCluster) -> Result<u64> {
-    let term = target.status().await?["term"].as_u64();
-    term.context("the server's response has no term")
+    Ok(target.status().await?.term)
 }
 
 /// Sends requests at a steady rate until stopped, without waiting for responses, like independent
