@@ -1,5 +1,6 @@
 //! Handles button clicks. Each button is a form that describes one API request.
 
+use axum::body::Bytes;
 use axum::extract::{Form, State};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
@@ -11,20 +12,44 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::api_client::{
-    ApiFailure, ConsoleClient, ConsoleState, PageResult, Visitor, check_origin,
+    ApiFailure, ConsoleClient, ConsoleState, PageResult, Visitor, check_origin, parse_response,
 };
 use super::charts::plural;
 use super::layout::{error_page, page};
+use crate::api::models::{BulkProgress, CreatedToken, ScheduleProgress};
 
 pub type FormFields = BTreeMap<String, String>;
 
-/// Bulk routes and the noun for their items. Each request handles one page and returns a cursor.
-const BULK_ROUTES: [(&str, &str); 2] = [
-    ("/v1/tasks/bulk", "task"),
-    ("/v1/schedules/bulk", "schedule"),
-];
 /// Time limit for counting the items that a bulk action would affect.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A bulk route. Each request handles one page of items and returns a cursor.
+#[derive(Clone, Copy)]
+enum BulkRoute {
+    Tasks,
+    Schedules,
+}
+
+impl BulkRoute {
+    fn noun(self) -> &'static str {
+        match self {
+            BulkRoute::Tasks => "task",
+            BulkRoute::Schedules => "schedule",
+        }
+    }
+
+    /// Returns the number of changed items and the next cursor from a response.
+    fn progress(self, response: &[u8]) -> PageResult<(usize, Option<String>)> {
+        match self {
+            BulkRoute::Tasks => {
+                parse_response(response).map(|page: BulkProgress| (page.changed, page.next))
+            }
+            BulkRoute::Schedules => {
+                parse_response(response).map(|page: ScheduleProgress| (page.changed, page.next))
+            }
+        }
+    }
+}
 
 /// An API request decoded from a form. The `call` field holds method and path; fields prefixed with
 /// `text.`, `json.` or `list.` form the body.
@@ -78,41 +103,46 @@ impl FormRequest {
         })
     }
 
-    /// Returns the noun for the affected items if this is a bulk request.
-    fn bulk_noun(&self) -> Option<&'static str> {
-        let route = BULK_ROUTES.iter().find(|(path, _)| *path == self.path);
-        route
-            .filter(|_| self.method == Method::POST)
-            .map(|(_, noun)| *noun)
+    fn bulk_route(&self) -> Option<BulkRoute> {
+        match (&self.method, self.path.as_str()) {
+            (&Method::POST, "/v1/tasks/bulk") => Some(BulkRoute::Tasks),
+            (&Method::POST, "/v1/schedules/bulk") => Some(BulkRoute::Schedules),
+            _ => None,
+        }
     }
 
-    async fn send(mut self, client: &ConsoleClient) -> PageResult {
+    /// Sends the request, once per page for a bulk route. Returns the last response.
+    async fn send(mut self, client: &ConsoleClient) -> PageResult<Bytes> {
         loop {
             let (method, body) = (self.method.clone(), Some(&self.body));
-            let response = client.request_json(method, &self.path, body).await?;
-            if self.bulk_noun().is_none() || response["next"].is_null() {
+            let response = client.request(method, &self.path, body).await?;
+            let Some(route) = self.bulk_route() else {
                 return Ok(response);
+            };
+            match route.progress(&response)? {
+                (_, Some(cursor)) => self.body["cursor"] = cursor.into(),
+                (_, None) => return Ok(response),
             }
-            self.body["cursor"] = response["next"].clone();
         }
     }
 
     /// Counts the items that the request would affect, using dry runs. The flag is true if counting
     /// stopped early.
-    async fn count_affected(&self, visitor: &Visitor) -> PageResult<(u64, bool)> {
+    async fn count_affected(&self, route: BulkRoute, visitor: &Visitor) -> PageResult<(u64, bool)> {
         let (mut dry_run_body, mut affected) = (self.body.clone(), 0);
         dry_run_body["dry_run"] = true.into();
         loop {
             let response = visitor
                 .client
-                .request_json(Method::POST, &self.path, Some(&dry_run_body))
+                .request(Method::POST, &self.path, Some(&dry_run_body))
                 .await?;
-            affected += response["changed"].as_u64().unwrap_or_default();
-            let more = !response["next"].is_null();
+            let (changed, next) = route.progress(&response)?;
+            affected += changed as u64;
+            let more = next.is_some();
             if !more || visitor.elapsed() >= COUNT_TIMEOUT {
                 return Ok((affected, more));
             }
-            dry_run_body["cursor"] = response["next"].clone();
+            dry_run_body["cursor"] = next.into();
         }
     }
 }
@@ -149,17 +179,18 @@ pub async fn execute(
     };
     match (result, fields.get("shows")) {
         (Ok(_), None) => Redirect::to(return_path(&fields)).into_response(),
-        // Show a value that is only available now, such as a new token.
-        (Ok(response), Some(field)) => {
-            let secret = response[field.as_str()].as_str().unwrap_or_default();
-            let body = html! {
-                div.ask {
-                    p { "Copy this now. It cannot be shown again." }
-                    p { code.secret { (secret) } }
-                    p { a.button href=(return_path(&fields)) { "Back" } }
+        // The API returns a new token only once.
+        (Ok(response), Some(_)) => {
+            let body = parse_response(&response).map(|created: CreatedToken| {
+                html! {
+                    div.ask {
+                        p { "Copy this now. It cannot be shown again." }
+                        p { code.secret { (created.token) } }
+                        p { a.button href=(return_path(&fields)) { "Back" } }
+                    }
                 }
-            };
-            page(&visitor, "Done", Ok(body))
+            });
+            page(&visitor, "Done", body)
         }
         (Err(failure), _) => {
             let status = failure.status;
@@ -194,15 +225,15 @@ pub async fn confirm(
 async fn confirmation_form(visitor: &Visitor, fields: &FormFields) -> PageResult<Markup> {
     let call = FormRequest::from_fields(fields)?;
     let description = fields.get("what").map(String::as_str).unwrap_or_default();
-    let affected = match call.bulk_noun() {
-        Some(noun) => {
-            let (count, more) = call.count_affected(visitor).await?;
+    let affected = match call.bulk_route() {
+        Some(route) => {
+            let (count, more) = call.count_affected(route, visitor).await?;
             Some((
                 count,
                 format!(
                     "{}{}",
                     if more { "more than " } else { "" },
-                    plural(count, noun)
+                    plural(count, route.noun())
                 ),
             ))
         }

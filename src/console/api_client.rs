@@ -6,6 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tower::ServiceExt as _;
 
 use super::layout::components::build_url;
 use crate::api::SkipAccessLog;
+use crate::api::models::{CallerView, ProblemView, Role};
 use crate::api::serve::RemoteAddr;
 use crate::model::{Clock, Time};
 
@@ -40,7 +42,7 @@ pub struct ApiFailure {
     pub detail: String,
 }
 
-pub type PageResult<T = Value> = Result<T, ApiFailure>;
+pub type PageResult<T> = Result<T, ApiFailure>;
 
 /// Calls the API with one visitor's credential.
 #[derive(Clone)]
@@ -85,15 +87,21 @@ impl ConsoleClient {
         self.site.clock.wall()
     }
 
-    pub async fn get(&self, path: &str) -> PageResult {
-        self.request_json(Method::GET, path, None).await
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> PageResult<T> {
+        parse_response(&self.request(Method::GET, path, None).await?)
     }
 
     /// Reads this node's local state without waiting for the leader. Opening a page has already
     /// done one linearizable read; see [`Visitor`].
-    pub async fn get_local(&self, path: &str) -> PageResult {
+    pub async fn get_local<T: DeserializeOwned>(&self, path: &str) -> PageResult<T> {
+        parse_response(&self.get_local_raw(path).await?)
+    }
+
+    /// Like `get_local`, but returns the unparsed body.
+    pub async fn get_local_raw(&self, path: &str) -> PageResult<Bytes> {
         let separator = if path.contains('?') { '&' } else { '?' };
-        self.get(&format!("{path}{separator}read=local")).await
+        let path = format!("{path}{separator}read=local");
+        self.request(Method::GET, &path, None).await
     }
 
     /// Returns a response without buffering its body.
@@ -106,18 +114,13 @@ impl ConsoleClient {
         }
     }
 
-    /// Sends a request and parses the response as JSON.
-    pub async fn request_json(
+    /// Sends a request and returns the body of a successful response.
+    pub async fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> PageResult {
-        let bytes = self.bytes(method, path, body).await?;
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
-    }
-
-    async fn bytes(&self, method: Method, path: &str, body: Option<&Value>) -> PageResult<Bytes> {
+    ) -> PageResult<Bytes> {
         let response = self.send(method, path, body, None).await?;
         match response.status().is_success() {
             true => read_body(response).await,
@@ -158,6 +161,14 @@ impl ConsoleClient {
     }
 }
 
+/// Parses the body of a successful response.
+pub fn parse_response<T: DeserializeOwned>(body: &[u8]) -> PageResult<T> {
+    serde_json::from_slice(body).map_err(|error| ApiFailure {
+        status: StatusCode::INTERNAL_SERVER_ERROR,
+        detail: format!("Cannot parse the API response: {error}"),
+    })
+}
+
 fn bad_request(detail: String) -> ApiFailure {
     ApiFailure {
         status: StatusCode::BAD_REQUEST,
@@ -174,12 +185,11 @@ async fn read_body(response: Response) -> PageResult<Bytes> {
 async fn parse_failure(response: Response) -> ApiFailure {
     let status = response.status();
     let bytes = read_body(response).await.unwrap_or_default();
-    let problem: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-    let detail = problem["detail"].as_str();
-    ApiFailure {
-        status,
-        detail: detail.unwrap_or("The API gave no reason").to_owned(),
-    }
+    let detail = match serde_json::from_slice::<ProblemView<'_>>(&bytes) {
+        Ok(problem) => problem.detail.into_owned(),
+        Err(_) => "The API gave no reason".to_owned(),
+    };
+    ApiFailure { status, detail }
 }
 
 /// The visitor's role. Each role includes the permissions of the earlier ones.
@@ -242,7 +252,7 @@ impl FromRequestParts<Arc<ConsoleState>> for Visitor {
         let refresh_hash = parts.headers.get(REFRESH_HEADER).map(|hash| hash.to_str());
         let refresh_hash = refresh_hash.map(|hash| hash.unwrap_or_default().to_owned());
         let mut stale = None;
-        let mut me = match refresh_hash {
+        let mut me: PageResult<CallerView> = match refresh_hash {
             Some(_) => client.get_local("/v1/me").await,
             None => client.get("/v1/me").await,
         };
@@ -259,17 +269,14 @@ impl FromRequestParts<Arc<ConsoleState>> for Visitor {
             }
             _ => super::layout::error_page(&failure),
         })?;
-        let apps = me["apps"].as_array().into_iter().flatten();
         Ok(Visitor {
-            name: me["principal"].as_str().unwrap_or_default().to_owned(),
-            role: match me["role"].as_str() {
-                Some("operate") => VisitorRole::Operate,
-                Some("manage") => VisitorRole::Manage,
-                _ => VisitorRole::Read,
+            name: me.principal,
+            role: match me.role.known() {
+                Some(Role::Operate) => VisitorRole::Operate,
+                Some(Role::Manage) => VisitorRole::Manage,
+                Some(Role::Read) | None => VisitorRole::Read,
             },
-            apps: apps
-                .filter_map(|app| Some(app.as_str()?.to_owned()))
-                .collect(),
+            apps: me.apps,
             client,
             url,
             refresh_hash,

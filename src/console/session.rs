@@ -8,9 +8,12 @@ use maud::{Markup, html};
 use std::sync::Arc;
 
 use super::actions::{FormFields, forbidden, return_path};
-use super::api_client::{ConsoleClient, ConsoleState, SESSION_COOKIE, check_origin};
+use super::api_client::{
+    ConsoleClient, ConsoleState, SESSION_COOKIE, check_origin, parse_response,
+};
 use super::layout::{asset_url, bare_page};
-use crate::model::{Span, Time};
+use crate::api::models::Session;
+use crate::model::Span;
 
 /// Shows the sign-in form.
 pub async fn sign_in_page(Query(query): Query<FormFields>) -> Response {
@@ -43,10 +46,8 @@ pub async fn sign_in(
     }
     let token = fields.get("token").map_or("", |token| token.trim());
     let client = ConsoleClient::new(&site, &parts, Some(token));
-    let created = client
-        .request_json(Method::POST, "/v1/sessions", None)
-        .await;
-    let created = match created {
+    let created = client.request(Method::POST, "/v1/sessions", None).await;
+    let created = match created.and_then(|body| parse_response::<Session>(&body)) {
         Ok(created) => created,
         Err(failure) => {
             let mut response = bare_page(
@@ -57,16 +58,12 @@ pub async fn sign_in(
             return response;
         }
     };
-    let until = created["until"]
-        .as_str()
-        .and_then(|at| Time::parse(at).ok());
-    let lifetime = until.unwrap_or_default().since(site.clock.wall());
-    let session = created["session"].as_str().unwrap_or_default();
+    let lifetime = created.until.since(site.clock.wall());
     redirect_with_cookie(
         &site,
         &parts.headers,
         return_path(&fields),
-        (session, lifetime),
+        (&created.session, lifetime),
     )
 }
 

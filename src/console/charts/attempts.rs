@@ -1,9 +1,9 @@
 //! A timeline of a task's attempts, with one bar per attempt.
 
 use maud::{Markup, html};
-use serde_json::Value;
 
-use super::super::layout::components::{array_items, format_duration, parse_time};
+use super::super::layout::components::format_duration;
+use crate::api::models::AttemptView;
 use crate::model::{Span, Time};
 
 const WIDTH: f64 = 1_000.0;
@@ -19,13 +19,13 @@ pub struct AttemptTimeline {
 }
 
 impl AttemptTimeline {
-    /// Builds the timeline from an `/attempts` response. Returns `None` if no attempt has started.
-    pub fn from_attempts(attempts: &Value, now: Time) -> Option<AttemptTimeline> {
-        let starts =
-            array_items(attempts, "attempts").filter_map(|attempt| parse_time(&attempt["started"]));
-        let from = starts.min()?;
-        let ends = array_items(attempts, "attempts")
-            .map(|attempt| parse_time(&attempt["ended"]).unwrap_or(now));
+    /// Returns `None` if no attempt has started.
+    pub fn from_attempts(attempts: &[AttemptView], now: Time) -> Option<AttemptTimeline> {
+        let from = attempts
+            .iter()
+            .filter_map(|attempt| attempt.started)
+            .min()?;
+        let ends = attempts.iter().map(|attempt| attempt.ended.unwrap_or(now));
         let to = ends.max().unwrap_or(from).max(from.plus(Span(1)));
         Some(AttemptTimeline { from, to })
     }
@@ -36,14 +36,14 @@ impl AttemptTimeline {
     }
 
     /// Renders the bar of one attempt.
-    pub fn bar(&self, attempt: &Value, now: Time) -> Markup {
-        let Some(started) = parse_time(&attempt["started"]) else {
+    pub fn bar(&self, attempt: &AttemptView, now: Time) -> Markup {
+        let Some(started) = attempt.started else {
             return html! {};
         };
-        let ended = parse_time(&attempt["ended"]);
+        let ended = attempt.ended;
         let width = (self.x(ended.unwrap_or(now)) - self.x(started)).max(BAR_WIDTH_MIN);
         let x = self.x(started).min(WIDTH - width);
-        let class = match (ended, attempt["error"].is_null()) {
+        let class = match (ended, attempt.error.is_none()) {
             (None, _) => "busy",
             (_, true) => "good",
             (_, false) => "bad",
@@ -58,10 +58,9 @@ impl AttemptTimeline {
 }
 
 /// Formats the duration of a finished attempt.
-pub fn attempt_duration(attempt: &Value) -> String {
-    let ends = [&attempt["started"], &attempt["ended"]].map(parse_time);
-    match ends {
-        [Some(started), Some(ended)] => format_duration(ended.since(started)),
+pub fn attempt_duration(attempt: &AttemptView) -> String {
+    match (attempt.started, attempt.ended) {
+        (Some(started), Some(ended)) => format_duration(ended.since(started)),
         _ => String::new(),
     }
 }
@@ -69,16 +68,19 @@ pub fn attempt_duration(attempt: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn bars_match_attempts_and_stay_in_bounds() {
-        let at = |second: u32| format!("2030-01-01T00:00:{second:02}.000Z");
-        let attempt = |from, to| json!({ "started": at(from), "ended": at(to), "error": null });
-        let response = json!({ "attempts": [attempt(0, 10), attempt(20, 20), attempt(40, 40)] });
+        let at = |second: u32| Time::parse(&format!("2030-01-01T00:00:{second:02}.000Z")).unwrap();
+        let attempt = |from, to| AttemptView {
+            started: Some(at(from)),
+            ended: Some(at(to)),
+            ..AttemptView::default()
+        };
+        let attempts = [attempt(0, 10), attempt(20, 20), attempt(40, 40)];
         let now = Time::parse("2030-01-01T00:01:00Z").unwrap();
-        let timeline = AttemptTimeline::from_attempts(&response, now).unwrap();
-        let bar = |n: usize| timeline.bar(&response["attempts"][n], now).into_string();
+        let timeline = AttemptTimeline::from_attempts(&attempts, now).unwrap();
+        let bar = |n: usize| timeline.bar(&attempts[n], now).into_string();
         assert!(
             bar(0).contains("x=\"0.0\" y=\"0\" width=\"250.0\""),
             "{}",
@@ -90,9 +92,6 @@ mod tests {
             bar(1)
         );
         assert!(bar(2).contains("x=\"992.0\""), "{}", bar(2));
-        assert_eq!(
-            AttemptTimeline::from_attempts(&json!({ "attempts": [] }), now),
-            None
-        );
+        assert_eq!(AttemptTimeline::from_attempts(&[], now), None);
     }
 }

@@ -1,35 +1,28 @@
 //! A stacked bar chart of the tasks and runs due in the next hours.
 
 use maud::{Markup, html};
-use serde_json::Value;
 
 use super::{plural, time_axis, tooltip};
-use crate::console::layout::components::{
-    absolute_time, array_items, format_count, format_duration, parse_time,
-};
+use crate::api::models::ForecastView;
+use crate::console::layout::components::{absolute_time, format_count, format_duration};
 
 const HEIGHT: f64 = 100.0;
 /// Minimum height of a non-zero bar, so that small counts stay visible.
 const BAR_HEIGHT_MIN: f64 = 2.0;
 
 /// Renders the response of `GET /v1/forecast`.
-pub fn render(forecast: &Value) -> Markup {
-    let bars: Vec<_> = array_items(forecast, "stretches")
-        .filter_map(|bucket| {
-            let number = |name: &str| bucket[name].as_u64().unwrap_or_default();
-            Some((parse_time(&bucket["at"])?, number("tasks"), number("runs")))
-        })
-        .collect();
-    let (Some((from, ..)), Some((last, ..))) = (bars.first(), bars.last()) else {
+pub fn render(forecast: &ForecastView) -> Markup {
+    let bars = &forecast.stretches;
+    let (Some(first), Some(last)) = (bars.first(), bars.last()) else {
         return html! {};
     };
-    let step = bars.get(1).map_or(*last, |second| second.0).since(*from);
-    let max_count = bars.iter().map(|(_, tasks, runs)| tasks + runs).max();
+    let step = bars.get(1).unwrap_or(last).at.since(first.at);
+    let end = last.at.plus(step);
+    let max_count = bars.iter().map(|bar| bar.tasks + bar.runs).max();
     let max_count = max_count.unwrap_or_default();
-    let sum = |of: fn(&(crate::model::Time, u64, u64)) -> u64| bars.iter().map(of).sum::<u64>();
-    let (tasks, runs) = (sum(|bar| bar.1), sum(|bar| bar.2));
-    let until = parse_time(&forecast["until"]).unwrap_or(*last);
-    let is_complete = until >= last.plus(step);
+    let tasks: u64 = bars.iter().map(|bar| bar.tasks).sum();
+    let runs: u64 = bars.iter().map(|bar| bar.runs).sum();
+    let is_complete = forecast.until >= end;
     let height = |count: u64| match count {
         0 => 0.0,
         _ => (count as f64 / max_count.max(1) as f64 * HEIGHT).max(BAR_HEIGHT_MIN),
@@ -47,10 +40,10 @@ pub fn render(forecast: &Value) -> Markup {
             }
             div.canvas {
                 svg viewBox={ "0 0 " (bars.len()) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label=(summary) {
-                    @for (n, (at, tasks, runs)) in bars.iter().enumerate() {
-                        @let (low, high) = (height(*tasks), height(*runs));
+                    @for (n, bar) in bars.iter().enumerate() {
+                        @let (low, high) = (height(bar.tasks), height(bar.runs));
                         g {
-                            (tooltip(*at, &format!("{}, {}", plural(*tasks, "task"), plural(*runs, "run"))))
+                            (tooltip(bar.at, &format!("{}, {}", plural(bar.tasks, "task"), plural(bar.runs, "run"))))
                             rect.catch x=(n) y="0" width="1" height=(HEIGHT) {}
                             rect.tasks x=(n as f64 + 0.1) y=(HEIGHT - low) width="0.8" height=(low) {}
                             rect.runs x=(n as f64 + 0.1) y=(HEIGHT - low - high) width="0.8" height=(high) {}
@@ -58,8 +51,8 @@ pub fn render(forecast: &Value) -> Markup {
                     }
                 }
             }
-            (time_axis(*from, last.plus(step)))
-            @if !is_complete { p.hint { "Counted only up to " (absolute_time(&forecast["until"])) "." } }
+            (time_axis(first.at, end))
+            @if !is_complete { p.hint { "Counted only up to " (absolute_time(forecast.until)) "." } }
         }
     }
 }

@@ -2,13 +2,10 @@
 //! deliveries.
 
 use maud::{Markup, html};
-use serde_json::Value;
 
 use super::{plural, time_axis, tooltip};
-use crate::console::layout::components::{
-    absolute_time, array_items, format_count, format_duration, parse_time,
-};
-use crate::model::{Span, Time};
+use crate::api::models::LatenessHistogram;
+use crate::console::layout::components::{absolute_time, format_count, format_duration};
 
 /// Row height; must match the style sheet.
 const ROW_HEIGHT: usize = 16;
@@ -18,33 +15,23 @@ const BUCKETS_MIN: usize = 30;
 const ON_TIME_CLASSES: usize = 2;
 
 /// Renders the response of `GET /v1/lateness`.
-pub fn render(response: &Value) -> Markup {
-    let bounds =
-        array_items(response, "bounds").filter_map(|bound| Span::parse(bound.as_str()?).ok());
-    let bounds: Vec<Span> = bounds.collect();
-    let mut buckets: Vec<(Time, Vec<u64>, u64)> = array_items(response, "stretches")
-        .filter_map(|bucket| {
-            let late = array_items(bucket, "late")
-                .filter_map(Value::as_u64)
-                .collect();
-            Some((parse_time(&bucket["at"])?, late, bucket["failed"].as_u64()?))
-        })
-        .collect();
+pub fn render(response: &LatenessHistogram) -> Markup {
+    let (bounds, buckets) = (&response.bounds, &response.stretches);
     // Drop the buckets from before the node started: they have no data and could fill most of the
     // chart.
-    let since = parse_time(&response["since"]).unwrap_or_default();
+    let since = response.since.unwrap_or_default();
     let first_known = buckets
-        .partition_point(|(at, ..)| *at < since)
+        .partition_point(|bucket| bucket.at < since)
         .saturating_sub(1);
-    buckets.drain(..first_known.min(buckets.len().saturating_sub(BUCKETS_MIN)));
-    let (Some((from, ..)), Some((last, ..))) = (buckets.first(), buckets.last()) else {
+    let buckets = &buckets[first_known.min(buckets.len().saturating_sub(BUCKETS_MIN))..];
+    let (Some(first), Some(last)) = (buckets.first(), buckets.last()) else {
         return html! {};
     };
     let classes = bounds.len() + 1;
     let sum = |class: usize| {
         buckets
             .iter()
-            .filter_map(|(_, late, _)| late.get(class))
+            .filter_map(|bucket| bucket.late.get(class))
             .sum::<u64>()
     };
     let sums: Vec<u64> = (0..classes).map(sum).collect();
@@ -52,11 +39,11 @@ pub fn render(response: &Value) -> Markup {
         sums.iter().sum::<u64>(),
         sums.iter().take(ON_TIME_CLASSES).sum::<u64>(),
     );
-    let failed: u64 = buckets.iter().map(|(.., failed)| failed).sum();
+    let failed: u64 = buckets.iter().map(|bucket| bucket.failed).sum();
     if all == 0 && failed == 0 {
-        return html! { p.none.empty { "No deliveries since " (absolute_time(&response["since"])) "." } };
+        return html! { p.none.empty { "No deliveries since " (absolute_time(response.since)) "." } };
     }
-    let max_count = buckets.iter().flat_map(|(_, late, _)| late).max();
+    let max_count = buckets.iter().flat_map(|bucket| &bucket.late).max();
     let max_count = max_count.copied().unwrap_or_default().max(1) as f64;
     // Use a log scale, so that one late delivery among thousands is visible.
     let shade = |count: u64| 0.25 + 0.75 * (1.0 + count as f64).ln() / (1.0 + max_count).ln();
@@ -69,7 +56,7 @@ pub fn render(response: &Value) -> Markup {
                 .map_or_else(String::new, |last| format_duration(*last))
         ),
     };
-    let step = buckets.get(1).map_or(*last, |second| second.0).since(*from);
+    let step = buckets.get(1).unwrap_or(last).at.since(first.at);
     let percent = on_time as f64 / all.max(1) as f64 * 100.0;
     // Round down, so that 100 % means all deliveries.
     let percent = format!("{:.2} %", (percent * 100.0).floor() / 100.0);
@@ -93,23 +80,23 @@ pub fn render(response: &Value) -> Markup {
                     li { "failed" }
                 }
                 svg viewBox={ "0 0 " (buckets.len()) " " (chart_height) } preserveAspectRatio="none" role="img" aria-label=(summary) {
-                    @for (n, (at, late, failed)) in buckets.iter().enumerate() {
-                        @for (class, count) in late.iter().enumerate().filter(|(_, count)| **count > 0) {
+                    @for (n, bucket) in buckets.iter().enumerate() {
+                        @for (class, count) in bucket.late.iter().enumerate().filter(|(_, count)| **count > 0) {
                             rect.{ (colour(class)) } x=(n) y=((classes - 1 - class) * ROW_HEIGHT + 1) width="1" height=(ROW_HEIGHT - 2)
                                 fill-opacity={ (format!("{:.2}", shade(*count))) } {
-                                (tooltip(*at, &format!("{} {}", plural(*count, "attempt"), name(class))))
+                                (tooltip(bucket.at, &format!("{} {}", plural(*count, "attempt"), name(class))))
                             }
                         }
-                        @if *failed > 0 {
+                        @if bucket.failed > 0 {
                             rect.bad x=(n) y=(classes * ROW_HEIGHT + 1) width="1" height=(ROW_HEIGHT - 2)
-                                fill-opacity={ (format!("{:.2}", shade(*failed).min(1.0))) } {
-                                (tooltip(*at, &plural(*failed, "failed attempt")))
+                                fill-opacity={ (format!("{:.2}", shade(bucket.failed).min(1.0))) } {
+                                (tooltip(bucket.at, &plural(bucket.failed, "failed attempt")))
                             }
                         }
                     }
                 }
             }
-            (time_axis(*from, last.plus(step)))
+            (time_axis(first.at, last.at.plus(step)))
         }
     }
 }

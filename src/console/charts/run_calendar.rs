@@ -7,13 +7,11 @@
 use jiff::ToSpan as _;
 use jiff::civil::{Date, DateTime};
 use maud::{Markup, html};
-use serde_json::Value;
 use std::collections::BTreeMap;
 
+use crate::api::models::OccurrenceView;
 use crate::calendar::{Plan, PlanSpec};
-use crate::console::layout::components::{
-    array_items, build_url, field_text, format_count, icon, parse_time,
-};
+use crate::console::layout::components::{build_url, format_count, icon};
 use crate::model::{Span, Time};
 
 /// The period that one cell covers.
@@ -63,11 +61,8 @@ const LEGEND_ORDER: [CellOutcome; 9] = [
 
 impl CellOutcome {
     /// Classifies a run history entry.
-    fn from_entry(fire: &Value) -> CellOutcome {
-        match (
-            field_text(fire, "outcome").as_str(),
-            field_text(fire, "stage").as_str(),
-        ) {
+    fn from_entry(fire: &OccurrenceView) -> CellOutcome {
+        match (&*fire.outcome, fire.stage.as_deref().unwrap_or_default()) {
             ("missed", _) => CellOutcome::Missed,
             (_, "dead") => CellOutcome::Failed,
             ("fired" | "late", "cancelled") | ("cancelled", _) => CellOutcome::Cancelled,
@@ -213,8 +208,9 @@ impl CalendarCell {
 
 /// Input for the calendar: past and upcoming occurrences.
 pub struct CalendarData<'a> {
-    pub fires: &'a [Value],
-    pub next: &'a Value,
+    pub fires: &'a [OccurrenceView],
+    /// The planned times of the next occurrences.
+    pub upcoming: &'a [Time],
     /// Entries planned before this time have been evicted from the run history.
     pub kept_from: Option<Time>,
     pub wall: &'a ZoneClock,
@@ -227,12 +223,8 @@ pub struct CalendarData<'a> {
 
 /// Renders the calendar at the `requested` scale, or at one that suits the schedule.
 pub fn render_calendar(data: &CalendarData<'_>, requested: Option<CalendarScale>) -> Markup {
-    let upcoming = array_items(data.next, "fires").filter_map(|fire| parse_time(&fire["planned"]));
-    let upcoming: Vec<Time> = upcoming.collect();
-    let planned = data
-        .fires
-        .iter()
-        .filter_map(|fire| parse_time(&fire["planned"]));
+    let upcoming = data.upcoming;
+    let planned = data.fires.iter().map(|fire| fire.planned);
     let scale = requested.unwrap_or_else(|| {
         let mut all: Vec<Time> = planned.clone().chain(upcoming.iter().copied()).collect();
         all.sort_unstable();
@@ -360,10 +352,8 @@ fn legend(cells: &BTreeMap<(DateTime, i8), CalendarCell>) -> Markup {
 }
 
 /// Renders the latest occurrences as a row of icons, oldest first.
-pub fn outcome_strip(fires: &Value) -> Markup {
-    let kinds: Vec<CellOutcome> = array_items(fires, "fires")
-        .map(CellOutcome::from_entry)
-        .collect();
+pub fn outcome_strip(fires: &[OccurrenceView]) -> Markup {
+    let kinds: Vec<CellOutcome> = fires.iter().map(CellOutcome::from_entry).collect();
     if kinds.is_empty() {
         return html! { span.none { "–" } };
     }
@@ -389,14 +379,34 @@ pub fn outcome_strip(fires: &Value) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
-    fn render_sample(fires: &[Value], by: Option<CalendarScale>) -> String {
+    fn occurrence(
+        planned: Time,
+        outcome: &'static str,
+        stage: Option<&'static str>,
+    ) -> OccurrenceView {
+        OccurrenceView {
+            schedule: "a.b".into(),
+            version: 1,
+            planned,
+            cause: "planned".into(),
+            outcome: outcome.into(),
+            reason: None,
+            calendar: None,
+            decided: planned,
+            index: 1,
+            task: None,
+            ended: None,
+            stage: stage.map(Into::into),
+        }
+    }
+
+    fn render_sample(fires: &[OccurrenceView], by: Option<CalendarScale>) -> String {
         let now = Time::parse("2030-03-31T12:00:00Z").unwrap();
-        let next = json!({ "fires": [{ "planned": "2030-04-01T07:00:00.000Z" }] });
+        let next = Time::parse("2030-04-01T07:00:00.000Z").unwrap();
         let data = CalendarData {
             fires,
-            next: &next,
+            upcoming: &[next],
             kept_from: None,
             wall: &ZoneClock::for_zone("Europe/Berlin"),
             now,
@@ -408,13 +418,15 @@ mod tests {
 
     #[test]
     fn groups_outcomes_by_local_time() {
-        let fire = |planned: &str, outcome: &str, stage: &str| json!({ "planned": planned, "outcome": outcome, "stage": stage });
+        let fire = |planned: &str, outcome, stage| {
+            occurrence(Time::parse(planned).unwrap(), outcome, stage)
+        };
         // 23:30 UTC is the next day in Berlin.
         let fires = [
-            fire("2030-03-28T22:30:00.000Z", "fired", "done"),
-            fire("2030-03-28T23:30:00.000Z", "fired", "done"),
-            fire("2030-03-29T07:00:00.000Z", "missed", ""),
-            fire("2030-03-30T07:00:00.000Z", "late", "done"),
+            fire("2030-03-28T22:30:00.000Z", "fired", Some("done")),
+            fire("2030-03-28T23:30:00.000Z", "fired", Some("done")),
+            fire("2030-03-29T07:00:00.000Z", "missed", None),
+            fire("2030-03-30T07:00:00.000Z", "late", Some("done")),
         ];
         let page = render_sample(&fires, Some(CalendarScale::Day));
         for expected in [
@@ -435,7 +447,7 @@ mod tests {
             let begin = Time::parse("2030-03-31T00:00:00Z").unwrap();
             let fires = (0..9).map(|n| {
                 let planned = begin.plus(Span::minutes(interval * n));
-                json!({ "planned": planned, "outcome": "fired", "stage": "done" })
+                occurrence(planned, "fired", Some("done"))
             });
             let page = render_sample(&fires.collect::<Vec<_>>(), None);
             assert!(

@@ -1,6 +1,6 @@
 //! Shared HTML components: tables, times, status badges and buttons.
 
-use maud::{Markup, html};
+use maud::{Markup, Render, html};
 use serde_json::Value;
 use std::fmt::Write as _;
 
@@ -38,43 +38,44 @@ pub fn build_url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a s
     }
 }
 
-/// Returns a JSON field as text, or an empty string if it is null.
-pub fn field_text(value: &Value, field: &str) -> String {
-    match &value[field] {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
+/// Renders a value, or nothing if it is absent.
+pub fn optional(value: Option<impl Render>) -> Markup {
+    html! { @if let Some(value) = value { (value) } }
 }
 
-/// Iterates over the items of a JSON array field.
-pub fn array_items<'a>(value: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    value[field].as_array().into_iter().flatten()
-}
-
-/// Parses a timestamp from an API response.
-pub fn parse_time(value: &Value) -> Option<Time> {
-    Time::parse(value.as_str()?).ok()
+/// Renders a response body as indented JSON in a collapsed section.
+pub fn raw_json(body: &[u8]) -> Markup {
+    // `Value` cannot represent all user-supplied JSON. Such a body is shown unformatted.
+    let text = match serde_json::from_slice::<Value>(body) {
+        Ok(value) => format!("{value:#}").into(),
+        Err(_) => String::from_utf8_lossy(body),
+    };
+    html! { details { summary { "Raw JSON" } pre { (text) } } }
 }
 
 /// Renders a time, both absolute and relative to now.
-pub fn time_with_relative(value: &Value) -> Markup {
-    time_element(value, Some("too"), false)
+pub fn time_with_relative(at: impl Into<Option<Time>>) -> Markup {
+    optional_time(at.into(), Some("too"), false)
 }
 
 /// Renders a time relative to now, with the absolute time as a tooltip.
-pub fn relative_time(value: &Value) -> Markup {
-    time_element(value, Some("only"), false)
+pub fn relative_time(at: impl Into<Option<Time>>) -> Markup {
+    optional_time(at.into(), Some("only"), false)
 }
 
 /// Renders an absolute time with millisecond precision.
-pub fn exact_time(value: &Value) -> Markup {
-    time_element(value, None, true)
+pub fn exact_time(at: impl Into<Option<Time>>) -> Markup {
+    optional_time(at.into(), None, true)
 }
 
 /// Renders an absolute time.
-pub fn absolute_time(value: &Value) -> Markup {
-    time_element(value, None, false)
+pub fn absolute_time(at: impl Into<Option<Time>>) -> Markup {
+    optional_time(at.into(), None, false)
+}
+
+/// Renders an absolute time as the visitor wrote it in a query parameter.
+pub fn absolute_time_text(at: &str) -> Markup {
+    time_element(at, None, false)
 }
 
 /// Renders an `explain` sentence, marking up its timestamps as times.
@@ -89,16 +90,20 @@ pub fn explain_sentence(text: &str) -> Markup {
     });
     match timestamp {
         Some((from, timestamp)) => html! {
-            (text[..from]) (exact_time(&Value::from(timestamp))) (explain_sentence(&text[from + TIMESTAMP_LAYOUT.0..]))
+            (text[..from]) (time_element(timestamp, None, true)) (explain_sentence(&text[from + TIMESTAMP_LAYOUT.0..]))
         },
         None => html! { (text) },
     }
 }
 
-fn time_element(value: &Value, near: Option<&str>, millis: bool) -> Markup {
-    let Some(at) = value.as_str() else {
-        return html! { span.none { "–" } };
-    };
+fn optional_time(at: Option<Time>, near: Option<&str>, millis: bool) -> Markup {
+    match at {
+        Some(at) => time_element(&at.to_string(), near, millis),
+        None => html! { span.none { "–" } },
+    }
+}
+
+fn time_element(at: &str, near: Option<&str>, millis: bool) -> Markup {
     let truncated = at.get(..if millis { 23 } else { 19 }).unwrap_or(at);
     html! {
         time datetime=(at) data-near=[near] data-millis[millis] { (truncated.replace('T', " ")) }
@@ -267,9 +272,9 @@ pub fn format_count(count: u64) -> String {
     out
 }
 
-/// Renders a JSON number with thousands separators.
-pub fn count_cell(value: &Value) -> Markup {
-    html! { @if let Some(count) = value.as_u64() { (format_count(count)) } }
+/// Renders a count with thousands separators.
+pub fn count_cell(count: u64) -> Markup {
+    html! { (format_count(count)) }
 }
 
 #[cfg(test)]
@@ -300,6 +305,13 @@ mod tests {
             html,
             format!("Tried at {time}, and &lt;b&gt;T&lt;/b&gt; 2030.")
         );
+    }
+
+    #[test]
+    fn raw_json_shows_bodies_that_value_cannot_represent() {
+        let render = |body: &str| raw_json(body.as_bytes()).into_string();
+        assert!(render("[1]").contains("<pre>[\n  1\n]</pre>"));
+        assert!(render("[1e999]").contains("<pre>[1e999]</pre>"));
     }
 
     #[test]

@@ -3,9 +3,10 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
+use crate::api::models::Bridges;
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
-    ActionButton, array_items, count_cell, field_text, status_badge, table, url_encode,
+    ActionButton, count_cell, format_count, optional, status_badge, table, url_encode,
 };
 use crate::console::layout::page;
 
@@ -14,31 +15,36 @@ pub async fn show(visitor: Visitor) -> Response {
 }
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
-    let response = visitor.client.get_local("/v1/bridges").await?;
-    let rows = array_items(&response, "bridges").map(|bridge| {
-        let paused = bridge["paused"].is_object();
-        let (name, verb) = if paused { ("Resume", "resume") } else { ("Pause", "pause") };
+    let response: Bridges = visitor.client.get_local("/v1/bridges").await?;
+    let rows = response.bridges.iter().map(|bridge| {
+        let status = &bridge.standing;
+        let paused = status.paused.is_some();
+        let (name, verb) = if paused {
+            ("Resume", "resume")
+        } else {
+            ("Pause", "pause")
+        };
         let button = ActionButton {
             name,
-            call: format!("POST /v1/bridges/{}/{verb}", url_encode(&field_text(bridge, "name"))),
+            call: format!("POST /v1/bridges/{}/{verb}", url_encode(&bridge.name)),
             body: &[],
             confirm: None,
             needs: VisitorRole::Operate,
             app: None,
         };
-        let error = field_text(bridge, "error");
-        let status = match (paused, error.is_empty()) {
+        let error = status.error.as_deref().unwrap_or_default();
+        let state = match (paused, error.is_empty()) {
             (true, _) => "paused",
             (false, true) => "active",
             (false, false) => "failed",
         };
         vec![
-            html! { strong { (field_text(bridge, "name")) } div.soft { (field_text(bridge, "kind")) " " (field_text(bridge, "type")) } },
-            html! { (status_badge(status)) @if !error.is_empty() { div.bad { (error) } } },
-            html! { (field_text(bridge, "node")) },
-            count_cell(&bridge["passed"]),
-            count_cell(&bridge["rejected"]),
-            count_cell(&bridge["lag"]),
+            html! { strong { (bridge.name) } div.soft { (status.kind) " " (status.r#type) } },
+            html! { (status_badge(state)) @if !error.is_empty() { div.bad { (error) } } },
+            html! { (status.node) },
+            count_cell(status.passed),
+            count_cell(status.rejected),
+            optional(status.lag.map(format_count)),
             button.render(visitor),
         ]
     });

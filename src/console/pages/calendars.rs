@@ -2,12 +2,10 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::Value;
 
+use crate::api::models::{CalendarDto, CalendarList, CalendarView};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
-use crate::console::layout::components::{
-    ActionButton, array_items, field_text, table, time_with_relative, url_encode,
-};
+use crate::console::layout::components::{ActionButton, table, time_with_relative, url_encode};
 use crate::console::layout::page;
 
 pub async fn show(visitor: Visitor) -> Response {
@@ -15,25 +13,22 @@ pub async fn show(visitor: Visitor) -> Response {
 }
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
-    let response = visitor.client.get("/v1/calendars").await?;
-    let rows = array_items(&response, "calendars").map(|calendar| {
-        let name = field_text(calendar, "name");
+    let response: CalendarList = visitor.client.get("/v1/calendars").await?;
+    let rows = response.calendars.iter().map(|calendar| {
+        let CalendarView { name, version, schedules } = calendar;
         let delete = ActionButton {
             name: "Delete",
-            call: format!("DELETE /v1/calendars/{}", url_encode(&name)),
+            call: format!("DELETE /v1/calendars/{}", url_encode(name)),
             body: &[],
             confirm: Some(format!("Calendar {name} will be deleted")),
             needs: VisitorRole::Manage,
             app: None,
         };
-        let schedules: Vec<String> = array_items(calendar, "schedules")
-            .filter_map(|id| id.as_str().map(str::to_owned))
-            .collect();
         vec![
-            html! { strong { (name) } @if let Some(note) = calendar["note"].as_str() { " " (note) } },
-            exclusions(calendar),
-            html! { @for id in &schedules { a href={ "/ui/schedules/" (url_encode(id)) } { (id) } " " } },
-            html! { (time_with_relative(&calendar["at"])) " by " (field_text(calendar, "by")) },
+            html! { strong { (name) } @if let Some(note) = &version.calendar.note { " " (note) } },
+            exclusions(&version.calendar),
+            html! { @for id in schedules { a href={ "/ui/schedules/" (url_encode(id)) } { (id) } " " } },
+            html! { (time_with_relative(version.at)) " by " (version.by) },
             // The server rejects deleting a calendar that is in use.
             html! { @if schedules.is_empty() { (delete.render(visitor)) } },
         ]
@@ -46,14 +41,13 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
 }
 
 /// Renders the days, hours and freeze periods that a calendar excludes.
-fn exclusions(calendar: &Value) -> Markup {
-    let lists = ["weekdays", "dates", "hours"].into_iter();
-    let words = lists.flat_map(|list| array_items(calendar, list).filter_map(Value::as_str));
-    let words: Vec<&str> = words.collect();
+fn exclusions(calendar: &CalendarDto) -> Markup {
+    let lists = [&calendar.weekdays, &calendar.dates, &calendar.hours];
+    let words: Vec<&str> = lists.into_iter().flatten().map(String::as_str).collect();
     html! {
         (words.join(", "))
-        @for freeze in array_items(calendar, "freezes") {
-            div { (time_with_relative(&freeze["from"])) " to " (time_with_relative(&freeze["to"])) }
+        @for freeze in &calendar.freezes {
+            div { (time_with_relative(freeze.from)) " to " (time_with_relative(freeze.to)) }
         }
     }
 }

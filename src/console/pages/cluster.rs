@@ -2,34 +2,30 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::Value;
+use std::collections::BTreeMap;
 
+use crate::api::models::{ClusterDto, NodeDto};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
-    ActionButton, array_items, count_cell, field_text, format_duration, icon, panel, status_badge,
-    summary_list, table,
+    ActionButton, count_cell, format_duration, icon, panel, status_badge, summary_list, table,
 };
 use crate::console::layout::page;
-use crate::model::Span;
+use crate::model::{NodeId, Span};
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Cluster", body(&visitor).await)
 }
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
-    let cluster = visitor.client.get("/v1/cluster").await?;
-    let leader = cluster["leader"].as_u64();
+    let cluster: ClusterDto = visitor.client.get("/v1/cluster").await?;
     let hashes = compare_state_hashes(&cluster);
     let summary = [
         (
             "Leader",
-            html! { @match leader { Some(node) => { "node " (node) }, None => span.bad { "no leader" } } },
+            html! { @match cluster.leader { Some(node) => { "node " (node) }, None => span.bad { "no leader" } } },
         ),
-        ("Term", html! { (field_text(&cluster, "term")) }),
-        (
-            "Feature level",
-            html! { (field_text(&cluster, "feature_level")) },
-        ),
+        ("Term", html! { (cluster.term) }),
+        ("Feature level", html! { (cluster.feature_level) }),
         (
             "Replicas consistent",
             html! {
@@ -51,15 +47,14 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
 
 /// Compares the state hashes of all live nodes at their latest common log index. Returns that index
 /// and whether they match.
-fn compare_state_hashes(cluster: &Value) -> Option<(u64, bool)> {
-    let hashes = array_items(cluster, "nodes")
-        .filter(|node| node["alive"] == true)
-        .map(|node| {
-            let pairs = array_items(node, "state_hashes");
-            let pairs =
-                pairs.filter_map(|entry| Some((entry["index"].as_u64()?, entry["hash"].as_str()?)));
-            pairs.collect::<std::collections::BTreeMap<_, _>>()
-        });
+fn compare_state_hashes(cluster: &ClusterDto) -> Option<(u64, bool)> {
+    let hashes = cluster.nodes.iter().filter(|node| node.alive).map(|node| {
+        let pairs = node
+            .state_hashes
+            .iter()
+            .map(|entry| (entry.index, entry.hash.as_str()));
+        pairs.collect::<BTreeMap<_, _>>()
+    });
     let hashes: Vec<_> = hashes.collect();
     let (first, others) = hashes.split_first()?;
     let shared = first.iter().rev();
@@ -73,10 +68,13 @@ fn compare_state_hashes(cluster: &Value) -> Option<(u64, bool)> {
 }
 
 /// Returns the fraction of the shards that a node owns, and its label.
-fn shard_share(cluster: &Value, id: &str) -> (f64, String) {
-    let total = cluster["shards"]["total"].as_f64().unwrap_or(1.0).max(1.0);
-    let owned = cluster["shards"]["owned"][id].as_f64().unwrap_or_default();
-    (owned / total, format!("{owned} of {total}"))
+fn shard_share(cluster: &ClusterDto, id: &str) -> (f64, String) {
+    let total = cluster.shards.total.max(1);
+    let owned = cluster.shards.owned.get(id).copied().unwrap_or_default();
+    (
+        owned as f64 / f64::from(total),
+        format!("{owned} of {total}"),
+    )
 }
 
 fn bar(fraction: f64, class: &str) -> Markup {
@@ -89,43 +87,39 @@ fn bar(fraction: f64, class: &str) -> Markup {
 }
 
 /// Renders a short table of the nodes for the overview page.
-pub fn node_summary(cluster: &Value) -> Markup {
-    let rows = array_items(cluster, "nodes").map(|node| {
-        let id = field_text(node, "id");
+pub fn node_summary(cluster: &ClusterDto) -> Markup {
+    let rows = cluster.nodes.iter().map(|node| {
+        let id = node.id.to_string();
         let (fraction, label) = shard_share(cluster, &id);
         vec![
             html! { (id) },
-            status_badge(if node["alive"] == true {
-                "alive"
-            } else {
-                "gone"
-            }),
-            html! { (field_text(node, "role")) },
+            status_badge(if node.alive { "alive" } else { "gone" }),
+            html! { (node.role) },
             html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
         ]
     });
     table(&["Node", "State", "Role", "Shards"], rows.collect(), "")
 }
 
-fn nodes(cluster: &Value, visitor: &Visitor) -> Markup {
-    let rows = array_items(cluster, "nodes").map(|node| {
-        let id = field_text(node, "id");
+fn nodes(cluster: &ClusterDto, visitor: &Visitor) -> Markup {
+    let rows = cluster.nodes.iter().map(|node| {
+        let id = node.id.to_string();
         let (fraction, label) = shard_share(cluster, &id);
-        let load = node["load"].as_f64().unwrap_or_default();
-        let queue_age = Span(node["queue_age_ms"].as_u64().unwrap_or_default());
+        let load = node.load;
+        let queue_age = Span(node.queue_age_ms);
         vec![
             html! { strong { (id) } },
             html! {
-                (status_badge(if node["alive"] == true { "alive" } else { "gone" }))
-                @if node["resigns"] == true { div.soft { "draining" } }
-                @if let Some(reason) = node["stalled"].as_str() { div.soft { "stalled: " (reason) } }
+                (status_badge(if node.alive { "alive" } else { "gone" }))
+                @if node.resigns { div.soft { "draining" } }
+                @if let Some(reason) = &node.stalled { div.soft { "stalled: " (reason) } }
             },
-            html! { (field_text(node, "role")) },
+            html! { (node.role) },
             html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
             html! { (bar(load, if load > 0.8 { "warn" } else { "good" })) span.soft { (format!("{:.0} %", load * 100.0)) @if queue_age.0 > 0 { ", queue age " (format_duration(queue_age)) } } },
-            html! { (field_text(node, "http")) div.soft { "peers: " (field_text(node, "peer")) } },
-            html! { (field_text(node, "version")) @if let Some(timing) = node["timing"].as_str() { div.soft { "timing: " (timing) } } },
-            count_cell(&node["last_applied"]),
+            html! { (node.http) div.soft { "peers: " (node.peer) } },
+            html! { (node.version) @if let Some(timing) = &node.timing { div.soft { "timing: " (timing) } } },
+            count_cell(node.last_applied),
             buttons(visitor, node, &id),
         ]
     });
@@ -143,7 +137,7 @@ fn nodes(cluster: &Value, visitor: &Visitor) -> Markup {
     table(&headers, rows.collect(), "")
 }
 
-fn buttons(visitor: &Visitor, node: &Value, id: &str) -> Markup {
+fn buttons(visitor: &Visitor, node: &NodeDto, id: &str) -> Markup {
     let button = |name, call: String, body: &[(&str, &str)], confirm: Option<String>| {
         let button = ActionButton {
             name,
@@ -158,12 +152,12 @@ fn buttons(visitor: &Visitor, node: &Value, id: &str) -> Markup {
     let drain = || "POST /v1/cluster/drain".to_owned();
     html! {
         div.actions {
-            @if node["role"] == "follower" && node["alive"] == true {
+            @if node.role == "follower" && node.alive {
                 (button("Make leader", "POST /v1/cluster/lead".into(), &[("node", id)], None))
             }
-            @if node["resigns"] == true {
+            @if node.resigns {
                 (button("Undrain", drain(), &[("node", id), ("drain", "false")], None))
-            } @else if node["alive"] == true {
+            } @else if node.alive {
                 (button("Drain", drain(), &[("node", id)], Some(format!("Node {id} will move its shards to the other nodes and take no new ones"))))
             }
             (button("Remove", format!("DELETE /v1/cluster/nodes/{id}"), &[], Some(format!("Node {id} will be removed permanently and cannot rejoin with its data directory"))))
@@ -172,12 +166,10 @@ fn buttons(visitor: &Visitor, node: &Value, id: &str) -> Markup {
 }
 
 /// Renders each shard with its owner and its number of open tasks.
-fn shards(cluster: &Value) -> Markup {
+fn shards(cluster: &ClusterDto) -> Markup {
     const SYMBOLS: [&str; 6] = ["full", "ring", "late", "failed", "hollow", "dot"];
-    let nodes: Vec<u64> = array_items(cluster, "nodes")
-        .filter_map(|node| node["id"].as_u64())
-        .collect();
-    let owner_style = |owner: u64| {
+    let nodes: Vec<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
+    let owner_style = |owner: NodeId| {
         let position = nodes
             .iter()
             .position(|node| *node == owner)
@@ -189,10 +181,10 @@ fn shards(cluster: &Value) -> Markup {
     };
     html! {
         div.shards role="img" aria-label="Shards by owner; the nodes table has the counts" {
-            @for shard in array_items(&cluster["shards"], "progress") {
-                @let owner = shard["owner"].as_u64().unwrap_or_default();
+            @for shard in &cluster.shards.progress {
+                @let owner = shard.owner.unwrap_or_default();
                 @let (class, symbol) = owner_style(owner);
-                span title={ "Shard " (field_text(shard, "shard")) ": node " (owner) ", " (field_text(shard, "open")) " open" } { (icon(&class, symbol)) }
+                span title={ "Shard " (shard.shard) ": node " (owner) ", " (shard.open) " open" } { (icon(&class, symbol)) }
             }
         }
         ul.legend {
@@ -218,7 +210,7 @@ fn add_node_form() -> Markup {
     )
 }
 
-fn replace_node_form(cluster: &Value) -> Markup {
+fn replace_node_form(cluster: &ClusterDto) -> Markup {
     panel(
         "Replace a node",
         None,
@@ -230,7 +222,7 @@ fn replace_node_form(cluster: &Value) -> Markup {
                 input type="hidden" name="what" value="The old node will be removed permanently once the new one has caught up";
                 input type="hidden" name="back" value="/ui/cluster";
                 label { span { "Old node" } select name="path.old" {
-                    @for node in array_items(cluster, "nodes") { option value=(field_text(node, "id")) { "node " (field_text(node, "id")) } }
+                    @for node in &cluster.nodes { option value=(node.id) { "node " (node.id) } }
                 } }
                 label { span { "New node id" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
                 label { span { "Peer address" } input name="text.peer" placeholder="10.0.0.4:7500" required; }

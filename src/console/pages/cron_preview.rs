@@ -3,7 +3,6 @@
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::json;
 
 use crate::calendar::{DayRule, Effect, Plan, PlanSpec, Reading, preview, zone_names};
 use crate::console::actions::FormFields;
@@ -58,7 +57,7 @@ fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, String> {
     let fires: Vec<Time> = plan.after(now).take(CALENDAR_OCCURRENCES).collect();
     let rows = fires.iter().take(TABLE_OCCURRENCES).map(|at| {
         vec![
-            time_with_relative(&json!(at)),
+            time_with_relative(*at),
             html! { (plan.weekday(*at)) " " (plan.shown(*at).get(..25).unwrap_or_default().replace('T', " ")) },
         ]
     });
@@ -72,15 +71,14 @@ fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, String> {
                 Effect::FiresTwice => "fires both times",
             };
             vec![
-                time_with_relative(&json!(transition.at)),
+                time_with_relative(transition.at),
                 html! { (transition.times.join(", ")) },
                 html! { (effect) },
             ]
         });
-    let planned: Vec<_> = fires.iter().map(|at| json!({ "planned": at })).collect();
     let data = CalendarData {
         fires: &[],
-        next: &json!({ "fires": planned }),
+        upcoming: &fires,
         kept_from: None,
         wall: &ZoneClock::for_zone(plan.zone()),
         now,

@@ -4,23 +4,26 @@
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::tasks::stage_count;
+use crate::api::display_text;
+use crate::api::models::{ErrorGroupList, ErrorGroupView, TaskStats};
 use crate::console::actions::FormFields;
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
-    ActionButton, array_items, build_url, count_cell, field_text, format_count, relative_time,
-    table, task_link,
+    ActionButton, build_url, count_cell, format_count, relative_time, table, task_link,
 };
 use crate::console::layout::page;
+use crate::model::Stage;
 
 pub async fn show(visitor: Visitor, Query(query): Query<FormFields>) -> Response {
     page(&visitor, "Dead letters", body(&visitor, &query).await)
 }
 
 /// Renders the error of a group, or a placeholder if it has none.
-pub fn group_error(group: &Value) -> Markup {
-    let error = field_text(group, "error");
+pub fn group_error(group: &ErrorGroupView) -> Markup {
+    let error = display_text(&group.error);
     html! { @if error.is_empty() { span.soft { "no error message" } } @else { (error) } }
 }
 
@@ -29,14 +32,14 @@ async fn body(visitor: &Visitor, query: &FormFields) -> PageResult<Markup> {
     let client = &visitor.client;
     let stats = build_url("/v1/stats", [("app", app)]);
     let groups_url = build_url("/v1/mistakes", [("app", app)]);
-    let (stats, groups) =
-        tokio::try_join!(client.get_local(&stats), client.get_local(&groups_url))?;
-    let all = stats["tasks"]["dead"].as_u64().unwrap_or_default();
-    let max_tasks = array_items(&groups, "mistakes")
-        .filter_map(|group| group["tasks"].as_u64())
-        .max();
-    let rows = array_items(&groups, "mistakes").map(|group| {
-        let (app, id) = (field_text(group, "app"), field_text(group, "id"));
+    let (stats, groups) = tokio::try_join!(
+        client.get_local::<TaskStats>(&stats),
+        client.get_local::<ErrorGroupList>(&groups_url)
+    )?;
+    let all = stage_count(&stats, Stage::Dead.name());
+    let max_tasks = groups.mistakes.iter().map(|group| group.tasks).max();
+    let rows = groups.mistakes.iter().map(|group| {
+        let (app, id) = (&*group.app, &group.id);
         let filter = json!({ "stage": "dead", "mistake": id }).to_string();
         let retry = ActionButton {
             name: "Retry all",
@@ -44,21 +47,21 @@ async fn body(visitor: &Visitor, query: &FormFields) -> PageResult<Markup> {
             body: &[("filter", &filter), ("action", "run")],
             confirm: Some(format!("All dead tasks of {app} with this error will run again")),
             needs: VisitorRole::Manage,
-            app: Some(&app),
+            app: Some(app),
         };
-        let fraction = group["tasks"].as_f64().unwrap_or_default() / max_tasks.unwrap_or(1).max(1) as f64;
+        let fraction = group.tasks as f64 / max_tasks.unwrap_or(1).max(1) as f64;
         vec![
             html! {
-                a href={ "/ui/tasks?stage=dead&mistake=" (id) } { (count_cell(&group["tasks"])) }
+                a href={ "/ui/tasks?stage=dead&mistake=" (id) } { (count_cell(group.tasks as u64)) }
                 svg.share viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
                     rect.bad x=(format!("{:.1}", 100.0 - fraction * 100.0)) width=(format!("{:.1}", fraction * 100.0)) height="4" {}
                 }
             },
-            html! { strong { (group_error(group)) } div.soft { (field_text(group, "target")) } },
-            html! { a href=(build_url("/ui/dead", [("app", app.as_str())])) { (app) } },
-            relative_time(&group["first"]),
-            relative_time(&group["last"]),
-            task_link(&app, &field_text(group, "example")),
+            html! { strong { (group_error(group)) } div.soft { (group.target) } },
+            html! { a href=(build_url("/ui/dead", [("app", app)])) { (app) } },
+            relative_time(group.first),
+            relative_time(group.last),
+            task_link(app, &group.example),
             retry.render(visitor),
         ]
     });
@@ -71,13 +74,9 @@ async fn body(visitor: &Visitor, query: &FormFields) -> PageResult<Markup> {
         "Latest task",
         "",
     ];
-    let (examined, is_complete) = (
-        groups["examined"].as_u64().unwrap_or_default(),
-        groups["complete"] == true,
-    );
     Ok(html! {
         @if !app.is_empty() { p.hint { "Only " strong { (app) } ". " a href="/ui/dead" { "All applications" } } }
-        @if !is_complete { p.hint { "The latest " (format_count(examined)) " of " (format_count(all)) " are grouped here." } }
+        @if !groups.complete { p.hint { "The latest " (format_count(groups.examined as u64)) " of " (format_count(all)) " are grouped here." } }
         (table(&headers, rows.collect(), "No dead tasks."))
     })
 }

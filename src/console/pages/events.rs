@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use maud::{Markup, html};
 use std::time::Duration;
 
+use crate::api::models::TaskStats;
 use crate::console::actions::FormFields;
 use crate::console::api_client::{ApiFailure, PageResult, Visitor};
 use crate::console::layout::components::{build_url, error_message};
@@ -44,12 +45,8 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     // A probe request, to check that the feed is enabled and the filter is valid.
     let probe_url = feed_url(params, &[("follow", "false")]);
     // Start with the most recent events.
-    let stats = visitor.client.get_local("/v1/stats").await?;
-    let from = stats["index"]
-        .as_u64()
-        .unwrap_or_default()
-        .saturating_sub(RECENT_ENTRIES)
-        .to_string();
+    let stats: TaskStats = visitor.client.get_local("/v1/stats").await?;
+    let from = stats.index.saturating_sub(RECENT_ENTRIES).to_string();
     let filters = ["app", "id", "kinds"]
         .map(|name| (name, param(name)))
         .into_iter();

@@ -3,16 +3,20 @@
 use axum::response::Response;
 use futures::future::join_all;
 use maud::{Markup, html};
-use serde_json::Value;
 
+use super::tasks::stage_count;
+use crate::api::models::{
+    AppView, Apps, ClusterDto, ErrorGroupList, ErrorGroupView, Explanation, ForecastView,
+    LatenessHistogram, OverdueTasks, TargetStatusDto, Targets, TaskStats, TaskView,
+};
 use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole};
 use crate::console::charts::{forecast, lateness};
 use crate::console::layout::components::{
-    ActionButton, absolute_time, array_items, count_cell, explain_sentence, field_text,
-    format_count, panel, relative_time, status_badge, table, task_link, time_with_relative,
-    url_encode,
+    ActionButton, absolute_time, count_cell, explain_sentence, format_count, optional, panel,
+    relative_time, status_badge, table, task_link, time_with_relative, url_encode,
 };
 use crate::console::layout::page;
+use crate::model::Stage;
 
 /// Maximum number of rows in each table.
 const ROWS_MAX: usize = 6;
@@ -25,43 +29,48 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
     let client = &visitor.client;
     let late = format!("/v1/late?limit={ROWS_MAX}");
     let (stats, late, delays, upcoming, cluster, apps, targets) = tokio::try_join!(
-        client.get_local("/v1/stats"),
-        client.get_local(&late),
-        client.get_local("/v1/lateness"),
-        client.get_local("/v1/forecast"),
-        client.get("/v1/cluster"),
-        client.get_local("/v1/apps"),
-        client.get("/v1/targets"),
+        client.get_local::<TaskStats>("/v1/stats"),
+        client.get_local::<OverdueTasks>(&late),
+        client.get_local::<LatenessHistogram>("/v1/lateness"),
+        client.get_local::<ForecastView>("/v1/forecast"),
+        client.get::<ClusterDto>("/v1/cluster"),
+        client.get_local::<Apps>("/v1/apps"),
+        client.get::<Targets>("/v1/targets"),
     )?;
-    let sum = |stages: &[&str]| {
-        let counts = stages
-            .iter()
-            .filter_map(|stage| stats["tasks"][*stage].as_u64());
+    let sum = |stages: &[Stage]| {
+        let counts = stages.iter().map(|stage| stage_count(&stats, stage.name()));
         counts.sum::<u64>()
     };
-    let dead = sum(&["dead"]);
+    let dead = sum(&[Stage::Dead]);
     let error_groups = match dead {
-        0 => Value::Null,
-        _ => client.get_local("/v1/mistakes").await?,
+        0 => Vec::new(),
+        _ => {
+            client
+                .get_local::<ErrorGroupList>("/v1/mistakes")
+                .await?
+                .mistakes
+        }
     };
-    let open_breakers: Vec<&Value> = array_items(&targets, "targets")
-        .filter(|target| target["breaker"] != "closed")
+    let open_breakers: Vec<&TargetStatusDto> = targets
+        .targets
+        .iter()
+        .filter(|target| target.breaker != "closed")
         .collect();
-    let late_count = late["count"].as_u64().unwrap_or_default();
+    let late_count = late.count as u64;
     Ok(html! {
-        @for app in array_items(&apps, "apps") { (paused_notice(visitor, app)) }
+        @for app in &apps.apps { (paused_notice(visitor, app)) }
         div.tiles {
-            (tile("late now", late_count, late["more"] == true, "/ui/tasks?stage=late", "warn"))
+            (tile("late now", late_count, late.more, "/ui/tasks?stage=late", "warn"))
             (tile("dead letters", dead, false, "/ui/dead", "bad"))
-            (tile("pending", sum(&["scheduled", "retrying"]), false, "/ui/tasks?stage=scheduled", ""))
-            (tile("running", sum(&["triggered", "running", "accepted"]), false, "/ui/tasks?stage=running", ""))
-            (tile("recently done", sum(&["done"]), false, "/ui/tasks?stage=done", ""))
+            (tile("pending", sum(&[Stage::Scheduled, Stage::Retrying]), false, "/ui/tasks?stage=scheduled", ""))
+            (tile("running", sum(&[Stage::Triggered, Stage::Running, Stage::Accepted]), false, "/ui/tasks?stage=running", ""))
+            (tile("recently done", sum(&[Stage::Done]), false, "/ui/tasks?stage=done", ""))
         }
         div.panels {
             (panel("Scheduling delay", None, &lateness::render(&delays)))
             (panel("Upcoming", None, &forecast::render(&upcoming)))
             @if late_count > 0 {
-                (panel("Late now", Some(("All", "/ui/tasks?stage=late")), &late_tasks(client, &late).await))
+                (panel("Late now", Some(("All", "/ui/tasks?stage=late")), &late_tasks(client, &late.tasks).await))
             }
             @if dead > 0 {
                 (panel("Dead letters by error", Some(("All", "/ui/dead")), &error_group_table(&error_groups)))
@@ -85,21 +94,21 @@ fn tile(name: &str, count: u64, more: bool, to: &str, alarm: &str) -> Markup {
     }
 }
 
-fn paused_notice(visitor: &Visitor, app: &Value) -> Markup {
-    let name = field_text(app, "app");
+fn paused_notice(visitor: &Visitor, app: &AppView) -> Markup {
+    let name = &app.app;
     let resume = ActionButton {
         name: "Resume",
-        call: format!("POST /v1/apps/{}/resume", url_encode(&name)),
+        call: format!("POST /v1/apps/{}/resume", url_encode(name)),
         body: &[],
         confirm: None,
         needs: VisitorRole::Manage,
-        app: Some(&name),
+        app: Some(name),
     };
     html! {
         div.notice {
             span {
-                "The application " strong { (name) } " has been paused since " (absolute_time(&app["since"])) " by " (field_text(app, "by"))
-                @if let Some(reason) = app["reason"].as_str() { ": " (reason) }
+                "The application " strong { (name) } " has been paused since " (absolute_time(app.since)) " by " (optional(app.by.as_ref()))
+                @if let Some(reason) = &app.reason { ": " (reason) }
             }
             (resume.render(visitor))
         }
@@ -107,50 +116,45 @@ fn paused_notice(visitor: &Visitor, app: &Value) -> Markup {
 }
 
 /// Renders the late tasks, each with its reason from `explain`.
-async fn late_tasks(client: &ConsoleClient, late: &Value) -> Markup {
-    let tasks: Vec<&Value> = array_items(late, "tasks").collect();
-    let reasons = join_all(tasks.iter().map(|task| async {
-        let (app, id) = (
-            url_encode(&field_text(task, "app")),
-            url_encode(&field_text(task, "id")),
-        );
-        let explanation = client
-            .get_local(&format!("/v1/tasks/{app}/{id}/explain"))
-            .await;
-        let explanation = explanation.unwrap_or_default();
-        let last = explanation["sentences"]
-            .as_array()
-            .and_then(|all| all.last());
-        last.and_then(Value::as_str).unwrap_or_default().to_owned()
-    }));
-    let rows = tasks.iter().zip(reasons.await).map(|(task, reason)| {
+async fn late_tasks(client: &ConsoleClient, tasks: &[TaskView]) -> Markup {
+    let reasons = join_all(tasks.iter().map(|task| late_reason(client, task))).await;
+    let rows = tasks.iter().zip(reasons).map(|(task, reason)| {
         vec![
-            task_link(&field_text(task, "app"), &field_text(task, "id")),
-            relative_time(&task["due_at"]),
+            task_link(&task.app, &task.id),
+            relative_time(task.due_at),
             explain_sentence(&reason),
         ]
     });
     table(&["Task", "Due", "Why it is late"], rows.collect(), "")
 }
 
-fn error_group_table(error_groups: &Value) -> Markup {
-    let rows = array_items(error_groups, "mistakes").take(ROWS_MAX).map(|group| {
-        let to = format!("/ui/tasks?stage=dead&mistake={}", field_text(group, "id"));
+/// Returns the last sentence of a task's explanation, or an empty string if it is unavailable.
+async fn late_reason(client: &ConsoleClient, task: &TaskView) -> String {
+    let (app, id) = (url_encode(&task.app), url_encode(&task.id));
+    let path = format!("/v1/tasks/{app}/{id}/explain");
+    let explanation = client.get_local::<Explanation>(&path).await.ok();
+    let last = explanation.and_then(|mut explanation| explanation.sentences.pop());
+    last.unwrap_or_default()
+}
+
+fn error_group_table(error_groups: &[ErrorGroupView]) -> Markup {
+    let rows = error_groups.iter().take(ROWS_MAX).map(|group| {
+        let to = format!("/ui/tasks?stage=dead&mistake={}", group.id);
         vec![
-            html! { a href=(to) { (count_cell(&group["tasks"])) } },
-            html! { (super::dead_letters::group_error(group)) div.soft { (field_text(group, "app")) " → " (field_text(group, "target")) } },
-            relative_time(&group["last"]),
+            html! { a href=(to) { (count_cell(group.tasks as u64)) } },
+            html! { (super::dead_letters::group_error(group)) div.soft { (group.app) " → " (group.target) } },
+            relative_time(group.last),
         ]
     });
     table(&["#Tasks", "Error", "Last seen"], rows.collect(), "")
 }
 
-fn breaker_table(open_breakers: &[&Value]) -> Markup {
+fn breaker_table(open_breakers: &[&TargetStatusDto]) -> Markup {
     let rows = open_breakers.iter().take(ROWS_MAX).map(|target| {
         vec![
-            html! { (field_text(target, "target")) },
-            status_badge(&field_text(target, "breaker")),
-            count_cell(&target["queued"]),
+            html! { (target.target) },
+            status_badge(&target.breaker),
+            count_cell(target.queued as u64),
         ]
     });
     table(
@@ -160,12 +164,12 @@ fn breaker_table(open_breakers: &[&Value]) -> Markup {
     )
 }
 
-fn next_runs(upcoming: &Value) -> Markup {
-    let rows = array_items(upcoming, "next").take(ROWS_MAX).map(|next| {
-        let id = field_text(next, "schedule");
+fn next_runs(upcoming: &ForecastView) -> Markup {
+    let rows = upcoming.next.iter().take(ROWS_MAX).map(|next| {
+        let id = &next.schedule;
         vec![
-            html! { a.name href={ "/ui/schedules/" (url_encode(&id)) } { (id) } },
-            time_with_relative(&next["at"]),
+            html! { a.name href={ "/ui/schedules/" (url_encode(id)) } { (id) } },
+            time_with_relative(next.at),
         ]
     });
     table(&["Schedule", "Time"], rows.collect(), "No upcoming runs.")

@@ -2,14 +2,14 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::Value;
 
+use crate::api::models::{BlockedBy, OpenEnum, QueueSettings, QueueView, Queues, Workers};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
-    ActionButton, array_items, count_cell, field_text, panel, status_badge, table,
-    time_with_relative, url_encode,
+    ActionButton, count_cell, panel, status_badge, table, time_with_relative, url_encode,
 };
 use crate::console::layout::page;
+use crate::queue::Rate;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Queues", body(&visitor).await)
@@ -17,8 +17,11 @@ pub async fn show(visitor: Visitor) -> Response {
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
     let client = &visitor.client;
-    let (queues, workers) = tokio::try_join!(client.get("/v1/queues"), client.get("/v1/workers"))?;
-    let rows = array_items(&queues, "queues").map(|queue| row(visitor, queue));
+    let (queues, workers) = tokio::try_join!(
+        client.get::<Queues>("/v1/queues"),
+        client.get::<Workers>("/v1/workers")
+    )?;
+    let rows = queues.queues.iter().map(|queue| row(visitor, queue));
     let headers = [
         "Queue",
         "State",
@@ -29,15 +32,12 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         "Limits",
         "",
     ];
-    let worker_rows = array_items(&workers, "workers").map(|worker| {
-        let queues: Vec<&str> = array_items(worker, "queues")
-            .filter_map(Value::as_str)
-            .collect();
+    let worker_rows = workers.workers.iter().map(|worker| {
         vec![
-            html! { span.name { (field_text(worker, "worker")) } },
-            html! { (queues.join(", ")) },
-            count_cell(&worker["leased"]),
-            time_with_relative(&worker["seen_at"]),
+            html! { span.name { (worker.worker) } },
+            html! { (worker.queues.join(", ")) },
+            count_cell(worker.leased.into()),
+            time_with_relative(worker.seen_at),
         ]
     });
     let worker_headers = ["Worker", "Queues", "#Tasks", "Last seen"];
@@ -49,9 +49,9 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
     })
 }
 
-fn row(visitor: &Visitor, queue: &Value) -> Vec<Markup> {
-    let (name, settings) = (field_text(queue, "queue"), &queue["settings"]);
-    let paused = settings["paused"].is_object();
+fn row(visitor: &Visitor, queue: &QueueView) -> Vec<Markup> {
+    let (name, settings) = (&queue.queue, &queue.settings);
+    let paused = settings.paused.is_some();
     let (label, verb) = if paused {
         ("Resume", "resume")
     } else {
@@ -59,47 +59,47 @@ fn row(visitor: &Visitor, queue: &Value) -> Vec<Markup> {
     };
     let button = ActionButton {
         name: label,
-        call: format!("POST /v1/queues/{}/{verb}", url_encode(&name)),
+        call: format!("POST /v1/queues/{}/{verb}", url_encode(name)),
         body: &[],
         confirm: None,
         needs: VisitorRole::Operate,
         app: None,
     };
-    let blocked_by = match queue["held_by"].as_str() {
-        Some("concurrency") => "concurrency limit reached",
-        Some("rate") => "rate limit reached",
-        Some("keys") => "all keys are at their limits",
-        Some("worker") => "no worker is polling",
-        _ => "",
+    let blocked_by = match queue.held_by.as_ref().and_then(OpenEnum::known) {
+        Some(BlockedBy::Concurrency) => "concurrency limit reached",
+        Some(BlockedBy::Rate) => "rate limit reached",
+        Some(BlockedBy::Keys) => "all keys are at their limits",
+        Some(BlockedBy::Worker) => "no worker is polling",
+        Some(BlockedBy::Pause) | None => "",
     };
     vec![
         html! { strong { (name) } },
         html! { (status_badge(if paused { "paused" } else { "active" })) @if !blocked_by.is_empty() { div.soft { (blocked_by) } } },
-        count_cell(&queue["ready"]),
-        count_cell(&queue["leased"]),
-        time_with_relative(&queue["oldest_at"]),
-        count_cell(&queue["waiting_workers"]),
+        count_cell(queue.ready as u64),
+        count_cell(queue.leased as u64),
+        time_with_relative(queue.oldest_at),
+        count_cell(queue.waiting_workers.into()),
         html! { span.soft { (format_limits(settings)) } },
         button.render(visitor),
     ]
 }
 
 /// Formats a queue's limits, such as `200 concurrent, 500/s; per key 2 concurrent`.
-fn format_limits(settings: &Value) -> String {
-    let format_one = |limits: &Value| {
-        let concurrency = limits["concurrency"]
-            .as_u64()
-            .map(|n| format!("{n} concurrent"));
-        let rate = limits["rate"].as_str().map(str::to_owned);
+fn format_limits(settings: &QueueSettings) -> String {
+    let format_one = |concurrency: Option<u32>, rate: Option<Rate>| {
+        let concurrency = concurrency.map(|n| format!("{n} concurrent"));
+        let rate = rate.map(|rate| rate.to_string());
         concurrency
             .into_iter()
             .chain(rate)
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let keys = Some(format_one(&settings["per_key"])).filter(|text| !text.is_empty());
+    let per_key = &settings.per_key;
+    let keys = Some(format_one(per_key.concurrency, per_key.rate)).filter(|text| !text.is_empty());
     let keys = keys.map(|text| format!("per key {text}"));
-    let overall = Some(format_one(settings)).filter(|text| !text.is_empty());
+    let overall =
+        Some(format_one(settings.concurrency, settings.rate)).filter(|text| !text.is_empty());
     overall
         .into_iter()
         .chain(keys)

@@ -3,19 +3,25 @@
 use axum::extract::{Path, Query};
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::schedules::{format_timing, group, schedule_button};
+use crate::api::display_text;
+use crate::api::models::{
+    NextOccurrences, OccurrenceView, RunHistoryPage, ScheduleView, VersionList,
+};
 use crate::console::actions::FormFields;
-use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole};
+use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::charts::run_calendar::{
     CalendarData, CalendarScale, ZoneClock, render_calendar,
 };
 use crate::console::layout::components::{
-    ActionButton, absolute_time, array_items, build_url, field_text, format_count, panel,
-    parse_time, status_badge, summary_list, table, task_link, time_with_relative, url_encode,
+    ActionButton, absolute_time_text, build_url, format_count, panel, raw_json, status_badge,
+    summary_list, table, task_link, time_with_relative, url_encode,
 };
 use crate::console::layout::page_with_heading;
+use crate::model::Time;
 
 /// Number of run history entries shown in the calendar: two API pages.
 const CALENDAR_ENTRIES: usize = 2_000;
@@ -45,31 +51,33 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
     let entries = entries.into_iter().chain([("limit", limit.as_str())]);
     let entries = build_url(&format!("{path}/fires"), entries);
     let client = &visitor.client;
-    let (schedule, next, fires, entries, history) = tokio::try_join!(
-        client.get_local(&path),
-        client.get_local(&next),
+    let (raw, next, fires, entries, history) = tokio::try_join!(
+        client.get_local_raw(&path),
+        client.get_local::<NextOccurrences>(&next),
         fetch_run_history(client, &path),
-        client.get_local(&entries),
-        client.get_local(&history),
+        client.get_local::<RunHistoryPage>(&entries),
+        client.get_local::<VersionList>(&history),
     )?;
+    let schedule: ScheduleView = parse_response(&raw)?;
     // The URL may spell the id without its group, so use the canonical id.
-    let id = schedule["id"].as_str().unwrap_or(id);
-    let zone = field_text(&next, "zone");
+    let id = &*schedule.definition.id;
+    let zone = &next.zone;
+    let upcoming: Vec<Time> = next.fires.iter().map(|fire| fire.planned).collect();
     let base = format!("/ui/schedules/{}", url_encode(id));
     let data = CalendarData {
         fires: &fires,
-        next: &next,
-        kept_from: parse_time(&entries["kept_from"]),
-        wall: &ZoneClock::for_zone(&zone),
+        upcoming: &upcoming,
+        kept_from: entries.kept_from,
+        wall: &ZoneClock::for_zone(zone),
         now: client.now(),
         base: &base,
         ahead: false,
     };
     Ok(html! {
-        (buttons(visitor, id, &path, &field_text(&schedule, "state")))
-        (summary(&schedule, &zone))
-        @if let Some(problem) = schedule["problem"].as_str() { p.problem { "This schedule cannot fire: " (problem) } }
-        @for note in array_items(&schedule, "notes") { p.hint { (note.as_str().unwrap_or_default()) } }
+        (buttons(visitor, id, &path, &schedule.state))
+        (summary(&schedule, zone))
+        @if let Some(problem) = &schedule.problem { p.problem { "This schedule cannot fire: " (problem) } }
+        @for note in &schedule.notes { p.hint { (note) } }
         div.panels data-zone=(zone) {
             (panel("Run history", None, &html! {
                 (scale_tabs(&base, param("by")))
@@ -80,31 +88,29 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
         div data-zone=(zone) {
             div #lines { (panel("History entries", None, &html! {
                 @if !param("from").is_empty() {
-                    p.hint { "Showing entries planned from " (absolute_time(&json!(param("from")))) ". " a href={ (base) "#lines" } { "All entries" } }
+                    p.hint { "Showing entries planned from " (absolute_time_text(param("from"))) ". " a href={ (base) "#lines" } { "All entries" } }
                 }
                 (history_table(&entries))
-                @if let Some(before) = entries["next"].as_u64() {
+                @if let Some(before) = entries.next {
                     @let rest = ["by", "from", "to", "outcome"].map(|name| (name, param(name)));
                     p.actions { a.button href={ (build_url(&base, rest.into_iter().chain([("before", before.to_string().as_str())]))) "#lines" } { "Older entries" } }
                 }
             })) }
             (panel("Versions", None, &versions(visitor, id, &path, &history)))
         }
-        details { summary { "Raw JSON" } pre { (serde_json::to_string_pretty(&schedule).unwrap_or_default()) } }
+        (raw_json(&raw))
     })
 }
 
 /// Fetches the latest run history entries, newest first.
-async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<Value>> {
+async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<OccurrenceView>> {
     let (mut entries, mut before) = (Vec::new(), String::new());
     while entries.len() < CALENDAR_ENTRIES {
-        let mut page = client
+        let page: RunHistoryPage = client
             .get_local(&format!("{path}/fires?limit={PAGE_SIZE}{before}"))
             .await?;
-        if let Some(fires) = page["fires"].as_array_mut() {
-            entries.append(fires);
-        }
-        match page["next"].as_u64() {
+        entries.extend(page.fires);
+        match page.next {
             Some(next) => before = format!("&before={next}"),
             None => break,
         }
@@ -140,31 +146,29 @@ fn buttons(visitor: &Visitor, id: &str, path: &str, state: &str) -> Markup {
     }
 }
 
-fn summary(schedule: &Value, zone: &str) -> Markup {
-    let totals = schedule["totals"].as_object().into_iter().flatten();
-    let totals = totals.filter_map(|(name, n)| Some((name, n.as_u64().filter(|n| *n > 0)?)));
+fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
+    let totals = schedule.totals.iter().filter(|(_, n)| **n > 0);
     let totals: Vec<String> = totals
-        .map(|(name, n)| format!("{} {}", format_count(n), name.replace('_', ": ")))
+        .map(|(name, n)| format!("{} {}", format_count(*n), name.replace('_', ": ")))
         .collect();
-    let paused = &schedule["paused"];
     let mut items = vec![
         (
             "State",
             html! {
-                (status_badge(&field_text(schedule, "state")))
-                @if paused.is_object() {
-                    div.soft { "by " (field_text(paused, "by")) @if let Some(reason) = paused["reason"].as_str() { ": " (reason) } }
+                (status_badge(&schedule.state))
+                @if let Some(paused) = &schedule.paused {
+                    div.soft { "by " (paused.by) @if let Some(reason) = &paused.reason { ": " (reason) } }
                 }
             },
         ),
         ("Fires", html! { code { (format_timing(schedule)) } }),
         (
             "Next",
-            html! { span data-zone=(zone) { (time_with_relative(&schedule["next"])) } },
+            html! { span data-zone=(zone) { (time_with_relative(schedule.next)) } },
         ),
         (
             "Overlap policy",
-            html! { (field_text(schedule, "overlap").replace('_', " ")) },
+            html! { (schedule.definition.overlap.to_string().replace('_', " ")) },
         ),
     ];
     if !totals.is_empty() {
@@ -189,12 +193,11 @@ fn scale_tabs(base: &str, chosen: &str) -> Markup {
     }
 }
 
-fn upcoming_table(next: &Value) -> Markup {
-    let rows = array_items(next, "fires").take(UPCOMING_ROWS).map(|fire| {
-        let local = field_text(fire, "local");
+fn upcoming_table(next: &NextOccurrences) -> Markup {
+    let rows = next.fires.iter().take(UPCOMING_ROWS).map(|fire| {
         vec![
-            time_with_relative(&fire["fires_at"]),
-            html! { (field_text(fire, "weekday")) " " (local.get(..25).unwrap_or_default().replace('T', " ")) },
+            time_with_relative(fire.fires_at),
+            html! { (fire.weekday) " " (fire.local.get(..25).unwrap_or_default().replace('T', " ")) },
         ]
     });
     table(
@@ -204,24 +207,23 @@ fn upcoming_table(next: &Value) -> Markup {
     )
 }
 
-fn history_table(entries: &Value) -> Markup {
-    let rows = array_items(entries, "fires").map(|entry| {
-        let task = &entry["task"];
+fn history_table(entries: &RunHistoryPage) -> Markup {
+    let rows = entries.fires.iter().map(|entry| {
         vec![
-            time_with_relative(&entry["planned"]),
-            html! { (status_badge(&field_text(entry, "outcome"))) @if let Some(reason) = entry["reason"].as_str() { " " span.soft { (reason.replace('_', " ")) } } },
-            status_badge(&field_text(entry, "stage")),
-            html! { @if task.is_object() { (task_link(&field_text(task, "app"), &field_text(task, "id"))) } },
-            html! { (field_text(entry, "cause")) span.soft { ", version " (field_text(entry, "version")) } },
+            time_with_relative(entry.planned),
+            html! { (status_badge(&entry.outcome)) @if let Some(reason) = &entry.reason { " " span.soft { (display_text(reason).replace('_', " ")) } } },
+            status_badge(entry.stage.as_deref().unwrap_or_default()),
+            html! { @if let Some(task) = &entry.task { (task_link(&task.app, &task.id)) } },
+            html! { (entry.cause) span.soft { ", version " (entry.version) } },
         ]
     });
     let headers = ["Planned", "Outcome", "Stage", "Task", "Cause"];
     table(&headers, rows.collect(), "No occurrences yet.")
 }
 
-fn versions(visitor: &Visitor, id: &str, path: &str, history: &Value) -> Markup {
-    let rows = array_items(history, "versions").enumerate().map(|(n, version)| {
-        let number = field_text(version, "version");
+fn versions(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> Markup {
+    let rows = history.versions.iter().enumerate().map(|(n, version)| {
+        let number = version.version.to_string();
         let revert = ActionButton {
             name: "Roll back",
             call: format!("POST {path}/revert"),
@@ -230,15 +232,14 @@ fn versions(visitor: &Visitor, id: &str, path: &str, history: &Value) -> Markup 
             needs: VisitorRole::Manage,
             app: Some(group(id)),
         };
-        let changed = version["changed"].as_object();
         vec![
             html! { (number) },
-            time_with_relative(&version["at"]),
-            html! { (field_text(version, "by")) },
-            html! { (field_text(version, "why")) },
+            time_with_relative(version.at),
+            html! { (version.by) },
+            html! { (version.why) },
             html! {
-                @for (name, pair) in changed.into_iter().flatten() {
-                    div.change { strong { (name) } " " del { (pair[0]) } " → " ins { (pair[1]) } }
+                @for (name, [old, new]) in version.changed.iter().flatten() {
+                    div.change { strong { (name) } " " del { (format_value(old.as_deref())) } " → " ins { (format_value(new.as_deref())) } }
                 }
             },
             html! { @if n > 0 { (revert.render(visitor)) } },
@@ -246,4 +247,10 @@ fn versions(visitor: &Visitor, id: &str, path: &str, history: &Value) -> Markup 
     });
     let headers = ["#Version", "Since", "By", "Change type", "Changes", ""];
     table(&headers, rows.collect(), "")
+}
+
+/// Formats the old or new value of a changed field as compact JSON.
+fn format_value(value: Option<&RawValue>) -> String {
+    let text = value.map_or("null", RawValue::get);
+    serde_json::from_str::<Value>(text).map_or_else(|_| text.to_owned(), |json| json.to_string())
 }

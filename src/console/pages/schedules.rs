@@ -5,12 +5,13 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
+use crate::api::models::{ListedSchedule, SchedulePage, ScheduleView};
 use crate::console::actions::{FormFields, bulk_filter};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::charts::run_calendar::outcome_strip;
 use crate::console::layout::components::{
-    ActionButton, array_items, build_url, count_cell, error_message, field_text, status_badge,
-    table, time_with_relative, url_encode,
+    ActionButton, build_url, error_message, format_count, optional, status_badge, table,
+    time_with_relative, url_encode,
 };
 use crate::console::layout::page;
 
@@ -52,7 +53,7 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
         ("fires", &fires),
         ("cursor", param("cursor")),
     ]);
-    let response = match visitor
+    let response: SchedulePage = match visitor
         .client
         .get_local(&build_url("/v1/schedules", query))
         .await
@@ -62,23 +63,26 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
             return Ok(html! { (filter_form(params)) (error_message(&failure.detail)) });
         }
     };
-    let rows = array_items(&response, "schedules").map(|schedule| {
-        let id = field_text(schedule, "id");
-        vec![
-            html! { a.name href={ "/ui/schedules/" (url_encode(&id)) } { (id) } },
-            html! { code { (format_timing(schedule)) } },
-            status_badge(&field_text(schedule, "state")),
-            outcome_strip(schedule),
-            time_with_relative(&schedule["next"]),
-            count_cell(&schedule["totals"]["missed"]),
-            match schedule["state"].as_str() {
-                Some("paused") => schedule_button(visitor, &id, "Resume", "resume"),
-                Some("active") => schedule_button(visitor, &id, "Pause", "pause"),
-                _ => html! {},
-            },
-        ]
-    });
-    let next = response["next"].as_str().map(|cursor| {
+    let rows = response
+        .schedules
+        .iter()
+        .map(|ListedSchedule { schedule, fires }| {
+            let id = &*schedule.definition.id;
+            vec![
+                html! { a.name href={ "/ui/schedules/" (url_encode(id)) } { (id) } },
+                html! { code { (format_timing(schedule)) } },
+                status_badge(&schedule.state),
+                outcome_strip(fires),
+                time_with_relative(schedule.next),
+                optional(schedule.totals.get("missed").copied().map(format_count)),
+                match &*schedule.state {
+                    "paused" => schedule_button(visitor, id, "Resume", "resume"),
+                    "active" => schedule_button(visitor, id, "Pause", "pause"),
+                    _ => html! {},
+                },
+            ]
+        });
+    let next = response.next.as_deref().map(|cursor| {
         let rest = FILTER_PARAMS.map(|name| (name, param(name))).into_iter();
         build_url("/ui/schedules", rest.chain([("cursor", cursor)]))
     });
@@ -148,14 +152,9 @@ fn bulk_buttons(visitor: &Visitor, params: &FormFields) -> Markup {
 }
 
 /// Formats a schedule's expressions and time zone.
-pub fn format_timing(schedule: &Value) -> String {
-    let one = ["every", "at"].map(|field| field_text(schedule, field));
-    let many =
-        array_items(schedule, "crons").map(|cron| cron.as_str().unwrap_or_default().to_owned());
-    let all: Vec<String> = one
-        .into_iter()
-        .filter(|text| !text.is_empty())
-        .chain(many)
-        .collect();
-    format!("{} {}", all.join(" | "), field_text(schedule, "zone"))
+pub fn format_timing(schedule: &ScheduleView) -> String {
+    let plan = schedule.definition.plan_spec();
+    let at = plan.at.map(|at| at.to_string());
+    let all: Vec<String> = plan.every.into_iter().chain(at).chain(plan.crons).collect();
+    format!("{} {}", all.join(" | "), plan.zone)
 }

@@ -2,12 +2,11 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::Value;
+use std::cmp::Reverse;
 
+use crate::api::models::Targets;
 use crate::console::api_client::{PageResult, Visitor};
-use crate::console::layout::components::{
-    array_items, count_cell, field_text, status_badge, table,
-};
+use crate::console::layout::components::{count_cell, status_badge, table};
 use crate::console::layout::page;
 
 pub async fn show(visitor: Visitor) -> Response {
@@ -15,26 +14,23 @@ pub async fn show(visitor: Visitor) -> Response {
 }
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
-    let response = visitor.client.get("/v1/targets").await?;
-    let mut targets: Vec<&Value> = array_items(&response, "targets").collect();
+    let Targets { node, mut targets } = visitor.client.get("/v1/targets").await?;
     // Show targets that need attention first.
     targets.sort_by_key(|target| {
-        let queued = target["queued"].as_u64().unwrap_or_default();
         (
-            target["breaker"] == "closed",
-            std::cmp::Reverse(queued),
-            field_text(target, "target"),
+            target.breaker == "closed",
+            Reverse(target.queued),
+            target.target.clone(),
         )
     });
     let rows = targets.iter().map(|target| {
-        let retry_in = target["tried_again_in"].as_str();
         vec![
-            html! { span.name { (field_text(target, "target")) } },
-            html! { (status_badge(&field_text(target, "breaker"))) @if let Some(retry_in) = retry_in { div.soft { "retry in " (retry_in) } } },
-            count_cell(&target["queued"]),
-            html! { (field_text(target, "in_flight")) span.soft { " of " (field_text(target, "places")) } },
-            count_cell(&target["calls"]),
-            count_cell(&target["failed"]),
+            html! { span.name { (target.target) } },
+            html! { (status_badge(&target.breaker)) @if let Some(retry_in) = target.tried_again_in { div.soft { "retry in " (retry_in) } } },
+            count_cell(target.queued as u64),
+            html! { (target.in_flight) span.soft { " of " (target.places) } },
+            count_cell(target.calls.into()),
+            count_cell(target.failed.into()),
         ]
     });
     let headers = [
@@ -47,7 +43,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
     ];
     Ok(html! {
         p.hint {
-            "As seen by node " (field_text(&response, "node")) "; each node tracks only its own deliveries. An open circuit breaker means that \
+            "As seen by node " (node) "; each node tracks only its own deliveries. An open circuit breaker means that \
                  a target failed too often, so its due tasks wait."
         }
         (table(&headers, rows.collect(), "This node has made no deliveries yet."))

@@ -4,15 +4,61 @@ use axum::extract::Path;
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use super::tasks::{format_target, label_search_url};
+use crate::api::models::{
+    AttemptView, EventView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskView,
+};
+use crate::api::{display_outcome, display_text};
+use crate::console::api_client::{PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::charts::attempts::{AttemptTimeline, attempt_duration};
 use crate::console::layout::components::{
-    ActionButton, absolute_time, array_items, exact_time, explain_sentence, field_text,
-    format_duration, panel, parse_time, status_badge, summary_list, table, task_link,
-    time_with_relative, url_encode,
+    ActionButton, absolute_time, exact_time, explain_sentence, format_duration, optional, panel,
+    raw_json, status_badge, summary_list, table, task_link, time_with_relative, url_encode,
 };
 use crate::console::layout::page_with_heading;
+use crate::model::{NodeId, Time};
+
+/// The fields that the page shows for both existing and purged tasks.
+#[derive(Default)]
+struct TaskSummary<'a> {
+    stage: &'a str,
+    created_at: Option<Time>,
+    due_at: Option<Time>,
+    finished_at: Option<Time>,
+    owner: Option<NodeId>,
+    outcome: Option<&'a str>,
+    error: Option<&'a str>,
+}
+
+impl<'a> From<&'a TaskView> for TaskSummary<'a> {
+    fn from(task: &'a TaskView) -> TaskSummary<'a> {
+        TaskSummary {
+            stage: &task.stage,
+            created_at: Some(task.created_at),
+            due_at: Some(task.due_at),
+            finished_at: task.finished_at,
+            owner: task.owner,
+            outcome: task.outcome.as_deref(),
+            error: task.error.as_deref(),
+        }
+    }
+}
+
+impl<'a> From<&'a PurgedTaskView> for TaskSummary<'a> {
+    fn from(task: &'a PurgedTaskView) -> TaskSummary<'a> {
+        TaskSummary {
+            stage: &task.stage,
+            created_at: Some(task.created_at),
+            due_at: Some(task.due_at),
+            finished_at: task.finished_at,
+            owner: None,
+            outcome: task.outcome.as_deref(),
+            error: task.error.as_deref(),
+        }
+    }
+}
 
 pub async fn show(visitor: Visitor, Path((app, id)): Path<(String, String)>) -> Response {
     let title = format!("{app}/{id}");
@@ -27,30 +73,33 @@ async fn body(visitor: &Visitor, app: &str, id: &str) -> PageResult<Markup> {
         ["events", "attempts", "explain"].map(|part| format!("{path}/{part}"));
     let client = &visitor.client;
     let (events, attempts, explanation) = tokio::try_join!(
-        client.get_local(&events),
-        client.get_local(&attempts),
-        client.get_local(&explain),
+        client.get_local::<TaskEvents>(&events),
+        client.get_local::<TaskAttempts>(&attempts),
+        client.get_local::<Explanation>(&explain),
     )?;
     // A task's history outlives the task, so this read may fail.
-    let task = client.get_local(&path).await.ok();
-    let details = task.as_ref().unwrap_or(&events["task"]);
+    let raw = client.get_local_raw(&path).await.ok();
+    let task: Option<TaskView> = raw.as_deref().map(parse_response).transpose()?;
+    let common = match (&task, &events.retirement.task) {
+        (Some(task), _) => task.into(),
+        (None, Some(purged)) => purged.into(),
+        (None, None) => TaskSummary::default(),
+    };
     Ok(html! {
         @match &task {
-            Some(task) => (buttons(visitor, app, &path, &field_text(task, "stage"))),
+            Some(task) => (buttons(visitor, app, &path, &task.stage)),
             None => p.hint { "This task has been purged. Only its history remains." },
         }
-        (summary(details, &attempts))
+        (summary(&common, &attempts.attempts))
         div.panels {
             (panel("History", None, &html! {
-                ol.story { @for line in array_items(&explanation, "sentences") { li { (explain_sentence(line.as_str().unwrap_or_default())) } } }
+                ol.story { @for line in &explanation.sentences { li { (explain_sentence(line)) } } }
             }))
-            (panel("Details", None, &details_list(details)))
+            (panel("Details", None, &details_list(&common, task.as_ref())))
         }
-        (panel("Attempts", None, &attempts_table(&attempts, client.now())))
-        (panel("Events", None, &events_table(&events)))
-        @if let Some(task) = &task {
-            details { summary { "Raw JSON" } pre { (serde_json::to_string_pretty(task).unwrap_or_default()) } }
-        }
+        (panel("Attempts", None, &attempts_table(&attempts.attempts, client.now())))
+        (panel("Events", None, &events_table(&events.events)))
+        @if let Some(raw) = &raw { (raw_json(raw)) }
     })
 }
 
@@ -84,72 +133,80 @@ fn buttons(visitor: &Visitor, app: &str, path: &str, stage: &str) -> Markup {
 }
 
 /// Renders the key facts at the top of the page.
-fn summary(task: &Value, attempts: &Value) -> Markup {
-    let due = parse_time(&task["due_at"]);
-    let first = array_items(attempts, "attempts").next();
-    let started = first.and_then(|attempt| parse_time(&attempt["started"]));
-    let late = started.zip(due).filter(|(started, due)| started > due);
+fn summary(task: &TaskSummary<'_>, attempts: &[AttemptView]) -> Markup {
+    let first = attempts.first();
+    let started = first.and_then(|attempt| attempt.started);
+    let late = started
+        .zip(task.due_at)
+        .filter(|(started, due)| started > due);
     let mut items = vec![
-        ("Stage", status_badge(&field_text(task, "stage"))),
-        ("Submitted", time_with_relative(&task["created_at"])),
-        ("Due", time_with_relative(&task["due_at"])),
+        ("Stage", status_badge(task.stage)),
+        ("Submitted", time_with_relative(task.created_at)),
+        ("Due", time_with_relative(task.due_at)),
     ];
     if let Some(first) = first {
         let started = html! {
-            (absolute_time(&first["started"]))
+            (absolute_time(first.started))
             @if let Some((started, due)) = late { " " span.soft { (format_duration(started.since(due))) " late" } }
         };
         items.push(("First attempt", started));
     }
-    if !task["finished_at"].is_null() {
-        items.push(("Finished", time_with_relative(&task["finished_at"])));
+    if task.finished_at.is_some() {
+        items.push(("Finished", time_with_relative(task.finished_at)));
     }
-    if !task["owner"].is_null() {
-        items.push(("Node", html! { (field_text(task, "owner")) }));
+    if let Some(owner) = task.owner {
+        items.push(("Node", html! { (owner) }));
     }
     summary_list(&items)
 }
 
-/// Renders the task's target, labels and outcome.
-fn details_list(task: &Value) -> Markup {
-    let http = &task["target"]["http"];
-    let labels = task["labels"].as_object();
+/// Renders the task's target, labels and outcome. `task` is `None` if the task has been purged.
+fn details_list(common: &TaskSummary<'_>, task: Option<&TaskView>) -> Markup {
     html! {
         dl.pairs {
-            @if http.is_object() {
-                dt { "Target" } dd { code { (field_text(http, "method")) " " (field_text(http, "url")) } }
-                @if !http["body"].is_null() { dt { "Body" } dd { pre.short { (field_text(http, "body")) } } }
-            } @else if !task["target"].is_null() {
-                dt { "Target" } dd { code { (field_text(&task["target"], "invoke")) } }
+            @if let Some(task) = task {
+                @if let Some(http) = &task.target.http {
+                    dt { "Target" } dd { code { (optional(http.method.as_ref())) " " (http.url) } }
+                    @if let Some(body) = &http.body { dt { "Body" } dd { pre.short { (format_body(body)) } } }
+                } @else {
+                    dt { "Target" } dd { code { (format_target(&task.target)) } }
+                }
+                @if !task.labels.is_empty() {
+                    dt { "Labels" }
+                    dd.chips { @for (key, value) in &task.labels {
+                        a.chip href=(label_search_url(key, value)) { (key) "=" (value) }
+                    } }
+                }
             }
-            @if labels.is_some_and(|labels| !labels.is_empty()) {
-                dt { "Labels" }
-                dd.chips { @for (key, value) in labels.into_iter().flatten() {
-                    @let value = value.as_str().unwrap_or_default();
-                    a.chip href=(super::tasks::label_search_url(key, value)) { (key) "=" (value) }
-                } }
-            }
-            @if !task["outcome"].is_null() { dt { "Outcome" } dd { (field_text(task, "outcome")) } }
-            @if !task["error"].is_null() { dt { "Error" } dd.bad { (field_text(task, "error")) } }
-            @if let Some(group) = task["part_of"].as_str() { dt { "Parent" } dd { (task_link(&field_text(task, "app"), group)) } }
+            @if let Some(outcome) = common.outcome { dt { "Outcome" } dd { (display_outcome(outcome)) } }
+            @if let Some(error) = common.error { dt { "Error" } dd.bad { (display_text(error)) } }
+            @if let Some(TaskView { app, part_of: Some(parent), .. }) = task { dt { "Parent" } dd { (task_link(app, parent)) } }
         }
     }
 }
 
-fn attempts_table(attempts: &Value, now: crate::model::Time) -> Markup {
+/// Formats a request body: a string as plain text, anything else as compact JSON.
+fn format_body(body: &RawValue) -> String {
+    match serde_json::from_str(body.get()) {
+        Ok(Value::String(text)) => text,
+        Ok(json) => json.to_string(),
+        Err(_) => body.get().to_owned(),
+    }
+}
+
+fn attempts_table(attempts: &[AttemptView], now: Time) -> Markup {
     let timeline = AttemptTimeline::from_attempts(attempts, now);
-    let rows = array_items(attempts, "attempts").map(|attempt| {
-        let failed = !attempt["error"].is_null();
+    let rows = attempts.iter().map(|attempt| {
         vec![
-            html! { (field_text(attempt, "attempt")) },
-            exact_time(&attempt["started"]),
+            html! { (attempt.attempt) },
+            exact_time(attempt.started),
             html! { (attempt_duration(attempt)) },
             html! { @if let Some(timeline) = timeline { (timeline.bar(attempt, now)) } },
-            html! { (field_text(attempt, "node")) },
+            optional(attempt.node),
             html! {
-                @if failed { span.bad { (field_text(attempt, "error")) } }
-                @else if !attempt["status"].is_null() { "HTTP " (field_text(attempt, "status")) }
-                @if let Some(response) = attempt["answer"].as_str().filter(|response| !response.is_empty()) {
+                @if let Some(error) = &attempt.error { span.bad { (display_text(error)) } }
+                @else if let Some(status) = attempt.status { "HTTP " (status) }
+                @if let Some(response) = attempt.answer.as_deref().filter(|response| !response.is_empty()) {
                     pre.short { (response) }
                 }
             },
@@ -166,16 +223,16 @@ fn attempts_table(attempts: &Value, now: crate::model::Time) -> Markup {
     table(&headers, rows.collect(), "No attempts yet.")
 }
 
-fn events_table(events: &Value) -> Markup {
-    let rows = array_items(events, "events").map(|event| {
+fn events_table(events: &[EventView]) -> Markup {
+    let rows = events.iter().map(|event| {
         vec![
-            exact_time(&event["at"]),
-            status_badge(&field_text(event, "kind")),
-            html! { (field_text(event, "attempt")) },
-            html! { (field_text(event, "node")) },
-            html! { (field_text(event, "by")) },
-            html! { (field_text(event, "error")) },
-            html! { (field_text(event, "index")) },
+            exact_time(event.at),
+            status_badge(&event.kind),
+            html! { (event.attempt) },
+            optional(event.node),
+            optional(event.by.as_deref()),
+            optional(event.error.as_deref().map(display_text)),
+            html! { (event.index) },
         ]
     });
     let headers = [

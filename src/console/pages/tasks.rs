@@ -5,13 +5,16 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
+use crate::api::display_text;
+use crate::api::models::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
 use crate::console::actions::{FormFields, bulk_filter};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
-    ActionButton, array_items, build_url, error_message, field_text, format_count, status_badge,
-    table, task_link, time_with_relative, url_encode,
+    ActionButton, build_url, error_message, format_count, status_badge, table, task_link,
+    time_with_relative, url_encode,
 };
 use crate::console::layout::page;
+use crate::model::Stage;
 
 /// Tasks per page.
 const PAGE_SIZE: usize = 50;
@@ -21,17 +24,17 @@ const APP_SUGGESTIONS: &str = "200";
 const ANY: &str = "any";
 const LATE: &str = "late";
 /// The stage in which tasks have no attempts yet.
-const SCHEDULED: &str = "scheduled";
+const SCHEDULED: &str = Stage::Scheduled.name();
 /// Tab order. The default tab is the first stage that has tasks.
 const STAGES: [&str; 8] = [
-    "scheduled",
-    "retrying",
-    "triggered",
-    "running",
-    "accepted",
-    "dead",
-    "done",
-    "cancelled",
+    Stage::Scheduled.name(),
+    Stage::Retrying.name(),
+    Stage::Triggered.name(),
+    Stage::Running.name(),
+    Stage::Accepted.name(),
+    Stage::Dead.name(),
+    Stage::Done.name(),
+    Stage::Cancelled.name(),
 ];
 /// The query parameters that make up the filter.
 const FILTER_PARAMS: [&str; 6] = ["find", "app", "stage", "due_from", "due_to", "mistake"];
@@ -71,31 +74,30 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     // Other tabs need only the number of late tasks.
     let late_rows = if param("stage") == LATE { PAGE_SIZE } else { 1 };
     let late_url = format!("/v1/late?limit={late_rows}");
-    let (stats, late) =
-        tokio::try_join!(client.get_local(&stats_url), client.get_local(&late_url))?;
-    let counted = |stage: &str| stats["tasks"][stage].as_u64().unwrap_or_default();
+    let (stats, late) = tokio::try_join!(
+        client.get_local::<TaskStats>(&stats_url),
+        client.get_local::<OverdueTasks>(&late_url)
+    )?;
     let stage = match (param("stage"), &term) {
         ("", SearchTerm::Empty) if param("mistake").is_empty() => STAGES
             .into_iter()
-            .find(|stage| counted(stage) > 0)
+            .find(|stage| stage_count(&stats, stage) > 0)
             .unwrap_or(ANY),
         ("", _) => ANY,
         (stage, _) => stage,
     };
     let response = match stage {
-        LATE => Ok(late.clone()),
+        LATE => Ok(TaskPage {
+            tasks: late.tasks,
+            next: None,
+        }),
         _ => {
             client
                 .get_local(&tasks_url(params, &term, (app, stage)))
                 .await
         }
     };
-    let tabs = stage_tabs(
-        params,
-        stage,
-        &stats,
-        late["count"].as_u64().unwrap_or_default(),
-    );
+    let tabs = stage_tabs(params, stage, &stats, late.count as u64);
     let response = match response {
         Ok(response) => response,
         // Keep the form visible, so that an invalid filter can be corrected.
@@ -105,7 +107,7 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
             );
         }
     };
-    let next = response["next"].as_str().map(|cursor| {
+    let next = response.next.as_deref().map(|cursor| {
         let rest =
             FILTER_PARAMS.map(|name| (name, if name == "stage" { stage } else { param(name) }));
         build_url("/ui/tasks", rest.into_iter().chain([("cursor", cursor)]))
@@ -114,7 +116,7 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
         Some(_) => "No matches among the tasks scanned so far. Continue on the next page.",
         None => "No matching tasks.",
     };
-    let rows = array_items(&response, "tasks").map(|task| row(task, stage));
+    let rows = response.tasks.iter().map(|task| row(task, stage));
     let when = match stage {
         "done" | "dead" | "cancelled" => "Finished",
         _ => "Due",
@@ -158,31 +160,46 @@ fn tasks_url(params: &FormFields, term: &SearchTerm<'_>, (app, stage): (&str, &s
     build_url("/v1/tasks", query)
 }
 
-fn row(task: &Value, stage: &str) -> Vec<Markup> {
+fn row(task: &TaskView, stage: &str) -> Vec<Markup> {
     let is_finished = matches!(stage, "done" | "dead" | "cancelled");
-    let target = match &task["target"]["http"] {
-        Value::Null => field_text(&task["target"], "invoke"),
-        http => field_text(http, "url"),
-    };
-    let truncated = |text: String| html! { span.cut title=(text) { (text) } };
+    let truncated = |text: &str| html! { span.cut title=(text) { (text) } };
     let mut cells = vec![
-        task_link(&field_text(task, "app"), &field_text(task, "id")),
-        status_badge(&field_text(task, "stage")),
-        time_with_relative(&task[if is_finished { "finished_at" } else { "due_at" }]),
-        truncated(target),
+        task_link(&task.app, &task.id),
+        status_badge(&task.stage),
+        time_with_relative(if is_finished {
+            task.finished_at
+        } else {
+            Some(task.due_at)
+        }),
+        truncated(&format_target(&task.target)),
     ];
     if stage != SCHEDULED {
         cells.extend([
-            html! { (field_text(task, "attempt")) },
-            truncated(field_text(task, "error")),
+            html! { (task.attempt) },
+            truncated(&display_text(task.error.as_deref().unwrap_or_default())),
         ]);
     }
     cells
 }
 
-fn filter_form(params: &FormFields, stats: &Value) -> Markup {
+/// Formats a target as its URL, its handler call or its queue.
+pub fn format_target(target: &TargetDto) -> String {
+    match (&target.http, &target.invoke, &target.queue) {
+        (Some(http), ..) => http.url.clone(),
+        (_, Some(invoke), _) => invoke.clone(),
+        (.., Some(queue)) => format!("queue {queue}"),
+        _ => String::new(),
+    }
+}
+
+/// Returns the number of tasks in a stage.
+pub fn stage_count(stats: &TaskStats, stage: &str) -> u64 {
+    stats.tasks.get(stage).copied().unwrap_or_default()
+}
+
+fn filter_form(params: &FormFields, stats: &TaskStats) -> Markup {
     let param = |name: &str| params.get(name).cloned().unwrap_or_default();
-    let apps = array_items(stats, "apps").map(|app| field_text(app, "app"));
+    let apps = stats.apps.iter().flatten().map(|app| &app.app);
     html! {
         form.filter action="/ui/tasks" role="search" {
             label.wide { span { "Find" } input type="search" name="find" value=(param("find")) placeholder="id, app/id, or label=value"; }
@@ -203,9 +220,9 @@ fn filter_form(params: &FormFields, stats: &Value) -> Markup {
 }
 
 /// Renders the stage tabs with their task counts. Each link keeps the rest of the filter.
-fn stage_tabs(params: &FormFields, chosen: &str, stats: &Value, late: u64) -> Markup {
+fn stage_tabs(params: &FormFields, chosen: &str, stats: &TaskStats, late: u64) -> Markup {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    let count_of = |stage: &str| stats["tasks"][stage].as_u64().unwrap_or_default();
+    let count_of = |stage: &str| stage_count(stats, stage);
     let all = STAGES.iter().map(|stage| count_of(stage)).sum();
     let counted = [(ANY, all), (LATE, late)].into_iter();
     let counted = counted.chain(STAGES.into_iter().map(|stage| (stage, count_of(stage))));
@@ -290,4 +307,22 @@ fn bulk_buttons(
 /// Returns the URL of the task list filtered by a label.
 pub fn label_search_url(key: &str, value: &str) -> String {
     format!("/ui/tasks?find={}", url_encode(&format!("{key}={value}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_every_type_of_target() {
+        for (json, expected) in [
+            (r#"{"http":{"url":"http://a/b"}}"#, "http://a/b"),
+            (r#"{"invoke":"mail.send()"}"#, "mail.send()"),
+            (r#"{"queue":"mail","invoke":"mail.send()"}"#, "mail.send()"),
+            (r#"{"queue":"mail"}"#, "queue mail"),
+        ] {
+            let target = serde_json::from_str(json).unwrap();
+            assert_eq!(format_target(&target), expected);
+        }
+    }
 }

@@ -3,9 +3,10 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
+use crate::api::models::Tokens;
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
-    ActionButton, array_items, field_text, panel, table, time_with_relative, url_encode,
+    ActionButton, panel, table, time_with_relative, url_encode,
 };
 use crate::console::layout::page;
 
@@ -14,13 +15,12 @@ pub async fn show(visitor: Visitor) -> Response {
 }
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
-    let response = visitor.client.get("/v1/tokens").await?;
-    let rows = array_items(&response, "tokens").map(|token| {
-        let name = field_text(token, "name");
-        let apps: Vec<&str> = array_items(token, "apps").filter_map(|app| app.as_str()).collect();
+    let response: Tokens = visitor.client.get("/v1/tokens").await?;
+    let rows = response.tokens.iter().map(|token| {
+        let (name, apps) = (&token.name, &token.apps);
         let revoke = ActionButton {
             name: "Revoke",
-            call: format!("DELETE /v1/tokens/{}", url_encode(&name)),
+            call: format!("DELETE /v1/tokens/{}", url_encode(name)),
             body: &[],
             confirm: Some(format!(
                 "Token {name} will be revoked, and requests that use it will be rejected"
@@ -30,10 +30,10 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         };
         vec![
             html! { strong { (name) } },
-            html! { (field_text(token, "role")) },
+            html! { (token.role) },
             html! { @if apps.is_empty() { em { "unrestricted" } } @else { "only " code { (apps.join(", ")) } } },
-            time_with_relative(&token["made"]),
-            html! { (field_text(token, "by")) },
+            time_with_relative(token.made),
+            html! { (token.by) },
             revoke.render(visitor),
         ]
     });
