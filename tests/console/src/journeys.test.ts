@@ -37,7 +37,7 @@ async function withSignedInPage(run: (page: Page) => Promise<void>, token?: stri
 /** Accepts the confirmation prompt whose text matches `about`. */
 async function confirm(page: Page, about: RegExp): Promise<void> {
   await page.getByText(about).waitFor();
-  await page.getByRole("button", { name: "Yes, do it" }).click();
+  await page.getByRole("button", { name: "Confirm" }).click();
 }
 
 /** Opens a page through the navigation bar. */
@@ -88,7 +88,7 @@ test("pauses a schedule with a reason and resumes it", async () => {
     await page.getByLabel("Find").fill("bea");
     await page.getByRole("button", { name: "Show" }).click();
     await page.getByRole("link", { name: "ops.beat" }).click();
-    await page.getByLabel("Why it is paused").fill("too loud");
+    await page.getByLabel("Reason for pausing").fill("too loud");
     await page.getByRole("button", { name: "Pause" }).click();
     await page.getByText("too loud").first().waitFor();
     const paused = await cluster.request("GET", "/v1/schedules/ops.beat");
@@ -113,10 +113,10 @@ test("retries all dead letters in an error group", async () => {
   await withSignedInPage(async (page) => {
     await navigate(page, "Dead letters");
     const cause = page.getByRole("row").filter({ hasText: "/invoices" });
-    await cause.getByRole("button", { name: "Run these again" }).click();
+    await cause.getByRole("button", { name: "Retry all" }).click();
     await page.getByText("3 tasks").waitFor();
     assert.ok(await dead(4), "nothing is retried before confirmation");
-    await confirm(page, /with this cause run again/);
+    await confirm(page, /with this error will run again/);
     await page.getByRole("heading", { name: "Dead letters" }).waitFor();
     await until("the retried tasks to finish", () => dead(1));
   });
@@ -130,17 +130,17 @@ test("drains, undrains and adds nodes", async () => {
   const peer = await cluster.startSpareNode(4);
   await withSignedInPage(async (page) => {
     await navigate(page, "Cluster");
-    const node = page.getByRole("row").filter({ hasText: "Let it lead" }).first();
+    const node = page.getByRole("row").filter({ hasText: "Make leader" }).first();
     const id = Number(await node.getByRole("cell").first().innerText());
     await until("the node to own shards", async () => (await owned(id)) > 0);
     await node.getByRole("button", { name: "Drain" }).click();
-    await confirm(page, /gives its work to the others/);
-    await page.getByText("takes no work").waitFor();
+    await confirm(page, /will move its shards to the other nodes/);
+    await page.getByText("draining").waitFor();
     assert.equal(await owned(id), 0);
-    await page.getByRole("button", { name: "Give it work" }).click();
+    await page.getByRole("button", { name: "Undrain" }).click();
     await until("the node to own shards again", async () => (await owned(id)) > 0);
 
-    await page.getByLabel("Number", { exact: true }).fill("4");
+    await page.getByLabel("Node id", { exact: true }).fill("4");
     await page.locator("form", { has: page.getByRole("button", { name: "Add" }) }).getByLabel("Peer address").fill(peer);
     await page.getByRole("button", { name: "Add" }).click();
     await page.getByRole("row").filter({ hasText: peer }).waitFor();
@@ -166,7 +166,8 @@ test("previews a cron expression as it is typed", async () => {
   await withSignedInPage(async (page) => {
     await page.goto("/ui/schedules/preview");
     await page.getByLabel("Expression").pressSequentially("30 2 * * *");
-    await page.getByLabel("Time zone").fill("Europe/Berlin");
+    // The header has a "Time zone" control too.
+    await page.getByRole("main").getByLabel("Time zone").fill("Europe/Berlin");
     await page.getByText("does not fire").waitFor();
     await page.getByLabel("Expression").fill("61 * * * *");
     await page.getByRole("alert").waitFor();
@@ -180,7 +181,7 @@ test("streams events live and shows times in the chosen zone", async () => {
     await cluster.request("POST", "/v1/tasks", { app: "live", id: "now", due_at: "2030-01-31T23:30:00Z", target: http(receiver.at("/x")) });
     await page.getByRole("link", { name: "live/now" }).click();
     await page.getByText("2030-01-31 23:30:00").first().waitFor();
-    await page.getByLabel("Times in").selectOption("mine");
+    await page.getByLabel("Time zone").selectOption("mine");
     await page.getByText("2030-02-01 00:30:00").first().waitFor();
   });
 });
