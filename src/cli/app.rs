@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
 use super::key;
-use super::output::{field_text, print_line, print_rows};
+use super::output::{cell, print_line, print_rows};
+use crate::api::models::{AppView, Apps};
 
 #[derive(Debug, Subcommand)]
 pub enum AppCommand {
@@ -43,19 +44,27 @@ pub async fn run(args: RemoteCommand<AppCommand>) -> Result<()> {
         }
         AppCommand::Resume { app } => server.post(api_path(["apps", &app, "resume"])),
         AppCommand::Key(verb) => return key::run(&server, verb).await,
-        AppCommand::List => {
-            let columns = ["app", "since", "by", "reason"];
-            let response = server.get("/v1/apps").await?;
-            response.print(|response| print_rows(&response["apps"], &columns));
-            return Ok(());
-        }
+        AppCommand::List => return server.get("/v1/apps").await?.print(print_apps),
     };
-    response.await?.print(|app| {
-        let [name, since, by] = ["app", "since", "by"].map(|field| field_text(app, field));
-        match app["paused"] == true {
-            true => print_line(&format!("{name} has been paused since {since} by {by}")),
-            false => print_line(&format!("{name} is not paused")),
-        }
-    });
-    Ok(())
+    response.await?.print(print_app)
+}
+
+fn print_apps(list: &Apps) {
+    print_rows(
+        &list.apps,
+        &[
+            ("app", |app| cell(&app.app)),
+            ("since", |app| cell(&app.since)),
+            ("by", |app| cell(&app.by)),
+            ("reason", |app| cell(&app.reason)),
+        ],
+    );
+}
+
+fn print_app(app: &AppView) {
+    let (name, since, by) = (cell(&app.app), cell(&app.since), cell(&app.by));
+    match app.paused {
+        true => print_line(&format!("{name} has been paused since {since} by {by}")),
+        false => print_line(&format!("{name} is not paused")),
+    }
 }

@@ -2,9 +2,11 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
+use serde_json::json;
 
 use super::client::{ApiClient, ClientArgs};
-use super::output::{field_text, print_line, print_note, print_rows};
+use super::output::{cell, print_fields, print_note, print_rows};
+use crate::api::models::AuditView;
 use crate::model::Time;
 
 #[derive(Debug, Args)]
@@ -33,36 +35,40 @@ pub async fn run(args: AuditArgs) -> Result<()> {
         .query("from", args.from.map(|at| at.0))
         .query("to", args.to.map(|at| at.0))
         .query("schedule", args.schedule);
-    let response = request.await?;
-    response.print(|audit| {
-        for field in [
-            "schedules",
-            "expected",
-            "outcomes",
-            "by_count_only",
-            "differences",
-            "from",
-            "to",
-        ] {
-            print_line(&format!("{field:<14} {}", field_text(audit, field)));
-        }
-        if audit["found"]
-            .as_array()
-            .is_some_and(|found| !found.is_empty())
-        {
-            let columns = ["schedule", "version", "planned", "what", "detail"];
-            print_rows(&audit["found"], &columns);
-        }
-        for version in audit["unproven"].as_array().into_iter().flatten() {
-            print_note(&format!(
-                "{version} has too many occurrences to recompute; only its run history entries \
-                 were checked"
-            ));
-        }
-    });
-    match response.json["differences"].as_u64() {
-        Some(0) => Ok(()),
-        Some(n) => bail!("{n} differences between the expected occurrences and the run history"),
-        None => bail!("the server's response has no `differences` field"),
+    match request.await?.print_and_parse(print_audit)?.audit.count {
+        0 => Ok(()),
+        n => bail!("{n} differences between the expected occurrences and the run history"),
+    }
+}
+
+fn print_audit(view: &AuditView) {
+    let audit = &view.audit;
+    let fields = [
+        ("schedules", cell(&audit.schedules)),
+        ("expected", cell(&audit.expected)),
+        ("outcomes", cell(&audit.outcomes)),
+        ("by_count_only", cell(&audit.by_count_only)),
+        ("differences", cell(&audit.count)),
+        ("from", cell(&view.from)),
+        ("to", cell(&view.to)),
+    ];
+    print_fields(14, &fields);
+    if !audit.found.is_empty() {
+        print_rows(
+            &audit.found,
+            &[
+                ("schedule", |finding| cell(&finding.schedule)),
+                ("version", |finding| cell(&finding.version)),
+                ("planned", |finding| cell(&finding.planned)),
+                ("what", |finding| cell(&finding.what)),
+                ("detail", |finding| cell(&finding.detail)),
+            ],
+        );
+    }
+    for version in &audit.unproven {
+        print_note(&format!(
+            "{} has too many occurrences to recompute; only its run history entries were checked",
+            json!(version)
+        ));
     }
 }

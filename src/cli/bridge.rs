@@ -4,13 +4,14 @@
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Subcommand;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{field_text, print_line, print_rows};
+use super::output::{cell, print_line, print_rows};
 use crate::api::Compat;
+use crate::api::models::{Bridges, NamedBridge};
 use crate::bridge::{RecordAction, SinkSettings, SourceSettings, TargetSettings};
 
 #[derive(Debug, Subcommand)]
@@ -80,15 +81,7 @@ pub async fn run(args: RemoteCommand<BridgeCommand>) -> Result<()> {
         BridgeCommand::Create { file, print } => {
             return create_tables(&read_settings(&file)?, print).await;
         }
-        BridgeCommand::List => {
-            let response = server.get("/v1/bridges").await?;
-            let columns = [
-                "name", "kind", "type", "node", "passed", "rejected", "lag", "paused", "error",
-            ];
-            response
-                .print(|response| print_rows(&with_pause_reasons(&response["bridges"]), &columns));
-            return Ok(());
-        }
+        BridgeCommand::List => return server.get("/v1/bridges").await?.print(print_bridges),
         BridgeCommand::Pause { name, reason } => {
             let body = reason.map_or(json!({}), |reason| json!({ "reason": reason }));
             server.post(bridge_path(&name, "pause")).json(&body)
@@ -101,27 +94,35 @@ pub async fn run(args: RemoteCommand<BridgeCommand>) -> Result<()> {
             server.request(http::Method::DELETE, api_path(["bridges", &name]))
         }
     };
-    request.await?.print(|bridge| {
-        let state = match bridge["paused"].is_object() {
-            true => "paused",
-            false => "not paused",
+    request.await?.print(|bridge: &NamedBridge| {
+        let state = match bridge.standing.paused {
+            Some(_) => "paused",
+            None => "not paused",
         };
-        print_line(&format!("{} is {state}", field_text(bridge, "name")));
-    });
-    Ok(())
+        print_line(&format!("{} is {state}", cell(&bridge.name)));
+    })
 }
 
-/// Replaces each bridge's `paused` object with its reason, for display in a table.
-fn with_pause_reasons(bridges: &Value) -> Value {
-    let mut bridges = bridges.clone();
-    for bridge in bridges.as_array_mut().into_iter().flatten() {
-        let pause = bridge["paused"].take();
-        if pause.is_object() {
-            let reason = pause["reason"].as_str().unwrap_or("yes");
-            bridge["paused"] = reason.into();
-        }
-    }
-    bridges
+fn print_bridges(list: &Bridges) {
+    print_rows(
+        &list.bridges,
+        &[
+            ("name", |bridge| cell(&bridge.name)),
+            ("kind", |bridge| cell(&bridge.standing.kind)),
+            ("type", |bridge| cell(&bridge.standing.r#type)),
+            ("node", |bridge| cell(&bridge.standing.node)),
+            ("passed", |bridge| cell(&bridge.standing.passed)),
+            ("rejected", |bridge| cell(&bridge.standing.rejected)),
+            ("lag", |bridge| cell(&bridge.standing.lag)),
+            ("paused", pause_reason),
+            ("error", |bridge| cell(&bridge.standing.error)),
+        ],
+    );
+}
+
+fn pause_reason(bridge: &NamedBridge) -> String {
+    let pause = bridge.standing.paused.as_ref();
+    cell(&pause.map(|pause| pause.reason.as_deref().unwrap_or("yes")))
 }
 
 fn read_settings(file: &Path) -> Result<BridgeSections> {

@@ -3,13 +3,15 @@
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use http::Method;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
 use super::UsageError;
 use super::client::{ApiClient, RemoteCommand, api_path};
 use super::input::read_input;
-use super::output::{escape_inline, field_text, print_line, print_rows, print_table};
+use super::output::{cell, print_fields, print_rows};
+use crate::api::models::{CalendarList, CalendarVersions, CalendarView, FreezeDto};
 use crate::model::Time;
 
 #[derive(Debug, Subcommand)]
@@ -119,30 +121,7 @@ pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
     let calendar_path = |name: &str| api_path(["calendars", name]);
     let part = |name: &str, part: &str| api_path(["calendars", name, part]);
     let request = match args.verb {
-        CalendarCommand::List => {
-            let columns = [
-                "name",
-                "version",
-                "note",
-                "weekdays",
-                "dates",
-                "hours",
-                "freezes",
-                "schedules",
-            ];
-            let response = server.get("/v1/calendars").await?;
-            response.print(|response| {
-                let all = response["calendars"].as_array().into_iter().flatten();
-                let row = |calendar| {
-                    columns
-                        .iter()
-                        .map(|name| format_field(calendar, name))
-                        .collect()
-                };
-                print_table(&columns, all.map(row));
-            });
-            return Ok(());
-        }
+        CalendarCommand::List => return server.get("/v1/calendars").await?.print(print_calendars),
         CalendarCommand::Get { name } => server.get(calendar_path(&name)),
         CalendarCommand::Create {
             name,
@@ -175,46 +154,71 @@ pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
             server.post(part(&name, "revert")).json(&version)
         }
         CalendarCommand::History { name } => {
-            let columns = ["version", "at", "by", "why", "note"];
             let response = server.get(part(&name, "history")).await?;
-            response.print(|response| print_rows(&response["versions"], &columns));
-            return Ok(());
+            return response.print(print_versions);
         }
     };
-    request.await?.print(print_calendar);
-    Ok(())
+    request.await?.print(print_calendar)
 }
 
-/// Formats a field as text. List items are separated by spaces.
-fn format_field(calendar: &Value, field: &str) -> String {
-    let part = |part: &Value| match part.as_str() {
-        Some(text) => escape_inline(text),
-        None => format!("{}/{}", field_text(part, "from"), field_text(part, "to")),
-    };
-    match calendar[field].as_array() {
-        Some(parts) => parts.iter().map(part).collect::<Vec<_>>().join(" "),
-        None => field_text(calendar, field),
-    }
+/// Formats a list with its items separated by spaces.
+fn format_list(items: &[impl Serialize]) -> String {
+    items.iter().map(cell).collect::<Vec<_>>().join(" ")
+}
+
+fn format_freezes(freezes: &[FreezeDto]) -> String {
+    let format = |freeze: &FreezeDto| format!("{}/{}", freeze.from, freeze.to);
+    freezes.iter().map(format).collect::<Vec<_>>().join(" ")
+}
+
+fn print_calendars(list: &CalendarList) {
+    print_rows(
+        &list.calendars,
+        &[
+            ("name", |row| cell(&row.name)),
+            ("version", |row| cell(&row.version.version)),
+            ("note", |row| cell(&row.version.calendar.note)),
+            ("weekdays", |row| {
+                format_list(&row.version.calendar.weekdays)
+            }),
+            ("dates", |row| format_list(&row.version.calendar.dates)),
+            ("hours", |row| format_list(&row.version.calendar.hours)),
+            ("freezes", |row| {
+                format_freezes(&row.version.calendar.freezes)
+            }),
+            ("schedules", |row| format_list(&row.schedules)),
+        ],
+    );
+}
+
+fn print_versions(list: &CalendarVersions) {
+    print_rows(
+        &list.versions,
+        &[
+            ("version", |version| cell(&version.version)),
+            ("at", |version| cell(&version.at)),
+            ("by", |version| cell(&version.by)),
+            ("why", |version| cell(&version.why)),
+            ("note", |version| cell(&version.calendar.note)),
+        ],
+    );
 }
 
 /// Prints a calendar, one field per line.
-fn print_calendar(calendar: &Value) {
-    for field in [
-        "name",
-        "version",
-        "note",
-        "zone",
-        "dates",
-        "weekdays",
-        "hours",
-        "freezes",
-        "schedules",
-        "at",
-        "by",
-    ] {
-        let value = format_field(calendar, field);
-        if !value.is_empty() {
-            print_line(&format!("{field:<10} {value}"));
-        }
-    }
+fn print_calendar(view: &CalendarView) {
+    let (version, calendar) = (&view.version, &view.version.calendar);
+    let fields = [
+        ("name", cell(&view.name)),
+        ("version", cell(&version.version)),
+        ("note", cell(&calendar.note)),
+        ("zone", cell(&calendar.zone)),
+        ("dates", format_list(&calendar.dates)),
+        ("weekdays", format_list(&calendar.weekdays)),
+        ("hours", format_list(&calendar.hours)),
+        ("freezes", format_freezes(&calendar.freezes)),
+        ("schedules", format_list(&view.schedules)),
+        ("at", cell(&version.at)),
+        ("by", cell(&version.by)),
+    ];
+    print_fields(10, &fields);
 }

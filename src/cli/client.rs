@@ -19,6 +19,7 @@ use super::input::parse_pairs;
 use super::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
 use super::output::print_data;
 use super::table::enable_wide;
+use crate::api::models::ProblemView;
 use crate::executor::{Connector, Guard, TrustStore};
 use crate::model::Span;
 
@@ -223,36 +224,34 @@ impl ApiClient {
     async fn send_buffered(&self, request: http::Request<Full<Bytes>>) -> Result<ApiResponse> {
         let response = self.send_streaming(request).await?;
         let status = response.status();
-        let (text, json) = read_body(response).await?;
+        let text = read_body(response).await?;
         match status.is_success() {
             true => Ok(ApiResponse {
+                json: parse_lenient(&text, TASK_DEPTH_MAX),
                 text,
-                json,
                 as_json: self.as_json,
             }),
-            false => Err(problem_to_error(status, &json)),
+            false => Err(problem_to_error(status, &text)),
         }
     }
 }
 
-/// Reads a whole response body and returns it as text and as JSON.
-async fn read_body(response: Response<Incoming>) -> Result<(String, Value)> {
+/// Reads a whole response body as text.
+async fn read_body(response: Response<Incoming>) -> Result<String> {
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
     let bytes = body
         .await
         .map_err(|error| anyhow!("connection lost while reading the response: {error}"))?;
     let text = String::from_utf8(bytes.to_bytes().into());
-    let text = text.context("the response is not valid UTF-8")?;
-    let json = parse_lenient(&text, TASK_DEPTH_MAX);
-    Ok((text, json))
+    text.context("the response is not valid UTF-8")
 }
 
 /// Converts an error response (problem details) into an error.
-fn problem_to_error(status: StatusCode, problem: &Value) -> anyhow::Error {
-    let field = |name: &str| problem[name].as_str().unwrap_or_default();
-    let message = match (field("title"), field("detail")) {
-        ("", _) => format!("the server returned {status}"),
-        (title, detail) => format!("{title} ({}): {detail}", status.as_u16()),
+fn problem_to_error(status: StatusCode, body: &str) -> anyhow::Error {
+    let message = match serde_json::from_str(body) {
+        Ok(ProblemView { title, detail, .. }) => format!("{title} ({}): {detail}", status.as_u16()),
+        // A proxy in front of the server can send any body.
+        Err(_) => format!("the server returned {status}"),
     };
     match status.is_client_error() {
         true => RequestRejected(message).into(),
@@ -346,7 +345,7 @@ impl ApiRequest<'_> {
         let response = result.map_err(|_| anyhow!("{} did not respond", server.base))??;
         let status = response.status();
         if !status.is_success() {
-            return Err(problem_to_error(status, &read_body(response).await?.1));
+            return Err(problem_to_error(status, &read_body(response).await?));
         }
         Ok(BodyStream(response.into_body()))
     }
@@ -383,13 +382,29 @@ impl ApiResponse {
         serde_json::from_str(&self.text).context("cannot parse the server's response")
     }
 
-    /// Prints the raw response with `--json`; otherwise calls `print_text` to format it.
-    pub fn print(&self, print_text: impl FnOnce(&Value)) {
+    /// Prints the raw response with `--json`; otherwise parses it and calls `print_text`.
+    ///
+    /// # Errors
+    /// Without `--json`, fails if the response is not a `T`.
+    pub fn print<T: DeserializeOwned>(&self, print_text: impl FnOnce(&T)) -> Result<()> {
         if self.as_json {
             print_data(self.text.trim_end());
         } else {
-            print_text(&self.json);
+            print_text(&self.parse()?);
         }
+        Ok(())
+    }
+
+    /// Like [`ApiResponse::print`], for a command that also acts on the response.
+    ///
+    /// # Errors
+    /// Fails if the response is not a `T`. With `--json`, it has been printed by then.
+    pub fn print_and_parse<T: DeserializeOwned>(&self, print_text: impl FnOnce(&T)) -> Result<T> {
+        if self.as_json {
+            print_data(self.text.trim_end());
+            return self.parse();
+        }
+        self.parse().inspect(print_text)
     }
 }
 
@@ -426,7 +441,8 @@ mod tests {
     async fn serve() -> (ApiClient, tokio::sync::oneshot::Sender<()>) {
         use axum::http::{HeaderMap, StatusCode};
         use axum::routing::get;
-        let problem = r#"{"title":"There is no such task","status":404,"detail":"look elsewhere"}"#;
+        let problem = r#"{"type":"no-task","title":"There is no such task",
+            "status":404,"detail":"look elsewhere"}"#;
         let router = axum::Router::new()
             .route(
                 "/who",
@@ -455,9 +471,27 @@ mod tests {
     #[tokio::test]
     async fn returns_responses_and_problem_details() {
         let (server, _stop) = serve().await;
-        assert_eq!(server.get("/who").await.unwrap().json["bearer"], "Bearer t");
+        let response = server.get("/who").await.unwrap();
+        assert_eq!(response.parse::<Value>().unwrap()["bearer"], "Bearer t");
         let error = server.get("/gone").await.err().unwrap().to_string();
         assert_eq!(error, "There is no such task (404): look elsewhere");
+    }
+
+    #[test]
+    fn error_without_problem_details_reports_the_status() {
+        let error = problem_to_error(StatusCode::BAD_GATEWAY, "<html>");
+        assert_eq!(error.to_string(), "the server returned 502 Bad Gateway");
+    }
+
+    #[tokio::test]
+    async fn unexpected_response_is_an_error_unless_printed_as_json() {
+        let (server, _stop) = serve().await;
+        let mut response = server.get("/who").await.unwrap();
+        let print_text = |_: &crate::api::models::Apps| unreachable!();
+        let error = response.print(print_text).unwrap_err();
+        assert_eq!(error.to_string(), "cannot parse the server's response");
+        response.as_json = true;
+        response.print(print_text).unwrap();
     }
 
     #[tokio::test]

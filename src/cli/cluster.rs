@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use super::certs::{self, CertsArgs};
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{self, field_text, print_line, print_note};
+use super::output::{cell, print_line, print_note, print_rows, print_table};
+use crate::api::models::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]
@@ -119,10 +120,7 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
         // Writes local files and needs no server.
         ClusterCommand::Certs(certs) => return certs::run(&certs),
         ClusterCommand::Status => server.get("/v1/cluster").await?,
-        ClusterCommand::Targets => {
-            server.get("/v1/targets").await?.print(print_targets);
-            return Ok(());
-        }
+        ClusterCommand::Targets => return server.get("/v1/targets").await?.print(print_targets),
         ClusterCommand::Add { id, peer, learner } => {
             let body = json!({ "id": id, "peer": peer, "promote": !learner });
             change("/v1/cluster/nodes", body).await?
@@ -158,12 +156,8 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
                 .post("/v1/cluster/check")
                 .extend_timeout(JOB_TIMEOUT)
                 .await?;
-            response.print(print_check);
-            let findings = response.json["findings"].as_array();
-            let unrepaired = findings.into_iter().flatten();
-            let unrepaired = unrepaired
-                .filter(|finding| finding["mended"] == false)
-                .count();
+            let check = response.print_and_parse(print_check)?;
+            let unrepaired = check.findings.iter().filter(|found| !found.mended).count();
             ensure!(
                 unrepaired == 0,
                 "{unrepaired} findings could not be repaired"
@@ -172,16 +166,11 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
         }
         ClusterCommand::Run { duty } => {
             let path = api_path(["lifecycle", duty.name()]);
-            server
-                .post(path)
-                .extend_timeout(JOB_TIMEOUT)
-                .await?
-                .print(print_job_result);
-            return Ok(());
+            let response = server.post(path).extend_timeout(JOB_TIMEOUT).await?;
+            return response.print(print_job_result);
         }
     };
-    response.print(print_status);
-    Ok(())
+    response.print(print_status)
 }
 
 /// Periodically prints the catch-up progress of a new node. A large state can take hours.
@@ -189,15 +178,15 @@ async fn report_catch_up(server: &ApiClient, id: u64) -> Infallible {
     loop {
         #[allow(clippy::disallowed_methods)] // Polls over HTTP.
         tokio::time::sleep(PROGRESS_INTERVAL).await;
-        let Ok(response) = server.get("/v1/cluster").await else {
+        let response = server.get("/v1/cluster").await;
+        let Ok(cluster) = response.and_then(|response| response.parse::<ClusterDto>()) else {
             continue;
         };
-        let applied = |id: &Value| {
-            let nodes = response.json["nodes"].as_array()?;
-            let node = nodes.iter().find(|node| node["id"] == *id)?;
-            node["last_applied"].as_u64()
+        let applied = |id: u64| {
+            let node = cluster.nodes.iter().find(|node| node.id == id)?;
+            Some(node.last_applied)
         };
-        match (applied(&id.into()), applied(&response.json["leader"])) {
+        match (applied(id), cluster.leader.and_then(applied)) {
             (Some(0), _) => print_note(&format!(
                 "node {id} is receiving a snapshot; see its log for progress"
             )),
@@ -211,55 +200,62 @@ async fn report_catch_up(server: &ApiClient, id: u64) -> Infallible {
     }
 }
 
-fn print_check(check: &Value) {
-    let findings = check["findings"].as_array();
-    for finding in findings.into_iter().flatten() {
-        let repaired = match finding["mended"] == true {
+fn print_check(check: &CheckView) {
+    for finding in &check.findings {
+        let repaired = match finding.mended {
             true => "repaired",
             false => "not repaired",
         };
-        print_line(&format!("{} ({repaired})", field_text(finding, "what")));
+        print_line(&format!("{} ({repaired})", cell(&finding.what)));
     }
-    let count = findings.map_or(0, Vec::len);
-    let fields = ["schedules", "tasks", "node", "took_ms", "index"];
-    let [schedules, tasks, node, took, index] = fields.map(|name| field_text(check, name));
+    let CheckView {
+        schedules,
+        tasks,
+        node,
+        index,
+        ..
+    } = check;
+    let (count, took) = (check.findings.len(), cell(&check.took_ms));
     print_line(&format!(
         "{count} findings in {schedules} schedules and {tasks} tasks on node {node}, checked in \
          {took} ms at log index {index}"
     ));
 }
 
-fn print_job_result(run: &Value) {
-    let fields = ["duty", "node", "handled", "examined", "took_ms", "index"];
-    let [duty, node, handled, examined, took, index] = fields.map(|name| field_text(run, name));
+fn print_job_result(run: &MaintenanceRunView) {
+    let MaintenanceRunView {
+        node,
+        handled,
+        examined,
+        index,
+        ..
+    } = run;
+    let (duty, took) = (cell(&run.duty), cell(&run.took_ms));
     print_line(&format!(
         "{duty} on node {node}: {handled} of {examined} examined tasks handled in {took} ms, at log \
          index {index}"
     ));
 }
 
-fn print_status(cluster: &Value) {
-    let leader = match &cluster["leader"] {
-        Value::Null => "no leader".to_owned(),
-        leader => format!("leader {leader}"),
+fn print_status(cluster: &ClusterDto) {
+    let leader = match cluster.leader {
+        None => "no leader".to_owned(),
+        Some(leader) => format!("leader {leader}"),
     };
-    let shards = field_text(&cluster["shards"], "total");
-    print_line(&format!(
-        "{leader}, term {}, {shards} shards",
-        cluster["term"]
-    ));
-    let progress = cluster["shards"]["progress"].as_array();
-    let number = |name: &'static str| {
-        let shards = progress.into_iter().flatten();
-        shards.filter_map(move |shard| shard[name].as_u64())
-    };
-    if let Some(committed) = number("committed").min() {
-        let open = number("open").sum::<u64>();
+    let (term, shards) = (cluster.term, &cluster.shards);
+    print_line(&format!("{leader}, term {term}, {} shards", shards.total));
+    if let Some(committed) = shards.progress.iter().map(|shard| shard.committed).min() {
+        let open: u64 = shards.progress.iter().map(|shard| shard.open).sum();
         print_line(&format!(
             "{open} tasks open, none up to log index {committed}"
         ));
     }
-    let columns = [
+    print_nodes(cluster);
+    print_warnings(&cluster.nodes);
+}
+
+fn print_nodes(cluster: &ClusterDto) {
+    let header = [
         "id",
         "role",
         "alive",
@@ -273,23 +269,34 @@ fn print_status(cluster: &Value) {
         "clock_skew_ms",
         "peer",
     ];
-    let owned = &cluster["shards"]["owned"];
-    let cell = |node: &Value, name: &str| match name {
-        "shards" => field_text(owned, &field_text(node, "id")),
-        name => field_text(node, name),
+    let row = |node: &NodeDto| {
+        vec![
+            cell(&node.id),
+            cell(&node.role),
+            cell(&node.alive),
+            cell(&cluster.shards.owned.get(&node.id.to_string())),
+            cell(&node.load),
+            cell(&node.http),
+            cell(&node.version),
+            cell(&node.last_applied),
+            cell(&node.checkpoint),
+            cell(&node.queue_age_ms),
+            cell(&node.clock_skew_ms),
+            cell(&node.peer),
+        ]
     };
-    let row = |node| columns.iter().map(|name| cell(node, name)).collect();
-    let nodes = cluster["nodes"].as_array().into_iter().flatten();
-    output::print_table(&columns, nodes.clone().map(row));
-    for node in nodes.clone() {
-        if let Some(reason) = node["stalled"].as_str() {
-            print_line(&format!(
-                "warning: node {} is stalled: {reason}",
-                node["id"]
-            ));
+    print_table(&header, cluster.nodes.iter().map(row));
+}
+
+fn print_warnings(nodes: &[NodeDto]) {
+    for node in nodes {
+        if let Some(reason) = &node.stalled {
+            print_line(&format!("warning: node {} is stalled: {reason}", node.id));
         }
     }
-    let timings = nodes.filter_map(|node| Some((&node["id"], node["timing"].as_str()?)));
+    let timings = nodes
+        .iter()
+        .filter_map(|node| Some((node.id, node.timing.as_deref()?)));
     let timings: Vec<_> = timings.collect();
     if timings.windows(2).any(|pair| pair[0].1 != pair[1].1) {
         let each = timings
@@ -300,20 +307,22 @@ fn print_status(cluster: &Value) {
     }
 }
 
-fn print_targets(response: &Value) {
-    let columns = [
-        "target",
-        "breaker",
-        "queued",
-        "in_flight",
-        "places",
-        "calls",
-        "failed",
-        "tried_again_in",
-    ];
-    output::print_rows(&response["targets"], &columns);
+fn print_targets(list: &Targets) {
+    print_rows(
+        &list.targets,
+        &[
+            ("target", |target| cell(&target.target)),
+            ("breaker", |target| cell(&target.breaker)),
+            ("queued", |target| cell(&target.queued)),
+            ("in_flight", |target| cell(&target.in_flight)),
+            ("places", |target| cell(&target.places)),
+            ("calls", |target| cell(&target.calls)),
+            ("failed", |target| cell(&target.failed)),
+            ("tried_again_in", |target| cell(&target.tried_again_in)),
+        ],
+    );
     print_note(&format!(
         "as seen by node {}; each node tracks only its own deliveries",
-        field_text(response, "node")
+        list.node
     ));
 }

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use super::client::{ApiClient, api_path};
 use super::input::read_input;
-use super::output::{field_text, print_line, print_note, print_rows};
+use super::output::{cell, print_line, print_note, print_rows};
+use crate::api::models::{CreatedKey, KeyView, Keys};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]
@@ -63,33 +64,40 @@ pub async fn run(server: &ApiClient, command: KeyCommand) -> Result<()> {
                 body["retire"] = json!(retire.to_string());
             }
             let request = server.post(api_path(["apps", &app, "keys"])).json(&body);
-            request.await?.print(|created| {
-                print_line(&field_text(created, "secret"));
-                print_note(&format!(
-                    "key {} now signs the deliveries of {app}",
-                    field_text(created, "id")
-                ));
-            });
+            request.await?.print(|created: &CreatedKey| {
+                print_line(&cell(&created.secret));
+                let id = cell(&created.key.id);
+                print_note(&format!("key {id} now signs the deliveries of {app}"));
+            })
         }
         KeyCommand::List { app } => {
             let response = server.get(api_path(["apps", &app, "keys"])).await?;
-            let columns = ["id", "state", "ends", "made", "by", "encrypted"];
-            response.print(|response| print_rows(&response["keys"], &columns));
+            response.print(print_keys)
         }
         KeyCommand::Delete { app, key, after } => {
             let path = api_path(["apps", &app, "keys", &key]);
             let request = server.request(Method::DELETE, path).query("after", after);
-            request.await?.print(|deleted| {
-                let id = field_text(deleted, "id");
+            request.await?.print(|deleted: &KeyView| {
+                let id = cell(&deleted.id);
                 match after.is_some_and(|after| after > Span::ZERO) {
-                    true => print_line(&format!(
-                        "key {id} expires at {}",
-                        field_text(deleted, "ends")
-                    )),
+                    true => print_line(&format!("key {id} expires at {}", cell(&deleted.ends))),
                     false => print_line(&format!("key {id} no longer signs deliveries")),
                 }
-            });
+            })
         }
     }
-    Ok(())
+}
+
+fn print_keys(list: &Keys) {
+    print_rows(
+        &list.keys,
+        &[
+            ("id", |key| cell(&key.id)),
+            ("state", |key| cell(&key.state)),
+            ("ends", |key| cell(&key.ends)),
+            ("made", |key| cell(&key.made)),
+            ("by", |key| cell(&key.by)),
+            ("encrypted", |key| cell(&key.encrypted)),
+        ],
+    );
 }

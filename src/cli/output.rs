@@ -6,12 +6,14 @@
 //! unchanged.
 
 use anyhow::anyhow;
+use serde::Serialize;
 use serde_json::Value;
 use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
 pub use super::table::print_table;
+use crate::api::display_text;
 use crate::node::telemetry::in_colour;
 
 /// Standard output could not be written.
@@ -97,77 +99,64 @@ pub fn print_error(error: &anyhow::Error) {
     let _ = writeln!(io::stderr().lock(), "{label} {}", escape_control(&error));
 }
 
-/// Formats a JSON field as escaped single-line text. Null becomes the empty string.
-pub fn field_text(value: &Value, field: &str) -> String {
-    match &value[field] {
-        Value::Null => String::new(),
-        Value::String(text) => escape_inline(text),
-        other => escape_inline(&other.to_string()),
-    }
+/// Formats a response field as escaped single-line text: a string without quotes, null as the empty
+/// string, and anything else as compact JSON.
+pub fn cell(field: &impl Serialize) -> String {
+    let text = match serde_json::to_value(field) {
+        Ok(Value::Null) => String::new(),
+        Ok(Value::String(text)) => text,
+        Ok(other) => other.to_string(),
+        // User-supplied JSON can be too deep for a `Value`, or have too large a number.
+        Err(_) => serde_json::to_string(field).unwrap_or_default(),
+    };
+    escape_inline(&text)
 }
 
-/// Prints a JSON array as a table with the given fields as columns.
-pub fn print_rows(list: &Value, columns: &[&str]) {
-    let list = list.as_array().into_iter().flatten();
-    let row = |value| columns.iter().map(|name| field_text(value, name)).collect();
-    print_table(columns, list.map(row));
+/// Like `cell`, for a stored error or reason, which is shown in its display wording.
+pub fn stored_cell(stored: Option<&str>) -> String {
+    cell(&stored.map(display_text))
 }
 
-/// Prints a task, one field per line.
-pub fn print_task(task: &Value) {
-    for field in [
-        "app",
-        "id",
-        "stage",
-        "due_at",
-        "attempt",
-        "created_at",
-        "finished_at",
-        "outcome",
-        "error",
-        "owner",
-        "index",
-    ] {
-        let value = field_text(task, field);
-        if !value.is_empty() {
-            print_line(&format!("{field:<12} {value}"));
-        }
-    }
-    let http = &task["target"]["http"];
-    print_line(&format!(
-        "{:<12} {} {}",
-        "target",
-        field_text(http, "method"),
-        field_text(http, "url")
-    ));
-    if let Some(labels) = task["labels"]
-        .as_object()
-        .filter(|labels| !labels.is_empty())
-    {
-        let labels: Vec<_> = labels
-            .keys()
-            .map(|key| {
-                format!(
-                    "{}={}",
-                    escape_inline(key),
-                    field_text(&task["labels"], key)
-                )
-            })
-            .collect();
-        print_line(&format!("{:<12} {}", "labels", labels.join(" ")));
+/// A table column: its header, and the function that formats its cell for a row.
+pub type Column<T> = (&'static str, fn(&T) -> String);
+
+/// Prints a table with one line for each of `rows`.
+pub fn print_rows<T>(rows: &[T], columns: &[Column<T>]) {
+    let header: Vec<_> = columns.iter().map(|(name, _)| *name).collect();
+    let cells = |row| columns.iter().map(|(_, format)| format(row)).collect();
+    print_table(&header, rows.iter().map(cells));
+}
+
+/// Prints one field per line, with its name padded to `width`. Omits empty fields.
+pub fn print_fields(width: usize, fields: &[(&str, String)]) {
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        print_line(&format!("{name:<width$} {value}"));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::value::RawValue;
+
+    #[test]
+    fn formats_cells() {
+        assert_eq!(cell(&None::<u8>), "");
+        assert_eq!(cell(&1.0), "1.0");
+        assert_eq!(cell(&["a", "b"]), r#"["a","b"]"#);
+        let too_large = RawValue::from_string("[1e400]".to_owned()).unwrap();
+        assert_eq!(cell(&too_large), "[1e400]");
+        assert_eq!(
+            stored_cell(Some("w-1 has fallen silent")),
+            "w-1 stopped sending heartbeats"
+        );
+    }
 
     #[test]
     fn escapes_terminal_control_characters() {
-        let sent = json!({ "error": "\u{1b}[2Jgone\r\u{9b}0m\nforged \u{202e}txt" });
+        let sent = "\u{1b}[2Jgone\r\u{9b}0m\nforged \u{202e}txt";
         let escaped = r"\u001b[2Jgone\u000d\u009b0m\nforged \u202etxt";
-        assert_eq!(field_text(&sent, "error"), escaped);
+        assert_eq!(cell(&sent), escaped);
         assert_eq!(
             escape_control("Größe 10 €\nand more"),
             "Größe 10 €\nand more"

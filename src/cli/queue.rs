@@ -2,10 +2,12 @@
 
 use anyhow::Result;
 use clap::Subcommand;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{field_text, print_line, print_rows};
+use super::output::{cell, print_line, print_rows};
+use crate::api::models::{QueueView, Queues, Workers};
 use crate::model::{Span, Time};
 
 #[derive(Debug, Subcommand)]
@@ -74,6 +76,13 @@ pub enum QueueCommand {
     },
 }
 
+/// A queue with its settings as plain JSON, so that an update keeps those that this version does
+/// not know.
+#[derive(Deserialize)]
+struct EditableQueue {
+    settings: Value,
+}
+
 /// Converts a limit flag to JSON: a number, a rate, or null for `none`.
 fn limit_to_json(value: &str) -> Value {
     match (value, value.parse::<u64>()) {
@@ -88,25 +97,8 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
     let server = ApiClient::new(&args.remote)?;
     let action_path = |queue: &str, verb: &str| api_path(["queues", queue, verb]);
     let response = match args.verb {
-        QueueCommand::List => {
-            let columns = [
-                "queue",
-                "ready",
-                "leased",
-                "oldest_at",
-                "waiting_workers",
-                "held_by",
-            ];
-            let response = server.get("/v1/queues").await?;
-            response.print(|response| print_rows(&response["queues"], &columns));
-            return Ok(());
-        }
-        QueueCommand::Workers => {
-            let response = server.get("/v1/workers").await?;
-            let columns = ["worker", "queues", "leased", "seen_at"];
-            response.print(|response| print_rows(&response["workers"], &columns));
-            return Ok(());
-        }
+        QueueCommand::List => return server.get("/v1/queues").await?.print(print_queues),
+        QueueCommand::Workers => return server.get("/v1/workers").await?.print(print_workers),
         QueueCommand::Get { queue } => server.get(api_path(["queues", &queue])).await?,
         QueueCommand::Update {
             queue,
@@ -120,7 +112,7 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
             weight,
         } => {
             let queue_path = api_path(["queues", &queue]);
-            let mut settings = server.get(queue_path.clone()).await?.json["settings"].clone();
+            let EditableQueue { mut settings } = server.get(queue_path.clone()).await?.parse()?;
             let queue_limits = [
                 ("concurrency", concurrency),
                 ("rate", rate),
@@ -174,11 +166,37 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
                 .await?
         }
     };
-    response.print(|queue| {
-        let [name, ready, leased] =
-            ["queue", "ready", "leased"].map(|field| field_text(queue, field));
-        print_line(&format!("{name}: {ready} ready, {leased} leased"));
-        print_line(&format!("{:#}", queue["settings"]));
-    });
-    Ok(())
+    response.print(print_queue)
+}
+
+fn print_queue(queue: &QueueView) {
+    let (name, ready, leased) = (cell(&queue.queue), queue.ready, queue.leased);
+    print_line(&format!("{name}: {ready} ready, {leased} leased"));
+    print_line(&format!("{:#}", json!(queue.settings)));
+}
+
+fn print_queues(list: &Queues) {
+    print_rows(
+        &list.queues,
+        &[
+            ("queue", |queue| cell(&queue.queue)),
+            ("ready", |queue| cell(&queue.ready)),
+            ("leased", |queue| cell(&queue.leased)),
+            ("oldest_at", |queue| cell(&queue.oldest_at)),
+            ("waiting_workers", |queue| cell(&queue.waiting_workers)),
+            ("held_by", |queue| cell(&queue.held_by)),
+        ],
+    );
+}
+
+fn print_workers(list: &Workers) {
+    print_rows(
+        &list.workers,
+        &[
+            ("worker", |worker| cell(&worker.worker)),
+            ("queues", |worker| cell(&worker.queues)),
+            ("leased", |worker| cell(&worker.leased)),
+            ("seen_at", |worker| cell(&worker.seen_at)),
+        ],
+    );
 }

@@ -3,10 +3,11 @@
 use anyhow::Result;
 use clap::Subcommand;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{field_text, print_line, print_rows, print_table};
+use super::output::{cell, print_line, print_rows};
+use crate::api::models::{PoppedView, SetView, SetsView};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]
@@ -72,22 +73,22 @@ pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
     match args.verb {
         ShardsCommand::List => {
             let response = server.get("/v1/shards").await?;
-            response.print(|all| sets(all["sets"].as_array().map_or(&[], Vec::as_slice)));
+            response.print(|list: &SetsView| print_sets(&list.sets))
         }
         ShardsCommand::Create { name, total } => {
             let request = server.request(Method::PUT, set_path(&name));
             let response = request.json(&json!({ "total": total })).await?;
-            response.print(|set| sets(std::slice::from_ref(set)));
+            response.print(|set| print_sets(std::slice::from_ref(set)))
         }
         ShardsCommand::Delete { name } => {
             let response = server.request(Method::DELETE, set_path(&name)).await?;
-            response.print(|set| print_line(&format!("deleted {}", field_text(set, "name"))));
+            response.print(|set: &SetView| print_line(&format!("deleted {}", cell(&set.name))))
         }
         ShardsCommand::Fill { name, window } => {
             let body = window.map_or(json!({}), |window| json!({ "window": window }));
             let request = server.post(api_path(["shards", &name, "fill"])).json(&body);
             let response = request.extend_timeout(FILL_TIMEOUT).await?;
-            response.print(|set| sets(std::slice::from_ref(set)));
+            response.print(|set| print_sets(std::slice::from_ref(set)))
         }
         ShardsCommand::Pop {
             name,
@@ -100,7 +101,7 @@ pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
                 .query("shard", shard)
                 .query("limit", limit)
                 .query("cursor", cursor);
-            request.await?.print(popped);
+            request.await?.print(print_popped)
         }
         ShardsCommand::Locate { name, app, id } => {
             let request = server.get(set_path(&name));
@@ -108,43 +109,48 @@ pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
                 .query("app", Some(app))
                 .query("id", Some(id))
                 .await?;
-            response.print(|set| print_line(&describe_shard(set)));
+            response.print(|set: &SetView| print_shard(set.shard, set.total))
         }
     }
-    Ok(())
 }
 
-fn describe_shard(set: &Value) -> String {
-    format!(
-        "shard {} of {}",
-        field_text(set, "shard"),
-        field_text(set, "total")
-    )
+fn print_shard(shard: Option<u16>, total: u16) {
+    print_line(&format!("shard {} of {total}", cell(&shard)));
 }
 
-fn sets(sets: &[Value]) {
-    let row = |set: &Value| {
-        let fill = &set["fill"];
-        vec![
-            field_text(set, "name"),
-            field_text(set, "total"),
-            field_text(fill, "next"),
-            field_text(fill, "total"),
-            field_text(fill, "until"),
-        ]
-    };
-    let header = ["name", "shards", "taken", "of", "due until"];
-    print_table(&header, sets.iter().map(row));
+fn print_sets(sets: &[SetView]) {
+    print_rows(
+        sets,
+        &[
+            ("name", |set| cell(&set.name)),
+            ("shards", |set| cell(&set.total)),
+            ("taken", |set| {
+                cell(&set.fill.as_ref().map(|fill| fill.next))
+            }),
+            ("of", |set| cell(&set.fill.as_ref().map(|fill| fill.total))),
+            ("due until", |set| {
+                cell(&set.fill.as_ref().map(|fill| fill.until))
+            }),
+        ],
+    );
 }
 
-fn popped(popped: &Value) {
-    match popped["shard"].is_null() {
-        true => print_line("all shards of the last fill have been taken"),
-        false => print_line(&describe_shard(popped)),
+fn print_popped(popped: &PoppedView) {
+    match popped.shard {
+        None => print_line("all shards of the last fill have been taken"),
+        shard => print_shard(shard, popped.total),
     }
-    print_rows(&popped["tasks"], &["app", "id", "stage", "due_at"]);
-    if let Some(next) = popped["next"].as_str() {
-        let shard = field_text(popped, "shard");
+    print_rows(
+        &popped.tasks,
+        &[
+            ("app", |task| cell(&task.app)),
+            ("id", |task| cell(&task.id)),
+            ("stage", |task| cell(&task.stage)),
+            ("due_at", |task| cell(&task.due_at)),
+        ],
+    );
+    if let Some(next) = &popped.next {
+        let shard = cell(&popped.shard);
         print_line(&format!("next page: --shard {shard} --cursor {next}"));
     }
 }

@@ -5,7 +5,8 @@ use clap::{Subcommand, ValueEnum};
 use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{field_text, print_line, print_rows};
+use super::output::{cell, print_line, print_rows};
+use crate::api::models::{CreatedToken, TokenView, Tokens};
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
@@ -51,19 +52,29 @@ pub async fn run(args: RemoteCommand<TokenCommand>) -> Result<()> {
             let role = format!("{role:?}").to_lowercase();
             let body = json!({ "name": name, "role": role, "apps": apps });
             let created = server.post("/v1/tokens").json(&body).await?;
-            created.print(|created| print_line(&field_text(created, "token")));
+            created.print(|created: &CreatedToken| print_line(&cell(&created.token)))
         }
-        TokenCommand::List => {
-            let response = server.get("/v1/tokens").await?;
-            let columns = ["name", "role", "apps", "made", "by"];
-            response.print(|response| print_rows(&response["tokens"], &columns));
-        }
+        TokenCommand::List => server.get("/v1/tokens").await?.print(print_tokens),
         TokenCommand::Delete { name } => {
             let request = server.request(http::Method::DELETE, api_path(["tokens", &name]));
-            request.await?.print(|token| {
-                print_line(&format!("revoked {}", field_text(token, "name")));
-            });
+            request.await?.print(|token: &TokenView| {
+                print_line(&format!("revoked {}", cell(&token.name)));
+            })
         }
     }
-    Ok(())
+}
+
+fn print_tokens(list: &Tokens) {
+    print_rows(
+        &list.tokens,
+        &[
+            ("name", |token| cell(&token.name)),
+            ("role", |token| cell(&token.role)),
+            ("apps", |token| {
+                cell(&(!token.apps.is_empty()).then_some(&token.apps))
+            }),
+            ("made", |token| cell(&token.made)),
+            ("by", |token| cell(&token.by)),
+        ],
+    );
 }

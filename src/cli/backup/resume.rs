@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::restore::RESTORE_ACTOR;
+use crate::api::models::{Apps, BulkProgress, ListedSchedule, SchedulePage};
 use crate::cli::client::{ApiClient, api_path};
-use crate::cli::output::{field_text, print_line, print_note};
+use crate::cli::output::{print_line, print_note};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Clock as _, Span, Time, split_schedule_id};
 use crate::node::SystemClock;
@@ -160,16 +161,17 @@ impl OverdueBacklog<'_> {
     /// Sends a bulk action page by page, and returns how many tasks it changed and skipped.
     /// `action` receives the number of tasks on earlier pages.
     async fn bulk(&self, action: impl Fn(u64) -> Value) -> Result<(u64, u64)> {
-        let (mut matched, mut changed, mut cursor) = (0, 0, Value::Null);
+        let (mut matched, mut changed, mut cursor) = (0, 0, None);
         loop {
             let mut body = action(matched);
             body["filter"] = json!({ "app": self.app, "next_attempt_to": self.cutoff });
-            body["cursor"] = cursor;
-            let page = self.server.post("/v1/tasks/bulk").json(&body).await?.json;
-            matched += page["matched"].as_u64().unwrap_or_default();
-            changed += page["changed"].as_u64().unwrap_or_default();
-            cursor = page["next"].clone();
-            if cursor.is_null() {
+            body["cursor"] = json!(cursor);
+            let response = self.server.post("/v1/tasks/bulk").json(&body).await?;
+            let page: BulkProgress = response.parse()?;
+            matched += page.matched as u64;
+            changed += page.changed as u64;
+            cursor = page.next;
+            if cursor.is_none() {
                 return Ok((changed, matched - changed));
             }
         }
@@ -190,11 +192,11 @@ fn lead_time(tasks: u64, schedules: u64, counting: Span) -> Span {
 
 /// Returns the paused applications, each with the actor that paused it.
 async fn paused_apps(server: &ApiClient) -> Result<BTreeMap<String, String>> {
-    let response = server.get("/v1/apps").await?;
-    let apps = response.json["apps"].as_array().into_iter().flatten();
-    Ok(apps
-        .map(|app| (field_text(app, "app"), field_text(app, "by")))
-        .collect())
+    let Apps { apps } = server.get("/v1/apps").await?.parse()?;
+    let paused = apps
+        .into_iter()
+        .map(|app| (app.app, app.by.unwrap_or_default()));
+    Ok(paused.collect())
 }
 
 /// The ids of the schedules that a restore has paused, by application.
@@ -202,14 +204,18 @@ async fn restored_schedules(server: &ApiClient) -> Result<BTreeMap<String, Vec<S
     let (mut found, mut cursor) = (BTreeMap::<_, Vec<_>>::new(), None);
     loop {
         let list = server.get("/v1/schedules").query("state", Some("paused"));
-        let page = list.query("cursor", cursor).await?.json;
-        let listed = page["schedules"].as_array().into_iter().flatten();
-        for schedule in listed.filter(|schedule| schedule["paused"]["by"] == RESTORE_ACTOR) {
-            let id = field_text(schedule, "id");
-            let app = split_schedule_id(&id).0.to_owned();
-            found.entry(app).or_default().push(id);
+        let page: SchedulePage = list.query("cursor", cursor).await?.parse()?;
+        for ListedSchedule { schedule, .. } in page.schedules {
+            if schedule
+                .paused
+                .is_some_and(|pause| &*pause.by == RESTORE_ACTOR)
+            {
+                let id = schedule.definition.id.to_string();
+                let app = split_schedule_id(&id).0.to_owned();
+                found.entry(app).or_default().push(id);
+            }
         }
-        cursor = page["next"].as_str().map(str::to_owned);
+        cursor = page.next;
         if cursor.is_none() {
             return Ok(found);
         }

@@ -3,14 +3,15 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
 use crate::api::RawObject;
+use crate::api::models::{SchedulePage, ScheduleProgress};
 use crate::cli::UsageError;
 use crate::cli::client::ApiClient;
 use crate::cli::input::parse_pairs;
-use crate::cli::output::{field_text, print_line, print_note, print_rows};
+use crate::cli::output::{cell, print_line, print_note, print_rows};
 
 /// Schedules per page; the server's maximum.
 const PAGE_SIZE: u16 = 1_000;
@@ -52,7 +53,7 @@ pub struct ScheduleBulkArgs {
 
 /// Lists all matching schedules, page by page.
 pub async fn list(server: &ApiClient, filter: &ScheduleFilterArgs) -> Result<()> {
-    let mut cursor: Option<String> = None;
+    let mut cursor = None;
     loop {
         let request = server
             .get("/v1/schedules")
@@ -61,15 +62,25 @@ pub async fn list(server: &ApiClient, filter: &ScheduleFilterArgs) -> Result<()>
             .query("state", filter.state.as_ref())
             .query("cursor", cursor);
         let response = request.with_labels(&filter.label)?.await?;
-        response.print(|page| {
-            let columns = ["id", "version", "state", "next", "overlap", "running"];
-            print_rows(&page["schedules"], &columns);
-        });
-        match response.json["next"].as_str() {
-            Some(next) => cursor = Some(next.to_owned()),
-            None => return Ok(()),
+        cursor = response.print_and_parse(print_page)?.next;
+        if cursor.is_none() {
+            return Ok(());
         }
     }
+}
+
+fn print_page(page: &SchedulePage) {
+    print_rows(
+        &page.schedules,
+        &[
+            ("id", |row| cell(&row.schedule.definition.id)),
+            ("version", |row| cell(&row.schedule.definition.version)),
+            ("state", |row| cell(&row.schedule.state)),
+            ("next", |row| cell(&row.schedule.next)),
+            ("overlap", |row| cell(&row.schedule.definition.overlap)),
+            ("running", |row| cell(&row.schedule.running)),
+        ],
+    );
 }
 
 /// Applies a bulk action page by page until the server has processed all schedules.
@@ -98,23 +109,22 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
             .post("/v1/schedules/bulk")
             .raw_json(fields.to_string());
         let response = request.await?;
-        response.print(|result| print_counts(result, args.dry_run));
-        match &response.json["next"] {
-            Value::Null => return Ok(()),
-            next => body["cursor"] = next.clone(),
+        let progress = response.print_and_parse(|page| print_counts(page, args.dry_run))?;
+        match progress.next {
+            None => return Ok(()),
+            Some(next) => body["cursor"] = next.into(),
         }
     }
 }
 
-fn print_counts(result: &Value, dry_run: bool) {
+fn print_counts(progress: &ScheduleProgress, dry_run: bool) {
     let would = if dry_run { "would be " } else { "" };
-    let (matched, changed) = (&result["matched"], &result["changed"]);
+    let (matched, changed) = (progress.matched, progress.changed);
     print_line(&format!("{matched} matched, {changed} {would}changed"));
-    for (reason, n) in result["skipped"].as_object().into_iter().flatten() {
+    for (reason, n) in &progress.skipped {
         print_line(&format!("{n} skipped: {reason}"));
     }
-    let rejected = &result["refused"];
-    for id in rejected.as_object().into_iter().flat_map(|all| all.keys()) {
-        print_note(&format!("{id}: {}", field_text(rejected, id)));
+    for (id, reason) in &progress.refused {
+        print_note(&format!("{id}: {}", cell(reason)));
     }
 }

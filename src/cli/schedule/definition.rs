@@ -11,7 +11,6 @@ use crate::api::{MergeScope, RawObject, merge};
 use crate::calendar::Dst;
 use crate::cli::UsageError;
 use crate::cli::input::{parse_pairs, read_input};
-use crate::cli::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
 use crate::model::{Span, Time};
 
 /// A schedule definition: a JSON file, or flags for the most common fields.
@@ -101,8 +100,9 @@ impl DefinitionArgs {
         let labels = parse_pairs("--label", '=', &self.label)?.into_iter();
         let labels = labels.map(|(key, value)| (key.to_owned(), json!(value)));
         let labels = Value::Object(labels.collect());
-        let target = definition.get("target").unwrap_or_default();
-        let target = self.target_patch(!parse_lenient(target, TASK_DEPTH_MAX)["invoke"].is_null());
+        let target = RawObject::read(definition.get("target").unwrap_or_default());
+        let invokes = target.is_ok_and(|target| target.without_nulls().get("invoke").is_some());
+        let target = self.target_patch(invokes);
         let calendars = (!self.except.is_empty()).then(|| json!({ "except": self.except }));
         let calendars = calendars.map(|calendars| ("calendars", calendars, MergeScope::Any));
         let merged = [

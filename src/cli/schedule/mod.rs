@@ -4,20 +4,23 @@ mod bulk;
 mod definition;
 mod next;
 mod runs;
+mod show;
 mod tz_diff;
 
 use anyhow::Result;
 use clap::Subcommand;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{field_text, print_data, print_line, print_note, print_rows, print_table};
+use super::output::print_data;
+use crate::api::models::ScheduleView;
 use crate::model::{Span, Time, schedule_id};
 use bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
 use definition::{DefinitionArgs, writable_fields};
 use next::{NextArgs, print_next_occurrences};
-use runs::{print_occurrences, show_run_history, show_runs};
+use runs::{print_created_runs, show_run_history, show_runs};
+use show::{print_forecast, print_schedule, print_versions};
 use tz_diff::tz_diff;
 
 #[derive(Debug, Subcommand)]
@@ -176,7 +179,10 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             };
             let mut body = definition.apply_to(&base)?;
             body.put("id", json!(id).to_string());
-            let version = if_version.map_or(current.json["version"].clone(), |v| json!(v));
+            let version = match if_version {
+                Some(version) => version,
+                None => current.parse::<ScheduleView>()?.definition.version,
+            };
             body.put("version", version.to_string());
             let request = server.request(Method::PUT, schedule_path(&id));
             let request = request.raw_json(body.to_string());
@@ -198,11 +204,8 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             server.post(part(&id, "revert")).json(&version)
         }
         ScheduleCommand::Run { id } => {
-            server
-                .post(part(&id, "run"))
-                .await?
-                .print(print_occurrences);
-            return Ok(());
+            let response = server.post(part(&id, "run")).await?;
+            return response.print(print_created_runs);
         }
         ScheduleCommand::Backfill { id, from, to, pace } => {
             let mut body = json!({ "from": from, "to": to });
@@ -210,15 +213,11 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
                 body["pace"] = json!(pace);
             }
             let request = server.post(part(&id, "backfill")).json(&body);
-            request.await?.print(print_occurrences);
-            return Ok(());
+            return request.await?.print(print_created_runs);
         }
         ScheduleCommand::History { id } => {
-            server.get(part(&id, "history")).await?.print(|response| {
-                let columns = ["version", "at", "by", "changed", "why", "occurrences"];
-                print_rows(&response["versions"], &columns);
-            });
-            return Ok(());
+            let response = server.get(part(&id, "history")).await?;
+            return response.print(print_versions);
         }
         ScheduleCommand::Fires { id, outcome, limit } => {
             let request = server.get(part(&id, "fires")).query("limit", Some(limit));
@@ -233,60 +232,14 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
         ScheduleCommand::TzDiff => return tz_diff(&server).await,
         ScheduleCommand::Forecast { span } => {
             let request = server.get("/v1/schedules/forecast");
-            request.query("span", span).await?.print(print_forecast);
-            return Ok(());
+            return request.query("span", span).await?.print(print_forecast);
         }
     };
-    request.await?.print(print_schedule);
-    Ok(())
+    request.await?.print(print_schedule)
 }
 
 /// Qualifies an id with its group, so that a schedule named `bulk` is not mistaken for that route.
 /// An invalid id is passed through for the server to reject.
 fn qualified_id(id: &str) -> String {
     schedule_id(id).map_or_else(|_| id.to_owned(), |qualified| qualified.to_string())
-}
-
-fn print_forecast(forecast: &Value) {
-    let busiest = forecast["busiest"].as_array().into_iter().flatten();
-    let row = |row: &Value| {
-        let second = row[0].as_str().unwrap_or_default();
-        vec![second.to_owned(), row[1].to_string()]
-    };
-    print_table(&["second", "occurrences"], busiest.map(row));
-    let (count, until) = (&forecast["occurrences"], field_text(forecast, "until"));
-    print_note(&format!("{count} occurrences until {until}"));
-}
-
-/// Prints a schedule, one field per line.
-fn print_schedule(schedule: &Value) {
-    for field in [
-        "id",
-        "version",
-        "state",
-        "paused",
-        "crons",
-        "every",
-        "at",
-        "zone",
-        "calendars",
-        "next",
-        "next_local",
-        "notes",
-        "problem",
-        "target",
-        "labels",
-        "overlap",
-        "catch_up",
-        "running",
-        "queued",
-        "totals",
-        "changed_at",
-        "changed_by",
-    ] {
-        let value = field_text(schedule, field);
-        if !["", "{}"].contains(&&*value) {
-            print_line(&format!("{field:<12} {value}"));
-        }
-    }
 }

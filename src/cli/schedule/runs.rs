@@ -1,40 +1,34 @@
 //! `horolog schedule fires` and `horolog schedule runs`: print the run history of schedules.
 
 use anyhow::Result;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
+use crate::api::models::{CreatedRuns, OccurrenceView, RunHistoryPage, ScheduleRun, ScheduleRuns};
 use crate::cli::client::{ApiClient, ApiRequest};
-use crate::cli::output::{field_text, print_line, print_table};
+use crate::cli::output::{cell, print_data, print_line, print_rows, stored_cell};
+use crate::model::{Stage, Time};
 
 /// Number of recent runs that are searched for errors.
 const ERROR_SEARCH_LIMIT: u16 = 1_000;
 
-/// Returns the task of a run or an occurrence as `app/id`.
-fn task_of(entry: &Value) -> String {
-    match &entry["task"] {
-        Value::Null => String::new(),
-        task => format!("{}/{}", field_text(task, "app"), field_text(task, "id")),
-    }
+/// The errors of failed runs, by task.
+type ErrorsByTask = BTreeMap<String, String>;
+
+/// Returns the task of an occurrence as `app/id`.
+fn task_of(fire: &OccurrenceView) -> String {
+    let task = fire.task.as_ref();
+    cell(&task.map(|task| format!("{}/{}", task.app, task.id)))
 }
 
-/// Prints a table followed by each distinct error, because errors are too long for a column.
-fn print_with_errors(
-    print_with_errors: &Value,
-    columns: &[&str],
-    errors: &BTreeMap<String, String>,
-) {
-    let lines = print_with_errors.as_array().into_iter().flatten();
-    let cell = |entry: &Value, name: &str| match name {
-        "task" => task_of(entry),
-        "attempts" => entry[name].as_array().map_or(0, Vec::len).to_string(),
-        // Schedules fire on whole seconds.
-        _ => field_text(entry, name).replace(".000Z", "Z"),
-    };
-    let row = |entry| columns.iter().map(|name| cell(entry, name)).collect();
-    print_table(columns, lines.clone().map(row));
+/// Formats a time without zero milliseconds, since schedules fire on whole seconds.
+fn time_cell(time: impl Into<Option<Time>>) -> String {
+    cell(&time.into()).replace(".000Z", "Z")
+}
+
+/// Prints each distinct error. Errors follow the table because they are too long for a column.
+fn print_errors<'a>(fires: impl Iterator<Item = &'a OccurrenceView>, errors: &ErrorsByTask) {
     let mut failed: BTreeMap<&String, Vec<String>> = BTreeMap::new();
-    for task in lines.map(task_of) {
+    for task in fires.map(task_of) {
         if let Some(error) = errors.get(&task) {
             failed.entry(error).or_default().push(task);
         }
@@ -45,55 +39,77 @@ fn print_with_errors(
     }
 }
 
-/// Returns the errors of the failed runs, by task.
-fn errors_by_task(runs: &Value) -> BTreeMap<String, String> {
-    let runs = runs["runs"].as_array().into_iter().flatten();
-    let failed = runs.filter(|run| !run["error"].is_null());
-    failed
-        .map(|run| (task_of(run), field_text(run, "error")))
-        .collect()
+fn errors_by_task(runs: &[ScheduleRun]) -> ErrorsByTask {
+    let error = |run: &ScheduleRun| {
+        let error = run.went.as_ref()?.error.as_deref()?;
+        Some((task_of(&run.fire), stored_cell(Some(error))))
+    };
+    runs.iter().filter_map(error).collect()
 }
 
-/// Prints occurrences and their outcomes.
-pub fn print_occurrences(response: &Value) {
-    print_run_history(response, &BTreeMap::new());
+/// Prints the occurrences that a manual run or a backfill created.
+pub fn print_created_runs(created: &CreatedRuns) {
+    print_occurrences(&created.fires);
 }
 
-fn print_run_history(response: &Value, errors: &BTreeMap<String, String>) {
-    let columns = [
-        "planned", "outcome", "stage", "task", "reason", "calendar", "cause", "decided", "ended",
-        "version",
-    ];
-    print_with_errors(&response["fires"], &columns, errors);
+fn print_occurrences(fires: &[OccurrenceView]) {
+    print_rows(
+        fires,
+        &[
+            ("planned", |fire| time_cell(fire.planned)),
+            ("outcome", |fire| cell(&fire.outcome)),
+            ("stage", |fire| cell(&fire.stage)),
+            ("task", task_of),
+            ("reason", |fire| stored_cell(fire.reason.as_deref())),
+            ("calendar", |fire| cell(&fire.calendar)),
+            ("cause", |fire| cell(&fire.cause)),
+            ("decided", |fire| time_cell(fire.decided)),
+            ("ended", |fire| time_cell(fire.ended)),
+            ("version", |fire| cell(&fire.version)),
+        ],
+    );
 }
 
 /// Prints a schedule's occurrences, with the errors of the failed runs that are still retained.
 pub async fn show_run_history(server: &ApiClient, id: &str, request: ApiRequest<'_>) -> Result<()> {
     let response = request.await?;
-    let fires = response.json["fires"].as_array();
-    let dead = |fire: &Value| fire["stage"] == "dead";
-    let failed = fires.into_iter().flatten().any(dead) && !server.as_json;
-    let errors = match failed {
-        true => errors_by_task(
-            &latest_runs(server, Some(id), ERROR_SEARCH_LIMIT)
-                .await?
-                .json,
-        ),
-        false => BTreeMap::new(),
-    };
-    response.print(|response| print_run_history(response, &errors));
+    if server.as_json {
+        print_data(response.text.trim_end());
+        return Ok(());
+    }
+    let RunHistoryPage { fires, .. } = response.parse()?;
+    let is_dead = |fire: &OccurrenceView| fire.stage.as_deref() == Some(Stage::Dead.name());
+    let mut errors = ErrorsByTask::new();
+    if fires.iter().any(is_dead) {
+        let response = latest_runs(server, Some(id), ERROR_SEARCH_LIMIT).await?;
+        errors = errors_by_task(&response.parse::<ScheduleRuns>()?.runs);
+    }
+    print_occurrences(&fires);
+    print_errors(fires.iter(), &errors);
     Ok(())
 }
 
 /// Prints the latest runs of one schedule or of all schedules.
 pub async fn show_runs(server: &ApiClient, id: Option<&str>, limit: u16) -> Result<()> {
-    latest_runs(server, id, limit).await?.print(|response| {
-        let columns = [
-            "planned", "stage", "task", "attempts", "cause", "ended", "schedule",
-        ];
-        print_with_errors(&response["runs"], &columns, &errors_by_task(response));
-    });
-    Ok(())
+    latest_runs(server, id, limit).await?.print(print_runs)
+}
+
+fn print_runs(ScheduleRuns { runs }: &ScheduleRuns) {
+    print_rows(
+        runs,
+        &[
+            ("planned", |run| time_cell(run.fire.planned)),
+            ("stage", |run| cell(&run.fire.stage)),
+            ("task", |run| task_of(&run.fire)),
+            ("attempts", |run| {
+                cell(&run.went.as_ref().map_or(0, |went| went.attempts.len()))
+            }),
+            ("cause", |run| cell(&run.fire.cause)),
+            ("ended", |run| time_cell(run.fire.ended)),
+            ("schedule", |run| cell(&run.fire.schedule)),
+        ],
+    );
+    print_errors(runs.iter().map(|run| &run.fire), &errors_by_task(runs));
 }
 
 fn latest_runs<'a>(server: &'a ApiClient, id: Option<&str>, limit: u16) -> ApiRequest<'a> {

@@ -6,9 +6,10 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
+use crate::api::models::{NextOccurrence, NextOccurrences, SchedulePage};
 use crate::calendar::{Plan, PlanSpec, tz_version};
 use crate::cli::client::{ApiClient, api_path};
-use crate::cli::output::{field_text, print_data, print_note, print_table};
+use crate::cli::output::{print_data, print_note, print_table};
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Clock as _, Span, Time};
 use crate::node::SystemClock;
@@ -31,15 +32,16 @@ pub async fn tz_diff(server: &ApiClient) -> Result<()> {
     let now = SystemClock::default().wall();
     let mut server_version = None;
     loop {
-        let list = server.get("/v1/schedules").query("cursor", cursor).await?;
-        let all = list.json["schedules"].as_array().into_iter().flatten();
-        for schedule in all.filter(|schedule| uses_local_time(schedule)) {
+        let request = server.get("/v1/schedules").query("cursor", cursor);
+        let page: SchedulePage = request.await?.parse()?;
+        let all = page.schedules.iter().map(|row| &row.schedule.definition);
+        for schedule in all.filter(|schedule| uses_local_time(&schedule.plan_spec())) {
             checked += 1;
-            let (first, data) = first_shifted(server, &field_text(schedule, "id"), now).await?;
+            let (first, data) = first_shifted(server, &schedule.id, now).await?;
             shifted.extend(first);
             server_version = Some(data);
         }
-        cursor = list.json["next"].as_str().map(str::to_owned);
+        cursor = page.next;
         if cursor.is_none() {
             break;
         }
@@ -76,10 +78,8 @@ pub async fn tz_diff(server: &ApiClient) -> Result<()> {
 }
 
 /// Returns true if the schedule depends on local time. Fixed intervals do not.
-fn uses_local_time(schedule: &Value) -> bool {
-    let crons = schedule["crons"].as_array().into_iter().flatten();
-    let mut crons = crons.filter_map(Value::as_str);
-    crons.any(|cron| !cron.starts_with("@every")) || !schedule["at"].is_null()
+fn uses_local_time(plan: &PlanSpec) -> bool {
+    plan.crons.iter().any(|cron| !cron.starts_with("@every")) || plan.at.is_some()
 }
 
 /// Returns the first occurrence of a schedule that shifts, and the server's time zone data version.
@@ -92,16 +92,15 @@ async fn first_shifted(
     loop {
         let next = server.get(api_path(["schedules", id, "next"]));
         let next = next.query("count", Some(OCCURRENCES_LISTED_MAX));
-        let next = next.query("from", Some(from)).await?.json;
-        let fires = next["fires"].as_array().map_or(&[][..], Vec::as_slice);
-        let server_version = field_text(&next, "tz_version");
-        let zone = PlanSpec::cron("@daily").in_zone(&field_text(&next, "zone"));
+        let next: NextOccurrences = next.query("from", Some(from)).await?.parse()?;
+        let (fires, server_version) = (next.fires, next.tz_version.into_owned());
+        let zone = PlanSpec::cron("@daily").in_zone(&next.zone);
         // Skip a zone that this binary does not know: the schedule reports that when it fires.
         let Ok(clock) = Plan::parse("", &zone) else {
             return Ok((None, server_version));
         };
         let shifted = fires.iter().find_map(|fire| local_time_diff(&clock, fire));
-        let last = fires.last().and_then(planned_time);
+        let last = fires.last().map(|fire| fire.planned);
         let last = last.filter(|_| shifted.is_none() && fires.len() == OCCURRENCES_LISTED_MAX);
         from = match last {
             Some(last) if last < now.plus(HORIZON) => last.max(from.plus(STEP)),
@@ -117,13 +116,9 @@ async fn first_shifted(
     }
 }
 
-fn planned_time(fire: &Value) -> Option<Time> {
-    Time::parse(fire["planned"].as_str()?).ok()
-}
-
 /// Returns an occurrence's local time on the server and in this binary, if they differ.
-fn local_time_diff(clock: &Plan, fire: &Value) -> Option<(String, String)> {
-    let (server_time, local_time) = (field_text(fire, "local"), clock.shown(planned_time(fire)?));
+fn local_time_diff(clock: &Plan, fire: &NextOccurrence) -> Option<(String, String)> {
+    let (server_time, local_time) = (fire.local.clone(), clock.shown(fire.planned));
     (server_time != local_time).then_some((server_time, local_time))
 }
 
@@ -134,14 +129,18 @@ mod tests {
     #[test]
     fn detects_occurrence_with_different_local_time() {
         let clock = Plan::parse("", &PlanSpec::cron("@daily").in_zone("Europe/Berlin")).unwrap();
-        let at = |local: &str| json!({ "planned": "2027-07-01T07:00:00Z", "local": local });
+        let planned = Time::parse("2027-07-01T07:00:00Z").unwrap();
+        let at = |local: &str| NextOccurrence {
+            planned,
+            fires_at: planned,
+            local: local.to_owned(),
+            weekday: "THU".into(),
+            calendar: None,
+        };
         let same = at("2027-07-01T09:00:00+02:00[Europe/Berlin]");
         assert_eq!(local_time_diff(&clock, &same), None);
         let abolished = "2027-07-01T08:00:00+01:00[Europe/Berlin]";
         let (server_time, local_time) = local_time_diff(&clock, &at(abolished)).unwrap();
-        assert_eq!(
-            (server_time.as_str(), local_time),
-            (abolished, field_text(&same, "local"))
-        );
+        assert_eq!((server_time.as_str(), local_time), (abolished, same.local));
     }
 }

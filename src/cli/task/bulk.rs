@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use super::TaskNameArgs;
 use super::list::TaskFilterArgs;
+use crate::api::models::BulkProgress;
 use crate::cli::UsageError;
 use crate::cli::client::ApiClient;
 use crate::cli::input::parse_pairs;
@@ -99,15 +100,15 @@ struct TaskBulkRequest<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<&'a RawValue>,
     dry_run: bool,
-    cursor: Value,
+    cursor: Option<String>,
 }
 
 /// Totals across all pages.
 #[derive(Default)]
 struct BulkTotals {
-    matched: u64,
-    changed: u64,
-    skipped: BTreeMap<String, u64>,
+    matched: usize,
+    changed: usize,
+    skipped: BTreeMap<String, usize>,
 }
 
 /// Counts the matching tasks and, with `--yes`, applies the action.
@@ -148,7 +149,7 @@ async fn send_all_pages(
     let filter = args.filter.json()?;
     let change = args.set.as_deref().map(parse_set_flag).transpose()?;
     let mut counts = BulkTotals::default();
-    let mut cursor = Value::Null;
+    let mut cursor = None;
     loop {
         let body = TaskBulkRequest {
             filter: &filter,
@@ -159,15 +160,14 @@ async fn send_all_pages(
         };
         let request = server.post("/v1/tasks/bulk");
         let response = request.raw_json(serde_json::to_vec(&body)?).await?;
-        response.print(|_| ());
-        let count = |value: &Value| value.as_u64().unwrap_or_default();
-        counts.matched += count(&response.json["matched"]);
-        counts.changed += count(&response.json["changed"]);
-        for (reason, n) in response.json["skipped"].as_object().into_iter().flatten() {
-            *counts.skipped.entry(reason.clone()).or_default() += count(n);
+        let page: BulkProgress = response.print_and_parse(|_| ())?;
+        counts.matched += page.matched;
+        counts.changed += page.changed;
+        for (reason, n) in page.skipped {
+            *counts.skipped.entry(reason.into_owned()).or_default() += n;
         }
-        cursor = response.json["next"].clone();
-        if cursor.is_null() {
+        cursor = page.next;
+        if cursor.is_none() {
             return Ok(counts);
         }
     }

@@ -2,14 +2,13 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use serde_json::Value;
 
 use super::TaskNameArgs;
-use super::history::{earlier_tasks, print_purged_heading};
+use super::history::print_purged_heading;
 use super::list::{ListArgs, TaskFilterArgs, fetch_page};
+use crate::api::models::{Explanation, WindowExplanation};
 use crate::cli::client::ApiClient;
-use crate::cli::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
-use crate::cli::output::{escape_inline, field_text, print_line, print_note};
+use crate::cli::output::{escape_inline, print_line, print_note};
 use crate::model::Span;
 
 #[derive(Debug, Args)]
@@ -41,17 +40,13 @@ pub async fn explain(server: &ApiClient, args: ExplainArgs) -> Result<()> {
         let response = server
             .get(TaskNameArgs { app, id }.sub_path("explain"))
             .await?;
-        response.print(print_explanation);
-        return Ok(());
+        return response.print(print_explanation);
     }
     if args.at.is_some() {
         let request = server.get("/v1/explain").query("at", args.at);
         let request = request.query("within", args.within).query("app", args.app);
-        request
-            .with_labels(&args.label)?
-            .await?
-            .print(print_time_window);
-        return Ok(());
+        let response = request.with_labels(&args.label)?.await?;
+        return response.print(print_time_window);
     }
     explain_by_label(server, args.app, args.label).await
 }
@@ -80,16 +75,15 @@ async fn explain_by_label(
     if found.tasks.is_empty() {
         bail!("no task has {}", query.filter.label.join(" and "));
     }
-    for task in &found.tasks {
-        let task = parse_lenient(task.get(), TASK_DEPTH_MAX);
-        let (app, id) = (field_text(&task, "app"), field_text(&task, "id"));
+    for task in found.parse_tasks()? {
+        let (app, id) = (task.app.to_string(), task.id.to_string());
         let response = server
             .get(TaskNameArgs { app, id }.sub_path("explain"))
             .await?;
-        response.print(|response| {
-            print_heading(response);
-            print_explanation(response);
-        });
+        response.print(|task: &Explanation| {
+            print_heading(&task.app, &task.id, &task.stage);
+            print_explanation(task);
+        })?;
     }
     if found.next.is_some() {
         print_note(
@@ -100,31 +94,30 @@ async fn explain_by_label(
     Ok(())
 }
 
-fn print_time_window(response: &Value) {
-    print_sentences(response);
-    for task in response["tasks"].as_array().into_iter().flatten() {
+fn print_time_window(window: &WindowExplanation) {
+    print_sentences(&window.sentences);
+    for task in &window.tasks {
         print_line("");
-        print_heading(task);
-        print_line(&field_text(task, "then"));
+        print_heading(&task.app, &task.id, &task.stage);
+        print_line(&escape_inline(&task.then));
         print_line("Full history:");
-        print_sentences(task);
+        print_sentences(&task.sentences);
     }
 }
 
-fn print_heading(task: &Value) {
-    let [app, id, stage] = ["app", "id", "stage"].map(|name| field_text(task, name));
-    print_line(&format!("{app}/{id} ({stage})"));
+fn print_heading(app: &str, id: &str, stage: &str) {
+    print_line(&escape_inline(&format!("{app}/{id} ({stage})")));
 }
 
 /// Prints the explanation of a task, and of earlier tasks with the same id.
-fn print_explanation(response: &Value) {
-    print_purged_heading(response);
-    print_sentences(response);
-    earlier_tasks(response).for_each(print_explanation);
+fn print_explanation(explanation: &Explanation) {
+    print_purged_heading(&explanation.retirement);
+    print_sentences(&explanation.sentences);
+    explanation.past.iter().for_each(print_explanation);
 }
 
-fn print_sentences(response: &Value) {
-    for sentence in response["sentences"].as_array().into_iter().flatten() {
-        print_line(&escape_inline(sentence.as_str().unwrap_or_default()));
+fn print_sentences(sentences: &[String]) {
+    for sentence in sentences {
+        print_line(&escape_inline(sentence));
     }
 }

@@ -1,44 +1,54 @@
 //! Prints the events and attempts of a task, and of earlier tasks with the same id.
 
-use serde_json::Value;
-
-use crate::cli::output::{self, field_text, print_line};
+use crate::api::models::{PurgeInfo, TaskAttempts, TaskEvents};
+use crate::cli::output::{cell, print_line, print_rows, stored_cell};
 
 /// Prints the output of `task events`.
-pub fn print_events(response: &Value) {
-    let columns = [
-        "index", "at", "kind", "attempt", "node", "error", "status", "by",
-    ];
-    print_history(response, "events", &columns);
+pub fn print_events(history: &TaskEvents) {
+    print_purged_heading(&history.retirement);
+    print_rows(
+        &history.events,
+        &[
+            ("index", |event| cell(&event.index)),
+            ("at", |event| cell(&event.at)),
+            ("kind", |event| cell(&event.kind)),
+            ("attempt", |event| cell(&event.attempt)),
+            ("node", |event| cell(&event.node)),
+            ("error", |event| stored_cell(event.error.as_deref())),
+            ("status", |event| cell(&event.status)),
+            ("by", |event| cell(&event.by)),
+        ],
+    );
+    history.past.iter().for_each(print_events);
 }
 
 /// Prints the output of `task attempts`.
-pub fn print_attempts(response: &Value) {
-    let columns = [
-        "attempt", "started", "status", "node", "error", "answer", "ended", "fence",
-    ];
-    print_history(response, "attempts", &columns);
-}
-
-fn print_history(response: &Value, field: &str, columns: &[&str]) {
-    print_purged_heading(response);
-    output::print_rows(&response[field], columns);
-    earlier_tasks(response).for_each(|before| print_history(before, field, columns));
-}
-
-/// Returns the histories of earlier tasks with the same id.
-pub fn earlier_tasks(response: &Value) -> impl Iterator<Item = &Value> {
-    response["past"].as_array().into_iter().flatten()
+pub fn print_attempts(history: &TaskAttempts) {
+    print_purged_heading(&history.retirement);
+    print_rows(
+        &history.attempts,
+        &[
+            ("attempt", |attempt| cell(&attempt.attempt)),
+            ("started", |attempt| cell(&attempt.started)),
+            ("status", |attempt| cell(&attempt.status)),
+            ("node", |attempt| cell(&attempt.node)),
+            ("error", |attempt| stored_cell(attempt.error.as_deref())),
+            ("answer", |attempt| cell(&attempt.answer)),
+            ("ended", |attempt| cell(&attempt.ended)),
+            ("fence", |attempt| cell(&attempt.fence)),
+        ],
+    );
+    history.past.iter().for_each(print_attempts);
 }
 
 /// Prints a heading if the task has been purged.
-pub fn print_purged_heading(response: &Value) {
-    let task = &response["task"];
-    if response["retired"] == true {
-        let fields = ["stage", "created_at", "finished_at"];
-        let [stage, created, finished] = fields.map(|name| field_text(task, name));
+pub fn print_purged_heading(purge: &PurgeInfo) {
+    if let (Some(true), Some(task)) = (purge.retired, &purge.task) {
         print_line(&format!(
-            "Purged task: {stage}, submitted {created}, finished {finished}."
+            "Purged task: {}, submitted {}, finished {}.",
+            cell(&task.stage),
+            task.created_at,
+            cell(&task.finished_at)
         ));
     }
 }

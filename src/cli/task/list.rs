@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use crate::api::models::TaskView;
 use crate::cli::client::{ApiClient, ApiRequest};
 use crate::cli::input::parse_pairs;
-use crate::cli::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
-use crate::cli::output::{field_text, print_data, print_note, print_table};
+use crate::cli::output::{cell, print_data, print_note, print_rows, stored_cell};
 
 /// Filter that selects tasks.
 #[derive(Debug, Default, Args)]
@@ -47,11 +47,23 @@ pub struct ListArgs {
     pub all: bool,
 }
 
-/// One page of a task list. Tasks are kept as the server's raw JSON.
+/// One page of a task list. Tasks are kept as the server's raw JSON, for `--json`.
 #[derive(Deserialize, Serialize)]
 pub struct RawTaskPage {
     pub tasks: Vec<Box<RawValue>>,
     pub next: Option<String>,
+}
+
+impl RawTaskPage {
+    pub fn parse_tasks(&self) -> Result<Vec<TaskView>> {
+        let tasks = self
+            .tasks
+            .iter()
+            .map(|task| serde_json::from_str(task.get()));
+        tasks
+            .collect::<Result<_, _>>()
+            .context("cannot parse the server's response")
+    }
 }
 
 impl TaskFilterArgs {
@@ -115,12 +127,17 @@ pub async fn list(server: &ApiClient, args: ListArgs) -> Result<()> {
         print_data(&serde_json::to_string(&list)?);
         return Ok(());
     }
-    let columns = ["app", "id", "stage", "due_at", "error", "attempt"];
-    let row = |task: &str| {
-        let task = parse_lenient(task, TASK_DEPTH_MAX);
-        columns.iter().map(|name| field_text(&task, name)).collect()
-    };
-    print_table(&columns, list.tasks.iter().map(|task| row(task.get())));
+    print_rows(
+        &list.parse_tasks()?,
+        &[
+            ("app", |task| cell(&task.app)),
+            ("id", |task| cell(&task.id)),
+            ("stage", |task| cell(&task.stage)),
+            ("due_at", |task| cell(&task.due_at)),
+            ("error", |task| stored_cell(task.error.as_deref())),
+            ("attempt", |task| cell(&task.attempt)),
+        ],
+    );
     match list.next {
         Some(cursor) => print_note(&format!("more tasks match: use --cursor {cursor} or --all")),
         None => print_note(&format!("{} tasks", list.tasks.len())),

@@ -4,6 +4,7 @@ mod bulk;
 mod explain;
 mod history;
 mod list;
+mod show;
 mod submit;
 mod tail;
 
@@ -13,11 +14,13 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{self, print_line};
-use crate::model::Span;
+use super::output::print_line;
+use crate::api::models::TaskStats;
+use crate::model::{Span, Stage};
 use bulk::{TaskBulkArgs, UpdateArgs, bulk};
 use explain::{ExplainArgs, explain};
 use list::{ListArgs, list};
+use show::{parse_task, print_task};
 use submit::SubmitArgs;
 use tail::{TailArgs, tail};
 
@@ -131,28 +134,19 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
         TaskCommand::Bulk(args) => return bulk(&server, &args).await,
         TaskCommand::Tail(args) => return tail(&server, &args).await,
         TaskCommand::Events(name) => {
-            server
-                .get(name.sub_path("events"))
-                .await?
-                .print(history::print_events);
-            return Ok(());
+            let response = server.get(name.sub_path("events")).await?;
+            return response.print(history::print_events);
         }
         TaskCommand::Attempts(name) => {
             let response = server.get(name.sub_path("attempts")).await?;
-            response.print(history::print_attempts);
-            return Ok(());
+            return response.print(history::print_attempts);
         }
         TaskCommand::Stats { app } => {
-            server
-                .get("/v1/stats")
-                .query("app", app)
-                .await?
-                .print(print_stats);
-            return Ok(());
+            let response = server.get("/v1/stats").query("app", app).await?;
+            return response.print(print_stats);
         }
     };
-    request.await?.print(output::print_task);
-    Ok(())
+    print_task(&request.await?)
 }
 
 /// Runs a task now. With `--wait`, fails if the task ends up dead or cancelled.
@@ -166,11 +160,14 @@ async fn run_now(server: &ApiClient, args: RunArgs) -> Result<()> {
     let response = request
         .extend_timeout(args.wait.unwrap_or_default())
         .await?;
-    response.print(output::print_task);
-    match response.json["stage"].as_str() {
-        Some(stage @ ("dead" | "cancelled")) if args.wait.is_some() => bail!("the task is {stage}"),
-        _ => Ok(()),
+    print_task(&response)?;
+    if args.wait.is_some()
+        && let Some(task) = parse_task(&response)?
+        && [Stage::Dead.name(), Stage::Cancelled.name()].contains(&&*task.stage)
+    {
+        bail!("the task is {}", task.stage);
     }
+    Ok(())
 }
 
 impl DoneArgs {
@@ -190,8 +187,8 @@ impl DoneArgs {
     }
 }
 
-fn print_stats(response: &Value) {
-    for (stage, count) in response["tasks"].as_object().into_iter().flatten() {
+fn print_stats(stats: &TaskStats) {
+    for (stage, count) in &stats.tasks {
         print_line(&format!("{stage:<12} {count}"));
     }
 }

@@ -1,12 +1,12 @@
 //! `horolog task tail`: streams events from the change feed.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Args;
-use serde_json::Value;
 use std::time::Duration;
 
+use crate::api::models::{FeedData, FeedEvent};
 use crate::cli::client::{ApiClient, LineStream};
-use crate::cli::output::{field_text, print_note, try_print_data, try_print_line};
+use crate::cli::output::{cell, print_note, stored_cell, try_print_data, try_print_line};
 
 /// The server sends its position every 5 s, so a connection that is idle for this long is dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,14 +41,17 @@ pub async fn tail(server: &ApiClient, args: &TailArgs) -> Result<()> {
     let mut lines = connect(server, args, &from).await?;
     loop {
         while let Some(line) = next_line(&mut lines).await {
-            let event: Value = serde_json::from_str(&line)?;
-            if let Some(position) = event["id"].as_str() {
-                from = position.to_owned();
+            let event = serde_json::from_str::<FeedEvent>(&line);
+            if let Ok(event) = &event {
+                from.clone_from(&event.id);
             }
             if server.as_json {
                 try_print_data(&line)?;
-            } else if event["data"].is_object() {
-                try_print_line(&format_event(&event))?;
+                continue;
+            }
+            let event = event.context("cannot parse an event of the change feed")?;
+            if let Some(data) = &event.data {
+                try_print_line(&format_event(&event, data))?;
             }
         }
         if args.end {
@@ -89,29 +92,35 @@ async fn next_line(lines: &mut LineStream) -> Option<String> {
 }
 
 /// Formats an event as one line: time, type, subject and details.
-fn format_event(event: &Value) -> String {
-    let data = &event["data"];
-    let kind = field_text(event, "type");
+fn format_event(event: &FeedEvent, data: &FeedData) -> String {
+    let kind = cell(&event.r#type);
     let kind = kind.trim_start_matches("horolog.").trim_end_matches(".v1");
     let mut line = format!(
         "{}  {:<12} {}",
-        field_text(event, "time"),
+        cell(&event.time),
         kind.trim_start_matches("task."),
-        field_text(event, "subject")
+        cell(&event.subject)
     );
-    let attempt = data["attempt"].as_u64().filter(|attempt| *attempt > 0);
-    let attempt = attempt.map(|attempt| attempt.to_string());
-    let named = ["node", "status", "version", "by", "reason", "error"];
-    let fields = named.map(|name| {
-        (
-            name,
-            Some(field_text(data, name)).filter(|text| !text.is_empty()),
-        )
-    });
-    for (name, value) in [("attempt", attempt)].into_iter().chain(fields) {
-        if let Some(value) = value {
-            line.push_str(&format!("  {name} {value}"));
-        }
+    let details = match (&data.event, &data.notice) {
+        (Some(event), _) => vec![
+            (
+                "attempt",
+                cell(&(event.attempt > 0).then_some(event.attempt)),
+            ),
+            ("node", cell(&event.node)),
+            ("status", cell(&event.status)),
+            ("by", cell(&event.by)),
+            ("error", stored_cell(event.error.as_deref())),
+        ],
+        (None, Some(notice)) => vec![
+            ("version", cell(&notice.version)),
+            ("by", cell(&notice.by)),
+            ("reason", cell(&notice.reason)),
+        ],
+        (None, None) => Vec::new(),
+    };
+    for (name, value) in details.iter().filter(|(_, value)| !value.is_empty()) {
+        line.push_str(&format!("  {name} {value}"));
     }
     line
 }
@@ -119,26 +128,31 @@ fn format_event(event: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, json};
+
+    fn format(kind: &str, subject: &str, data: &Value) -> String {
+        let event = json!({
+            "specversion": "1.0", "id": "c/1", "source": "/horolog/c", "sequence": "1",
+            "type": kind, "subject": subject, "time": "2027-01-01T00:00:00.000Z", "data": data,
+        });
+        let event: FeedEvent = serde_json::from_str(&event.to_string()).unwrap();
+        format_event(&event, event.data.as_ref().unwrap())
+    }
 
     #[test]
     fn formats_event_on_one_line() {
-        let event = json!({
-            "type": "horolog.task.retry.v1", "subject": "shop/order-17",
-            "time": "2027-01-01T00:00:00.000Z",
-            "data": { "attempt": 2, "node": 3, "status": 503, "error": "busy\nvery", "by": null },
+        let data = json!({
+            "index": 7, "at": "2027-01-01T00:00:00.000Z", "kind": "retry",
+            "attempt": 2, "node": 3, "status": 503, "error": "busy\nvery", "by": null,
         });
         assert_eq!(
-            format_event(&event),
+            format("horolog.task.retry.v1", "shop/order-17", &data),
             "2027-01-01T00:00:00.000Z  retry        shop/order-17  attempt 2  node 3  status 503  \
              error busy\\nvery"
         );
-        let event = json!({
-            "type": "horolog.schedule.paused.v1", "subject": "shop.report",
-            "time": "2027-01-01T00:00:00.000Z", "data": { "version": 2, "by": "token" },
-        });
+        let data = json!({ "version": 2, "by": "token" });
         assert_eq!(
-            format_event(&event),
+            format("horolog.schedule.paused.v1", "shop.report", &data),
             "2027-01-01T00:00:00.000Z  schedule.paused shop.report  version 2  by token"
         );
     }

@@ -1,0 +1,81 @@
+//! Prints a single task.
+
+use anyhow::Result;
+
+use crate::api::display_outcome;
+use crate::api::models::{TargetDto, TaskView};
+use crate::cli::client::ApiResponse;
+use crate::cli::output::{cell, escape_inline, print_fields, stored_cell};
+
+/// Returns true for the response to a write whose task has already left the state.
+fn is_purged(response: &ApiResponse) -> bool {
+    response.text.trim() == "{}"
+}
+
+/// Returns the task in a response, unless it has been purged.
+pub fn parse_task(response: &ApiResponse) -> Result<Option<TaskView>> {
+    (!is_purged(response)).then(|| response.parse()).transpose()
+}
+
+/// Prints the task in a response, one field per line.
+pub fn print_task(response: &ApiResponse) -> Result<()> {
+    match is_purged(response) {
+        true => response.print(|_: &serde::de::IgnoredAny| ()),
+        false => response.print(print_task_fields),
+    }
+}
+
+fn print_task_fields(task: &TaskView) {
+    let label = |(key, value)| format!("{}={}", cell(key), cell(value));
+    let labels: Vec<_> = task.labels.iter().map(label).collect();
+    let fields = [
+        ("app", cell(&task.app)),
+        ("id", cell(&task.id)),
+        ("stage", cell(&task.stage)),
+        ("due_at", cell(&task.due_at)),
+        ("attempt", cell(&task.attempt)),
+        ("created_at", cell(&task.created_at)),
+        ("finished_at", cell(&task.finished_at)),
+        (
+            "outcome",
+            cell(&task.outcome.as_deref().map(display_outcome)),
+        ),
+        ("error", stored_cell(task.error.as_deref())),
+        ("owner", cell(&task.owner)),
+        ("index", cell(&task.index)),
+        ("target", escape_inline(&describe_target(&task.target))),
+        ("labels", labels.join(" ")),
+    ];
+    print_fields(12, &fields);
+}
+
+fn describe_target(target: &TargetDto) -> String {
+    match (&target.http, &target.queue) {
+        (Some(http), _) => format!(
+            "{} {}",
+            http.method.as_deref().unwrap_or_default(),
+            http.url
+        ),
+        (None, Some(queue)) => format!("queue {queue}"),
+        (None, None) => target.invoke.clone().unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn describes_each_type_of_target() {
+        let describe = |json| describe_target(&serde_json::from_str(json).unwrap());
+        assert_eq!(
+            describe(r#"{"http":{"method":"PUT","url":"http://a/"}}"#),
+            "PUT http://a/"
+        );
+        assert_eq!(
+            describe(r#"{"queue":"mail","invoke":"a.b()"}"#),
+            "queue mail"
+        );
+        assert_eq!(describe(r#"{"invoke":"a.b()"}"#), "a.b()");
+    }
+}
