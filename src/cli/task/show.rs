@@ -1,11 +1,14 @@
 //! Prints a single task.
 
 use anyhow::Result;
+use serde::de::IgnoredAny;
 
 use crate::api::display_outcome;
 use crate::api::models::{TargetDto, TaskView};
 use crate::cli::client::ApiResponse;
 use crate::cli::output::{cell, escape_inline, print_fields, stored_cell};
+
+const NAME_WIDTH: usize = 12;
 
 /// Returns true for the response to a write whose task has already left the state.
 fn is_purged(response: &ApiResponse) -> bool {
@@ -20,7 +23,9 @@ pub fn parse_task(response: &ApiResponse) -> Result<Option<TaskView>> {
 /// Prints the task in a response, one field per line.
 pub fn print_task(response: &ApiResponse) -> Result<()> {
     match is_purged(response) {
-        true => response.print(|_: &serde::de::IgnoredAny| ()),
+        true => {
+            response.print(|_: &IgnoredAny| print_fields(NAME_WIDTH, &[("target", " ".into())]))
+        }
         false => response.print(print_task_fields),
     }
 }
@@ -46,7 +51,7 @@ fn print_task_fields(task: &TaskView) {
         ("target", escape_inline(&describe_target(&task.target))),
         ("labels", labels.join(" ")),
     ];
-    print_fields(12, &fields);
+    print_fields(NAME_WIDTH, &fields);
 }
 
 fn describe_target(target: &TargetDto) -> String {
