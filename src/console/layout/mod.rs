@@ -148,7 +148,7 @@ fn with_frame(visitor: &Visitor, title: &str, main: &Markup) -> Html<String> {
                 }
             }
             div.tools {
-                select #zone hidden aria-label="Time zone" {
+                select #zone hidden aria-label="Display time zone" {
                     option value="utc" { "UTC" }
                     option value="mine" { "Browser time zone" }
                     option value="theirs" { "Schedule time zone" }

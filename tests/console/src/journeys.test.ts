@@ -166,7 +166,7 @@ test("previews a cron expression as it is typed", async () => {
   await withSignedInPage(async (page) => {
     await page.goto("/ui/schedules/preview");
     await page.getByLabel("Expression").pressSequentially("30 2 * * *");
-    // The header has a "Time zone" control too.
+    // The label of the header control contains these words too.
     await page.getByRole("main").getByLabel("Time zone").fill("Europe/Berlin");
     await page.getByText("does not fire").waitFor();
     await page.getByLabel("Expression").fill("61 * * * *");
@@ -181,7 +181,7 @@ test("streams events live and shows times in the chosen zone", async () => {
     await cluster.request("POST", "/v1/tasks", { app: "live", id: "now", due_at: "2030-01-31T23:30:00Z", target: http(receiver.at("/x")) });
     await page.getByRole("link", { name: "live/now" }).click();
     await page.getByText("2030-01-31 23:30:00").first().waitFor();
-    await page.getByLabel("Time zone").selectOption("mine");
+    await page.getByLabel("Display time zone").selectOption("mine");
     await page.getByText("2030-02-01 00:30:00").first().waitFor();
   });
 });
