@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::input::parse_pairs;
-use super::lenient_json::{TASK_DEPTH_MAX, parse_lenient};
 use super::output::print_data;
 use super::table::enable_wide;
 use crate::api::models::ProblemView;
@@ -152,10 +151,9 @@ impl LineStream {
     }
 }
 
-/// A successful response, as raw text and as parsed JSON.
+/// The body of a successful response.
 pub struct ApiResponse {
     pub text: String,
-    pub json: Value,
     as_json: bool,
 }
 
@@ -227,7 +225,6 @@ impl ApiClient {
         let text = read_body(response).await?;
         match status.is_success() {
             true => Ok(ApiResponse {
-                json: parse_lenient(&text, TASK_DEPTH_MAX),
                 text,
                 as_json: self.as_json,
             }),

@@ -18,7 +18,6 @@ mod examples;
 mod import;
 mod input;
 mod key;
-mod lenient_json;
 mod local_cluster;
 mod log;
 mod output;
