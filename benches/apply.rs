@@ -42,7 +42,7 @@ fn apply(c: &mut Criterion) {
                 b.iter_batched(setup, routine, BatchSize::PerIteration);
             });
         }
-        // Three events for each task.
+        // Each task causes three events: submit, trigger and done.
         group.throughput(Throughput::Elements(count * 3));
         group.bench_function(BenchmarkId::new("life", count), |b| {
             let routine = |(mut fixture, batches): (StateFixture, _)| {

@@ -18,7 +18,7 @@ const START: u64 = 1_790_000_000_000;
 const SPREAD_MS: u64 = 30 * 24 * 3_600_000;
 const BATCH: u64 = limits::BATCH_EVENTS_MAX as u64;
 const CHECKPOINT_SIZES: [u64; 3] = [10_000, 100_000, 250_000];
-/// Number of tasks to load in due order.
+/// Number of tasks to read back in due-time order.
 const WINDOW: usize = 20_000;
 /// Number of tasks to load per read.
 const READ_CHUNK: usize = 4_096;
@@ -142,19 +142,19 @@ fn bench_checkpoints(dir: &std::path::Path, tasks: u64, ids: IdKind, labelled: b
         fixture.submit(100_000.min(tasks - fixture.tasks));
         fixture.checkpoint();
     }
-    for layer in CHECKPOINT_SIZES {
-        if layer > tasks * 3 {
+    for batch_size in CHECKPOINT_SIZES {
+        if batch_size > tasks * 3 {
             continue;
         }
         let begin = Instant::now();
-        fixture.submit(layer);
+        fixture.submit(batch_size);
         let applied = begin.elapsed();
         let elapsed = fixture.checkpoint();
         println!(
-            "| checkpoint | {ids:?}{name} | {tasks} | {layer} | {:.2} µs/task | apply {:.2} \
+            "| checkpoint | {ids:?}{name} | {tasks} | {batch_size} | {:.2} µs/task | apply {:.2} \
              µs/task |",
-            micros_per_task(elapsed, layer),
-            micros_per_task(applied, layer)
+            micros_per_task(elapsed, batch_size),
+            micros_per_task(applied, batch_size)
         );
     }
     let bytes = std::fs::metadata(&path).expect("the store's file").len();
@@ -186,14 +186,14 @@ fn bench_checkpoints(dir: &std::path::Path, tasks: u64, ids: IdKind, labelled: b
     std::fs::remove_file(path).expect("the store's file");
 }
 
-/// Records by sequence number, for the layouts with an index by due time.
+/// Task records by sequence number, for the layouts that have a separate index by due time.
 const BY_NUMBER: TableDefinition<u64, &[u8]> = TableDefinition::new("by-number");
-/// Records by due minute.
+/// Task records keyed by due minute, for the layout without a separate index.
 const INLINE: TableDefinition<(u32, u64), &[u8]> = TableDefinition::new("inline");
 /// An index by due minute.
 const MINUTES: TableDefinition<(u32, u64), u16> = TableDefinition::new("minutes");
-/// An index by due millisecond, as in the store.
-const INSTANTS: TableDefinition<(u64, u64), ()> = TableDefinition::new("instants");
+/// An index by due millisecond, which is the layout that horolog's store uses.
+const BY_MILLISECOND: TableDefinition<(u64, u64), ()> = TableDefinition::new("instants");
 const RECORD: [u8; 420] = [b'x'; 420];
 
 #[derive(Clone, Copy, Debug)]
@@ -203,24 +203,27 @@ enum Layout {
     Instants,
 }
 
-/// Writes `tasks` tasks, due within `spread` ms, in transactions of `layer` tasks, then loads the
-/// earliest tasks.
-fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: Layout) {
+/// Benchmarks one table layout: writes `tasks` tasks, due within `spread` ms, in transactions of
+/// `batch_size` tasks, then loads the earliest tasks.
+fn layout(dir: &std::path::Path, tasks: u64, batch_size: u64, spread: u64, layout: Layout) {
     let path = dir.join("layout.redb");
     let db = Database::create(&path).expect("a new file");
     let due = |n: u64| START + 60_000 + scatter(n) % spread;
     let minute = |n: u64| (due(n) / 60_000) as u32;
     let (mut first, mut last) = (0, Duration::ZERO);
     while first < tasks {
-        let mut minutes: Vec<(u32, u64)> = (first..first + layer).map(|n| (minute(n), n)).collect();
-        let mut instants: Vec<(u64, u64)> = (first..first + layer).map(|n| (due(n), n)).collect();
+        let mut minutes: Vec<(u32, u64)> = (first..first + batch_size)
+            .map(|n| (minute(n), n))
+            .collect();
+        let mut instants: Vec<(u64, u64)> =
+            (first..first + batch_size).map(|n| (due(n), n)).collect();
         let begin = Instant::now();
         let mut txn = db.begin_write().expect("a transaction");
         txn.set_durability(Durability::Immediate).expect("durable");
         txn.set_quick_repair(true);
         if !matches!(layout, Layout::Inline) {
             let mut table = txn.open_table(BY_NUMBER).expect("a table");
-            for n in first..first + layer {
+            for n in first..first + batch_size {
                 table.insert(n, &RECORD[..]).expect("a row");
             }
         }
@@ -242,7 +245,7 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
             }
             Layout::Instants => {
                 instants.sort_unstable();
-                let mut table = txn.open_table(INSTANTS).expect("a table");
+                let mut table = txn.open_table(BY_MILLISECOND).expect("a table");
                 for key in instants {
                     table.insert(key, ()).expect("a row");
                 }
@@ -250,7 +253,7 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
         }
         txn.commit().expect("a commit");
         last = begin.elapsed();
-        first += layer;
+        first += batch_size;
     }
     drop(db);
     let db = Database::open(&path).expect("the file opens");
@@ -271,7 +274,7 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
             numbers.extend(rows.map(|row| row.expect("a row").0.value().1));
         }
         Layout::Instants => {
-            let index = txn.open_table(INSTANTS).expect("a table");
+            let index = txn.open_table(BY_MILLISECOND).expect("a table");
             let rows = index.range((0, 0)..).expect("a range").take(WINDOW);
             numbers.extend(rows.map(|row| row.expect("a row").0.value().1));
         }
@@ -286,9 +289,9 @@ fn layout(dir: &std::path::Path, tasks: u64, layer: u64, spread: u64, layout: La
     let elapsed = begin.elapsed();
     let bytes = std::fs::metadata(&path).expect("the file").len();
     println!(
-        "| layout | {layout:?}, due over {} s | {tasks} | {layer} | last write {:.2} µs/task | window {:.2} µs/task, {} B/task |",
+        "| layout | {layout:?}, due over {} s | {tasks} | {batch_size} | last write {:.2} µs/task | window {:.2} µs/task, {} B/task |",
         spread / 1_000,
-        micros_per_task(last, layer),
+        micros_per_task(last, batch_size),
         micros_per_task(elapsed, read),
         bytes / tasks
     );

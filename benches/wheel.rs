@@ -12,7 +12,7 @@ use horolog::wheel::Wheel;
 const HOUR: u64 = 3_600_000;
 const YEAR: u64 = 365 * 24 * HOUR;
 const START: u64 = 1_790_000_000_000;
-/// Maximum number of entries in one trigger.
+/// Maximum number of entries that the scheduler expires at a time.
 const BATCH_SIZE: usize = 8_192;
 
 /// Builds a wheel with `count` entries, spread uniformly over the next `span` milliseconds and

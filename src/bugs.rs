@@ -41,9 +41,9 @@ macro_rules! bugs {
 
 bugs! {
     // The log and its disk.
-    /// The log writer acknowledges rows after writing them, without waiting for the sync.
+    /// The log writer acknowledges records after writing them, without waiting for the sync.
     AckBeforeSync = "ack-before-sync",
-    /// The checksum of a row is not verified when the row is read.
+    /// The checksum of a log record is not verified when the record is read.
     ChecksumUnchecked = "checksum-unchecked",
     /// A vote is only kept in memory, so a restart loses it.
     VoteNotSaved = "vote-not-saved",
@@ -61,7 +61,7 @@ bugs! {
     DedupLost = "dedup-lost",
     /// A restart does not load waiting tasks from the store into the timing wheel.
     WheelNotRebuilt = "wheel-not-rebuilt",
-    /// A snapshot omits the markers of completions that arrived before their submits.
+    /// A snapshot omits the completions that arrived before their task was submitted.
     SnapshotDropsMarks = "snapshot-drops-marks",
     /// A snapshot omits the histories of purged tasks.
     SnapshotDropsHistory = "snapshot-drops-history",
@@ -95,7 +95,7 @@ bugs! {
     FenceUnchecked = "fence-unchecked",
     /// A submit with an existing id and different content is treated as a duplicate.
     ContentIgnored = "content-ignored",
-    /// A submit ignores the marker of a completion that arrived earlier.
+    /// A submit ignores that a completion for its task has already arrived.
     MarkIgnored = "mark-ignored",
     /// A task gets one more attempt than its retry policy allows.
     OneRetryTooMany = "one-retry-too-many",
@@ -121,11 +121,11 @@ bugs! {
     ListSkipsFar = "list-skips-far",
 
     // Schedules.
-    /// A new leader plans from the current time instead of the schedule's watermark.
+    /// A new leader plans occurrences from the current time, not from where planning stopped.
     OccurrenceLost = "occurrence-lost",
-    /// A planned range is accepted wherever it starts, even if it was already processed.
+    /// A range of occurrences is accepted wherever it starts, even if it was already processed.
     PlannedTwice = "planned-twice",
-    /// The planner is not notified of the next version when it reaches the end of one.
+    /// The planner is not told about a schedule's next version when the current one ends.
     VersionNotTold = "version-not-told",
     /// An occurrence that the overlap policy should skip runs concurrently instead.
     OverlapIgnored = "overlap-ignored",
@@ -149,13 +149,13 @@ bugs! {
     // The executor and the rest of the I/O layer.
     /// Log replay after a restart dispatches attempts as if they had just been triggered.
     ReplayFires = "replay-fires",
-    /// Deliveries start without checking the dispatch lease.
+    /// A node starts deliveries without checking that it still holds its dispatch lease.
     LeaseIgnored = "lease-ignored",
     /// A delivery starts when its task is triggered, shortly before it is due.
     EarlyDispatch = "early-dispatch",
-    /// An owner confirms a withdrawal even if the attempt has already started.
+    /// An owner confirms that it withdrew an attempt even if the attempt has already started.
     BegunWithdrawn = "begun-withdrawn",
-    /// One of several concurrent withdrawals of an attempt restores it for all of them.
+    /// When one of several concurrent withdrawals of an attempt is undone, all are undone.
     RestoredForAll = "restored-for-all",
     /// An outcome is dropped if no leader accepts it, instead of being retried.
     OutcomeDropped = "outcome-dropped",
@@ -167,7 +167,7 @@ bugs! {
     PausedAppCalled = "paused-app-called",
     /// A target's circuit breaker never opens, however many deliveries fail.
     BreakerNeverOpens = "breaker-never-opens",
-    /// A remote attempt is sent to another node without its owner's epoch.
+    /// An attempt is sent to another node for delivery without its shard owner's epoch.
     RemoteAttemptWithoutEpoch = "errand-without-epoch",
     /// A jump of the wall clock is trusted immediately.
     ClockBelieved = "clock-believed",
@@ -197,6 +197,8 @@ mod disabled {
     pub const fn any_number(number: u64) -> u64 {
         number
     }
+    /// Does nothing, because a normal build has no seeded bugs.
+    ///
     /// # Errors
     /// Never fails.
     pub const fn check() -> Result<(), Infallible> {
@@ -231,7 +233,8 @@ mod enabled {
     /// the process.
     fn chosen() -> &'static Result<Option<Bug>, UnknownBug> {
         static CHOSEN: OnceLock<Result<Option<Bug>, UnknownBug>> = OnceLock::new();
-        #[allow(clippy::disallowed_methods)] // Not a setting, because the lowest layers need it.
+        #[allow(clippy::disallowed_methods)]
+        // Read directly instead of through the settings, which the lowest layers cannot use.
         CHOSEN.get_or_init(|| match std::env::var(VARIABLE) {
             Ok(name) if !name.is_empty() => from_name(&name).map(Some),
             _ => Ok(None),
@@ -307,7 +310,7 @@ mod tests {
         assert!(Bug::ALL.iter().all(|bug| bug.stands_for().ends_with('.')));
     }
 
-    /// The check is a constant expression, so the compiler removes the bugs.
+    /// In a normal build `on` is a constant `false`, so the compiler removes the seeded bugs.
     #[cfg(not(feature = "seeded-bugs"))]
     #[test]
     fn normal_build_enables_no_bugs() {

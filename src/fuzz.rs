@@ -72,8 +72,8 @@ pub fn body(bytes: &[u8]) {
     api::fuzz_request_bodies(bytes);
 }
 
-/// Fuzzes a plan, given as JSON or as one cron expression. It must be rejected, or yield increasing
-/// occurrences in bounded time.
+/// Fuzzes a schedule's timing plan, given as JSON or as one cron expression. It must be rejected,
+/// or yield increasing occurrences in bounded time.
 pub fn plan(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -97,7 +97,8 @@ pub fn plan(bytes: &[u8]) {
     preview(&plan, last, Span::days(366));
 }
 
-/// Fuzzes the invoke parser. A parsed target must round-trip through `Display`.
+/// Fuzzes the parser of `invoke` targets, such as `handler.method(1)`. A parsed target must
+/// round-trip through `Display`.
 pub fn invoke(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

@@ -2,8 +2,8 @@
 #![forbid(unsafe_code)]
 
 /// mimalloc returns the memory that a checkpoint frees to the operating system. The C library's
-/// allocator stays at the peak, because a generation is allocated by the state machine in fragments
-/// among other data, and freed by the thread that writes it.
+/// allocator stays at its peak, because the changes since the last checkpoint are allocated by the
+/// state machine in fragments among other data, and freed by the thread that writes them.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

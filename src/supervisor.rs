@@ -42,7 +42,8 @@ impl Supervisor {
         })
     }
 
-    /// Supervises everything that `start` wraps, directly or through wrapped tasks.
+    /// Runs `start` under this supervisor, which then watches every task that `start` or its
+    /// descendants wrap in [`essential`] or [`guarded`].
     pub(crate) async fn scope<F: Future>(self: &Arc<Self>, start: F) -> F::Output {
         CURRENT.scope(Some(self.clone()), start).await
     }

@@ -11,6 +11,7 @@ mod contract {
     pub mod task_helpers;
 
     mod access_control;
+    mod alerts_and_helm_chart;
     mod api_models;
     mod api_tls;
     mod archived_history;
@@ -23,36 +24,35 @@ mod contract {
     mod chains_and_groups;
     mod cli_commands;
     mod cli_output;
-    mod console;
-    mod deploy_files;
+    mod cli_top_command;
+    mod consumer_partitions;
     mod dev_cluster;
     mod doc_examples;
     mod import;
-    mod input_values;
+    mod input_formats;
     mod legacy_routes;
     mod list_tasks;
-    mod log_tools;
+    mod log_commands;
     mod maintenance_jobs;
     mod malformed_requests;
     #[cfg(feature = "otlp")]
     mod otlp_spans;
     mod queues;
-    mod reports;
     mod schedule_definitions;
     mod schedule_preview_and_placement;
     mod schedule_updates;
     mod secret_headers;
-    mod shard_sets;
     mod status_endpoints;
-    mod submit;
+    mod submit_task;
     mod systemd_unit;
     mod task_history;
+    mod task_reports;
     mod token_client;
     mod token_revocation;
     mod token_scopes;
     mod tokens;
-    mod top;
     mod trace_context;
+    mod web_console;
     mod webhook_delivery;
     mod webhook_signatures;
 }

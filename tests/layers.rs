@@ -38,31 +38,38 @@ const LAYERS: [(&str, u8); 18] = [
 const SUBMODULES: [(&str, &[&str]); 4] = [
     (
         "model",
-        &["base", "tasks", "content", "schedules", "events"],
+        &["primitives", "tasks", "task_spec", "schedules", "events"],
     ),
     (
         "state",
-        &["records", "store", "table", "apply", "read", "checkpoints"],
+        &[
+            "records",
+            "store",
+            "task_table",
+            "apply",
+            "queries",
+            "checkpoints",
+        ],
     ),
     (
         "raft",
         &[
-            "base",
-            "peer",
+            "common",
+            "peer_rpc",
             "consensus",
             "proposal",
-            "nodes",
+            "node_monitoring",
             "disk",
-            "forward",
+            "forwarding",
             "shards",
             "leader",
-            "members",
+            "membership",
         ],
     ),
     (
         "api",
         &[
-            "base",
+            "wire_format",
             "serve",
             "request",
             "tasks",
@@ -142,7 +149,8 @@ fn may_use(user: &str, used: &str) -> bool {
     }
 }
 
-/// Strips a trailing `//` comment. A `//` inside a string only hides more of the line.
+/// Strips a trailing `//` comment. A `//` inside a string literal also cuts the line, which can
+/// only hide a violation, never report a false one.
 fn code(line: &str) -> &str {
     line.split("//").next().unwrap_or("")
 }
@@ -482,7 +490,8 @@ fn submodule_lists_match_directories() {
             .join("src")
             .join(layer);
         let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap());
-        // Tests and their fixtures have folders, too, but no `mod.rs` in them.
+        // Only directories with a `mod.rs` count as submodules. Those of tests and fixtures have
+        // none.
         let folders = entries.filter(|entry| entry.path().join("mod.rs").exists());
         let mut folders: Vec<String> = folders
             .map(|entry| entry.file_name().into_string().unwrap())
@@ -501,13 +510,16 @@ fn detects_submodule_violations() {
         |file: &str, line: &str| submodule_violations(layer, submodules, file, line).join("\n");
     for (file, line) in [
         (
-            "nodes/lease.rs",
+            "node_monitoring/lease.rs",
             "use crate::raft::proposal::leader_term::Term;",
         ),
-        ("nodes/lease.rs", "use super::report::Report;"),
-        ("nodes/mod.rs", "use super::base::timing::Timing;"),
-        ("nodes/lease.rs", "// as crate::raft::leader does"),
-        ("start.rs", "use super::members::Members;"),
+        ("node_monitoring/lease.rs", "use super::report::Report;"),
+        (
+            "node_monitoring/mod.rs",
+            "use super::common::timing::Timing;",
+        ),
+        ("node_monitoring/lease.rs", "// as crate::raft::leader does"),
+        ("start.rs", "use super::membership::Members;"),
         (
             "disk/stall.rs",
             "#[cfg(test)]\nmod tests {\n    use crate::raft::test_node::TestNode;",
@@ -516,16 +528,22 @@ fn detects_submodule_violations() {
         assert_eq!(one(file, line), "", "{file}: {line}");
     }
     for (file, line) in [
-        ("nodes/lease.rs", "use crate::raft::leader::Leader;"),
-        ("nodes/mod.rs", "use super::disk::Disk;"),
-        ("nodes/lease.rs", "    let x: super::super::disk::Disk = y;"),
-        ("members/drain.rs", "use crate::raft::Cluster;"),
         (
-            "base/retry.rs",
-            "use crate::raft::{base::timing::Timing, peer::Peers};",
+            "node_monitoring/lease.rs",
+            "use crate::raft::leader::Leader;",
+        ),
+        ("node_monitoring/mod.rs", "use super::disk::Disk;"),
+        (
+            "node_monitoring/lease.rs",
+            "    let x: super::super::disk::Disk = y;",
+        ),
+        ("membership/drain.rs", "use crate::raft::Cluster;"),
+        (
+            "common/retry.rs",
+            "use crate::raft::{common::timing::Timing, peer_rpc::Peers};",
         ),
         (
-            "peer/tls/mod.rs",
+            "peer_rpc/tls/mod.rs",
             "use super::super::proposal::result::Busy;",
         ),
         ("leader/mod.rs", "use super::{"),

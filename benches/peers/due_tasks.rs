@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::latency::{LatencyHistogram, Quantiles, new_histogram, record_duration};
-use crate::product::Product;
+use crate::latency_histogram::{LatencyHistogram, Quantiles, new_histogram, record_duration};
+use crate::product_traits::Product;
 use crate::report::Measurement;
-use crate::request::parse_task_id;
+use crate::request_template::parse_task_id;
 use crate::submit_load::{self, average_cores, cpu_time};
 use crate::support::{now_ms, now_us};
 
@@ -17,8 +17,8 @@ use crate::support::{now_ms, now_us};
 pub const RATE: u64 = 1_000;
 /// Time between a task's submit and its due time.
 const DELAY: Duration = Duration::from_secs(2);
-/// Margin for submitting a burst, in addition to twice the time that the measured batch rate
-/// predicts.
+/// Extra time allowed for submitting a burst before it falls due, on top of twice the time that the
+/// measured batch throughput predicts.
 const BURST_MARGIN: Duration = Duration::from_secs(2);
 /// The measurement fails if no task runs for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 
 use crate::due_tasks::Executions;
 use crate::external_servers::Server;
-use crate::product::{
+use crate::product_traits::{
     Client, Product, ProductInfo, TaskBatch, launch, parse_version, retry_until_ready,
 };
-use crate::request::payload;
+use crate::request_template::payload;
 use crate::support::now_ms;
 use crate::support::ports::free_port;
 
@@ -30,7 +30,7 @@ mod field {
     /// `TxnRequest.success`: the operations to run if all comparisons hold. No comparisons are
     /// sent.
     pub const SUCCESS: u8 = 2 << 3 | 2;
-    /// `RequestOp.request_put`.
+    /// Protobuf tag of `RequestOp.request_put`.
     pub const PUT: u8 = 2 << 3 | 2;
 }
 

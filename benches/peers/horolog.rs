@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 use crate::connection::BufferedConnection;
 use crate::due_tasks::Executions;
 use crate::http_parser::{ResponseParser, head_end, header, parse_decimal};
-use crate::product::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
-use crate::request::{RequestSpec, RequestTemplate};
+use crate::product_traits::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
+use crate::request_template::{RequestSpec, RequestTemplate};
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
 

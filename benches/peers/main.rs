@@ -8,7 +8,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `main` | options and rounds |
-//! | `product` | the traits that each product implements |
+//! | `product_traits` | the traits that each product implements |
 //! | `horolog`, `redis`, `postgresql`, `rabbitmq`, `etcd` | the products |
 //! | `submit_load` | submit throughput |
 //! | `due_tasks` | execution of due tasks |
@@ -24,19 +24,19 @@ mod etcd;
 mod external_servers;
 mod horolog;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load/http_parser.rs"]
+#[path = "../../src/cli/bench/load_generator/http_parser.rs"]
 mod http_parser;
 #[allow(dead_code, unused_imports)] // The modules included by path are only partly used, and their tests run in their own crates.
-#[path = "../../src/cli/bench/latency.rs"]
-mod latency;
+#[path = "../../src/cli/bench/latency_histogram.rs"]
+mod latency_histogram;
 mod postgresql;
-mod product;
+mod product_traits;
 mod rabbitmq;
 mod redis;
 mod report;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load/request.rs"]
-mod request;
+#[path = "../../src/cli/bench/load_generator/request_template.rs"]
+mod request_template;
 mod submit_load;
 #[path = "../../tests/support/mod.rs"]
 mod support;
@@ -51,7 +51,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 use due_tasks::Executions;
-use product::{ALL, Contender, ProductKind};
+use product_traits::{ALL, Contender, ProductKind};
 use report::{Benchmark, Report};
 
 /// How much longer than planned a measurement may take before it fails.
@@ -149,13 +149,13 @@ async fn measure_product(
     round: u32,
     report: &mut Report,
 ) -> Result<()> {
-    let Some(product) = product::start(entry).await? else {
+    let Some(product) = product_traits::start(entry).await? else {
         report.record_missing(entry);
         return Ok(());
     };
     report.record_info(entry, product.info());
     let mut record = |work, measurement| report.record(round, entry, work, measurement);
-    let product: &dyn product::Product = &*product;
+    let product: &dyn product_traits::Product = &*product;
     let timeout = options.duration() + TIMEOUT_MARGIN;
     let mut next_task = 0;
     let mut batch_rate = 0.0;

@@ -15,23 +15,25 @@ use tokio::task::JoinSet;
 use crate::connection::BufferedConnection;
 use crate::due_tasks::Executions;
 use crate::external_servers::Server;
-use crate::product::{
+use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, launch, parse_version,
 };
-use crate::request::payload;
+use crate::request_template::payload;
 use crate::support::now_ms;
 use crate::support::ports::free_port;
 
 /// The real server script. The wrapper in `PATH` runs only as root or `rabbitmq`, and uses a fixed
 /// directory.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-/// Only the head of a queue can expire, so short and long delays need separate queues.
+/// The queue for short delays. Only the head of a queue can expire, so long delays need a separate
+/// queue.
 const SOON: &str = "soon";
 const LATER: &str = "later";
 const SOON_MS: u64 = 600_000;
 /// The queue that receives due tasks.
 const DUE: &str = "due";
-/// Quorum queues are RabbitMQ's recommendation for durable data, and are also the faster type here.
+/// The argument that declares a quorum queue: RabbitMQ's recommendation for durable data, and also
+/// the faster type here.
 const QUORUM: (&str, &str) = ("x-queue-type", "quorum");
 
 /// AMQP class and method ids.
@@ -61,7 +63,7 @@ mod method {
     pub const CONFIRM_OK: u32 = 85 << 16 | 11;
 }
 
-/// AMQP frame types.
+/// AMQP frame type of a method frame.
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
@@ -129,7 +131,8 @@ fn servers() -> (Server, Server) {
     let server = Server::new(port, folder(), move |dir| {
         let mut command = Command::new(PROGRAM);
         command
-            // Without this, an intermediate shell remains and signals do not reach the server.
+            // Without this variable, the start script leaves a shell in between, and signals do not
+            // reach the server.
             .env("RABBITMQ_ALLOW_INPUT", "1")
             .arg("-noinput")
             .args(["-kernel", "inet_dist_use_interface", "{127,0,0,1}"])

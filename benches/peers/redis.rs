@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 use crate::connection::BufferedConnection;
 use crate::due_tasks::Executions;
 use crate::external_servers::{self, Server};
-use crate::product::{
+use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
     parse_version, retry_until_ready,
 };
-use crate::request::payload;
+use crate::request_template::payload;
 use crate::support::now_ms;
 
 const KEY: &str = "tasks";

@@ -10,8 +10,8 @@ use std::process::Command;
 
 use crate::Options;
 use crate::due_tasks::RATE;
-use crate::latency::Quantiles;
-use crate::product::{ALL, Contender, ProductInfo};
+use crate::latency_histogram::Quantiles;
+use crate::product_traits::{ALL, Contender, ProductInfo};
 use crate::submit_load::BATCH;
 
 /// A kind of measurement: one column of the table.
@@ -246,8 +246,8 @@ impl Report {
             return if failed { "failed" } else { "–" }.into();
         }
         let cell = work.cell(&medians(own.iter().map(|(_, values)| values.clone())));
-        // Compare with the equally replicated horolog in the same round, under the same machine
-        // conditions.
+        // The baseline is horolog with the same replication, measured in the same round and so
+        // under the same machine conditions.
         let baseline = ALL
             .iter()
             .find(|other| other.replicated == entry.replicated);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::latency::{LatencyHistogram, Quantiles, new_histogram, record_duration};
-use crate::product::{Client, Product, TaskBatch};
+use crate::latency_histogram::{LatencyHistogram, Quantiles, new_histogram, record_duration};
+use crate::product_traits::{Client, Product, TaskBatch};
 use crate::report::{Benchmark, Measurement};
 use crate::support::now_ms;
 

@@ -13,48 +13,45 @@
 //! Each submodule may only depend on those above it in this list, which the layering test enforces:
 //!
 //! ```text
-//! base/        body and parameter parsing, error responses, JSON types for tasks
-//! serve/       the HTTP server: connections, connection limits, TLS, idle timeouts
-//! request/     shared request handling: access log, authentication, proposing events
-//! tasks/       single, batch and bulk operations, listing, history and `explain`
-//! queues/      queues, and the routes that workers use to lease and settle tasks
-//! feed/        the change feed
-//! schedules/   schedule definitions, versions, run history and audit
-//! admin/       membership, shards, targets, applications, health, metrics
-//! legacy/      the legacy routes: the same events in the legacy envelope
+//! wire_format/  body and parameter parsing, error responses, JSON types for tasks
+//! serve/        the HTTP server: connections, connection limits, TLS, idle timeouts
+//! request/      shared request handling: access log, authentication, proposing events
+//! tasks/        single, batch and bulk operations, listing, history and `explain`
+//! queues/       queues, and the routes that workers use to lease and settle tasks
+//! feed/         the change feed
+//! schedules/    schedule definitions, versions, run history and audit
+//! admin/        membership, shards, targets, applications, health, metrics
+//! legacy/       the legacy routes: the same events in the legacy envelope
 //! ```
 //!
 //! `routes.rs` registers every handler, and `openapi.rs` completes the OpenAPI document.
 //! [`models`] exports the response types for clients.
 
 mod admin;
-mod base;
 mod feed;
 #[cfg(any(test, fuzzing))]
-mod fuzz;
+mod fuzz_request_bodies;
 mod legacy;
 pub mod models;
-mod openapi;
+mod openapi_document;
 mod queues;
 mod request;
+#[cfg(test)]
+mod router_tests;
 mod routes;
 mod schedules;
 pub mod serve;
 mod tasks;
-#[cfg(test)]
-mod tests;
+mod wire_format;
 
-pub use admin::{bridges, metrics};
-pub use base::merge_patch::{MergeScope, RawObject, merge};
-pub use base::problem::{Kind, Problem};
-pub use base::stored_text::{display_outcome, display_text};
+pub use admin::{bridges, metric_collectors};
 pub use feed::{FeedEvent, Filter as FeedFilter};
 pub use legacy::task_format::{SEND_METHOD, to_legacy_record, to_v1_submission};
 pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};
 pub use request::auth::is_loopback;
 pub use request::credential::Credential;
 pub use request::legacy_settings::{Compat, CompatStatus};
-pub(crate) use request::permissions::MEMOS as TOKEN_MEMO_PREFIX;
+pub(crate) use request::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
 pub use request::{Api, CheckTarget, ListTargets, NewId};
 pub use routes::{internal_router, router};
@@ -62,6 +59,9 @@ pub use serve::tls::{ServerTls, ServerTlsFiles};
 pub use tasks::explain::explain;
 pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;
+pub use wire_format::error_response::{Kind, Problem};
+pub use wire_format::merge_patch::{MergeScope, RawObject, merge};
+pub use wire_format::stored_text::{display_outcome, display_text};
 
 #[cfg(any(test, fuzzing))]
-pub(crate) use fuzz::fuzz_request_bodies;
+pub(crate) use fuzz_request_bodies::fuzz_request_bodies;

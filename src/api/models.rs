@@ -16,48 +16,43 @@
 
 pub use super::admin::app_pause::{AppView, Apps};
 pub use super::admin::bridges::{BridgePause, BridgeStatus, Bridges, NamedBridge};
+pub use super::admin::browser_sessions::Session;
 pub use super::admin::cluster_status::{
     ClusterDto, NodeDto, ScrubDto, ShardProgressDto, ShardsDto, StateHash,
 };
 pub use super::admin::consistency_check::{CheckView, FindingView};
 pub use super::admin::health::Readiness;
-pub use super::admin::maintenance::MaintenanceRunView;
-pub use super::admin::sessions::Session;
+pub use super::admin::maintenance_jobs::MaintenanceRunView;
 pub use super::admin::shard_sets::{FillView, PoppedView, SetView, SetsView};
 pub use super::admin::signing_keys::{CreatedKey, KeyState, KeyView, Keys};
 pub use super::admin::target_status::{TargetStatusDto, Targets};
 pub use super::admin::tokens::{CallerView, CreatedToken, TokenView, Tokens};
-pub use super::base::lenient::{OpenEnum, RawFields};
-pub use super::base::problem::ProblemView;
-pub use super::base::task_request::{BackoffDto, RetryDto, TemplateDto};
-pub use super::base::task_response::{GroupView, TaskPage, TaskView};
-pub use super::base::task_target::{HttpDto, TargetDto};
 pub use super::feed::cloud_event::{FeedData, FeedEvent, NoticeData, TaskState};
-pub use super::queues::fetch::{FetchResponse, InvokeView, LeasedTask, RunOfView};
+pub use super::queues::lease_tasks::{FetchResponse, InvokeView, LeasedTask, RunOfView};
 pub use super::queues::queue_management::{BlockedBy, QueueView, Queues};
-pub use super::queues::settle::{SettleResponse, SettleResult};
+pub use super::queues::report_outcomes::{SettleResponse, SettleResult};
 pub use super::queues::workers::{
     Deregistration, ExtendedLease, ExtendedLeases, WorkerView, Workers,
 };
 pub use super::request::permissions::Role;
-pub use super::schedules::audit::{AuditFinding, AuditReport};
-pub use super::schedules::bulk::ScheduleProgress;
+pub use super::schedules::bulk_action::ScheduleProgress;
 pub use super::schedules::calendars::{
     CalendarDto, CalendarList, CalendarVersionView, CalendarVersions, CalendarView, FreezeDto,
 };
 pub use super::schedules::definition_request::CatchUpDto;
 pub use super::schedules::forecast::{ForecastBucket, ForecastView, NextRunView};
 pub use super::schedules::manual_run::CreatedRuns;
+pub use super::schedules::next_occurrences::{
+    ExcludedOccurrence, JumpView, NextOccurrence, NextOccurrences, PeaksView,
+};
 pub use super::schedules::run_history::{
     AuditView, OccurrenceView, RunDetails, RunHistoryPage, RunKey, ScheduleRun, ScheduleRuns,
 };
+pub use super::schedules::run_history_audit::{AuditFinding, AuditReport};
 pub use super::schedules::schedule_crud::{ListedSchedule, SchedulePage};
 pub use super::schedules::schedule_response::{
     DefinitionView, DeletedView, FieldChange, PauseView, ScheduleTargetView, ScheduleView,
     VersionList, VersionView,
-};
-pub use super::schedules::upcoming::{
-    ExcludedOccurrence, JumpView, NextOccurrence, NextOccurrences, PeaksView,
 };
 pub use super::schedules::validate::{DifferenceView, ScheduleDryRun};
 pub use super::tasks::batch_submit::{BatchLine, BatchResult};
@@ -70,4 +65,9 @@ pub use super::tasks::history::{
 };
 pub use super::tasks::lateness::{LatenessBucket, LatenessHistogram, OverdueTasks};
 pub use super::tasks::list::{AppStats, TaskStats};
+pub use super::wire_format::error_response::ProblemView;
+pub use super::wire_format::lenient::{OpenEnum, RawFields};
+pub use super::wire_format::task_request::{BackoffDto, RetryDto, TemplateDto};
+pub use super::wire_format::task_response::{GroupView, TaskPage, TaskView};
+pub use super::wire_format::task_target::{HttpDto, TargetDto};
 pub use crate::queue::{PerKeyLimits, QueuePause, QueueSettings};

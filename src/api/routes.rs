@@ -12,32 +12,32 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::admin::{
-    app_pause, backup, bridges, cluster_status, consistency_check, health, maintenance, membership,
-    sessions, shard_sets, signing_keys, target_status, tokens,
+    app_pause, backup, bridges, browser_sessions, cluster_status, consistency_check, health,
+    maintenance_jobs, membership, shard_sets, signing_keys, target_status, tokens,
 };
-use super::base::problem::{Kind, Problem};
 use super::feed;
 use super::legacy::{self, task_routes};
-use super::openapi;
-use super::queues::{fetch, queue_management, settle, workers};
+use super::openapi_document;
+use super::queues::{lease_tasks, queue_management, report_outcomes, workers};
 use super::request::auth::Principal;
 use super::request::query_validation::{self, AllowedQueryParams};
-use super::request::revocation::Barrier;
+use super::request::token_revocation::Barrier;
 use super::request::{Api, access_log, auth};
 use super::schedules::{
-    self, calendars, forecast, manual_run, run_history, schedule_crud, upcoming,
+    self, calendars, forecast, manual_run, next_occurrences, run_history, schedule_crud,
 };
 use super::tasks::{
     batch_submit, bulk_action, error_groups, explain, history, lateness, list, run_and_complete,
     task_crud,
 };
+use super::wire_format::error_response::{Kind, Problem};
 
 /// Builds the router for the whole API.
 pub fn router(api: impl Into<Arc<Api>>) -> Router {
     let api = api.into();
     let (routes, mut document) = routes_with_openapi();
-    let queries = Arc::new(openapi::allowed_query_params(&mut document));
-    openapi::publish(&document);
+    let queries = Arc::new(openapi_document::allowed_query_params(&mut document));
+    openapi_document::publish(&document);
     routes
         .fallback(route_not_found)
         .method_not_allowed_fallback(method_not_allowed)
@@ -81,7 +81,7 @@ async fn middleware(
 /// principal of every request.
 pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
     let (routes, mut document) = routes_with_openapi();
-    let queries = Arc::new(openapi::allowed_query_params(&mut document));
+    let queries = Arc::new(openapi_document::allowed_query_params(&mut document));
     let read = |State(queries): State<Arc<AllowedQueryParams>>, mut request, next| async move {
         query_validation::validate(&queries, &mut request, next).await
     };
@@ -128,7 +128,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(membership::replace))
         .routes(routes!(membership::transfer_leadership))
         .routes(routes!(membership::drain))
-        .routes(routes!(maintenance::run))
+        .routes(routes!(maintenance_jobs::run))
         .routes(routes!(backup::backup))
         .routes(routes!(consistency_check::check))
         .routes(routes!(shard_sets::list))
@@ -145,8 +145,8 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(signing_keys::list, signing_keys::create))
         .routes(routes!(signing_keys::revoke))
         .routes(routes!(target_status::list))
-        .routes(routes!(fetch::fetch))
-        .routes(routes!(settle::settle))
+        .routes(routes!(lease_tasks::fetch))
+        .routes(routes!(report_outcomes::settle))
         .routes(routes!(workers::extend))
         .routes(routes!(workers::list))
         .routes(routes!(workers::deregister))
@@ -162,7 +162,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(tokens::list, tokens::create))
         .routes(routes!(tokens::revoke))
         .routes(routes!(tokens::me))
-        .routes(routes!(sessions::create))
+        .routes(routes!(browser_sessions::create))
         .routes(routes!(schedule_crud::create, schedule_crud::list))
         .routes(routes!(
             schedule_crud::read,
@@ -170,7 +170,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
             schedules::patch::patch,
             schedule_crud::delete
         ))
-        .routes(routes!(schedules::bulk::bulk))
+        .routes(routes!(schedules::bulk_action::bulk))
         .routes(routes!(schedule_crud::pause))
         .routes(routes!(schedule_crud::resume))
         .routes(routes!(manual_run::run))
@@ -180,8 +180,8 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(run_history::list_occurrences))
         .routes(routes!(run_history::list_runs))
         .routes(routes!(run_history::audit_run_history))
-        .routes(routes!(upcoming::next))
-        .routes(routes!(upcoming::peaks))
+        .routes(routes!(next_occurrences::next))
+        .routes(routes!(next_occurrences::peaks))
         .routes(routes!(calendars::list))
         .routes(routes!(calendars::read, calendars::put, calendars::delete))
         .routes(routes!(calendars::history))
@@ -198,9 +198,9 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(health::livez))
         .routes(routes!(health::readyz))
         .routes(routes!(health::metrics))
-        .routes(routes!(openapi::document))
+        .routes(routes!(openapi_document::document))
         .split_for_parts();
-    openapi::complete(&mut document);
+    openapi_document::complete(&mut document);
     (routes, document)
 }
 

@@ -7,44 +7,45 @@
 //! ```
 //!
 //! Every node has the same bridges in its settings. A bridge runs on the owner of the shard that
-//! its name hashes to, and moves with that shard. Its offsets are kept in a memo (`claim.rs`). A
-//! new owner first writes that memo by compare-and-swap, which fences the previous owner: that
-//! node's next write fails and it stops.
+//! its name hashes to, and moves with that shard. Its offsets are stored in a replicated metadata
+//! entry (`ownership_claim.rs`). A new owner first writes that entry by compare-and-swap, which
+//! fences the previous owner: that node's next write fails and it stops.
 //!
 //! Delivery is at least once. Work in flight is repeated as the same idempotent submit, or as an
 //! event with the same id.
 //!
 //! A topic or list can also be a task's target instead of an HTTP endpoint; see `task_targets.rs`.
 //!
-//! `settings.rs` has the configuration and `template.rs` maps records to submits. `source.rs` and
-//! `sink.rs` have the loops that all systems share. Each system is a Cargo feature.
+//! `settings.rs` has the configuration and `record_mapping.rs` maps records to submits.
+//! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. Each system is a
+//! Cargo feature.
 
-// A build without all three features leaves some of the shared code unused.
+// Some shared code is unused unless the Kafka, Redis and SQL features are all enabled.
 #![cfg_attr(
     not(all(feature = "kafka", feature = "redis", feature = "sql")),
     allow(dead_code, unused_imports, unused_variables, unreachable_code)
 )]
 
-mod claim;
 mod context;
 mod error;
 #[cfg(feature = "kafka")]
 mod kafka;
-mod preflight;
+mod ownership_claim;
+mod preflight_checks;
+mod record_mapping;
 #[cfg(feature = "redis")]
 mod redis;
 pub mod settings;
-mod sink;
-mod source;
+mod sink_loop;
+mod source_loop;
 #[cfg(feature = "sql")]
 pub mod sql;
 mod supervisor;
 mod task_targets;
-mod template;
 
 pub use context::{BRIDGE_ACTOR, BridgeContext};
 pub use error::{ConfigError, TargetError};
+pub use record_mapping::{RecordAction, Records, SourceRecord, to_id_within};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
 pub use supervisor::Bridges;
 pub use task_targets::add_targets;
-pub use template::{RecordAction, Records, SourceRecord, to_id_within};

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::error::ConfigError;
-use super::template::{Format, Records};
+use super::record_mapping::{Format, Records};
 use crate::api::FeedFilter;
 use crate::model::Span;
 
@@ -268,9 +268,10 @@ pub struct RedisStream {
 #[serde(deny_unknown_fields)]
 pub struct RedisStages {
     pub redis: RedisServers,
-    /// Keys are `PREFIX:APP:ID`.
+    /// The prefix of the Redis keys, which have the form `PREFIX:APP:ID`.
     pub prefix: String,
-    /// Reports scheduled tasks as triggered, so that the legacy consumer skips them.
+    /// Report scheduled tasks as already triggered, so that the legacy platform's consumer does not
+    /// run them too.
     #[serde(default)]
     pub claim: bool,
     /// How long a key is kept after the task's due time or its last change, whichever is later.

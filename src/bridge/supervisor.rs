@@ -4,18 +4,18 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::claim::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
 use super::context::BridgeContext;
 use super::error::ConfigError;
 #[cfg(feature = "kafka")]
 use super::kafka;
+use super::ownership_claim::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
 #[cfg(feature = "redis")]
 use super::redis;
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings};
 #[cfg(feature = "sql")]
 use super::sql;
-#[allow(unused_imports)] // reason: a build without any bridge needs neither
-use super::{sink, source};
+#[allow(unused_imports)] // reason: unused if no bridge feature is enabled
+use super::{sink_loop, source_loop};
 use crate::supervisor::essential;
 
 /// Initial and maximum delay before a failed bridge is restarted.
@@ -150,7 +150,7 @@ async fn open_and_run(
             records,
         }) => {
             let mut topics = kafka::KafkaSource::open(topics, claim).await?;
-            source::run(claim, &mut topics, records).await
+            source_loop::run(claim, &mut topics, records).await
         }
         #[cfg(feature = "kafka")]
         BridgeSettings::Sink(SinkSettings {
@@ -158,7 +158,7 @@ async fn open_and_run(
             events,
         }) => {
             let mut topic = kafka::KafkaSink::open(topic, &claim.context.compat)?;
-            sink::run(claim, &mut topic, events).await
+            sink_loop::run(claim, &mut topic, events).await
         }
         #[cfg(feature = "redis")]
         BridgeSettings::Source(SourceSettings {
@@ -166,7 +166,7 @@ async fn open_and_run(
             records,
         }) => {
             let mut list = redis::ListSource::open(list).await?;
-            source::run(claim, &mut list, records).await
+            source_loop::run(claim, &mut list, records).await
         }
         #[cfg(feature = "redis")]
         BridgeSettings::Source(SourceSettings {
@@ -174,7 +174,7 @@ async fn open_and_run(
             records,
         }) => {
             let mut stream = redis::StreamSource::open(stream, claim).await?;
-            source::run(claim, &mut stream, records).await
+            source_loop::run(claim, &mut stream, records).await
         }
         #[cfg(feature = "redis")]
         BridgeSettings::Sink(SinkSettings {
@@ -182,7 +182,7 @@ async fn open_and_run(
             events,
         }) => {
             let mut stages = redis::StageMirror::open(stages, claim).await?;
-            sink::run(claim, &mut stages, events).await
+            sink_loop::run(claim, &mut stages, events).await
         }
         #[cfg(feature = "redis")]
         BridgeSettings::Sink(SinkSettings {
@@ -190,7 +190,7 @@ async fn open_and_run(
             events,
         }) => {
             let mut stream = redis::StreamSink::open(stream).await?;
-            sink::run(claim, &mut stream, events).await
+            sink_loop::run(claim, &mut stream, events).await
         }
         #[cfg(feature = "sql")]
         BridgeSettings::Source(SourceSettings {
@@ -198,7 +198,7 @@ async fn open_and_run(
             records,
         }) => {
             let mut outbox = sql::OutboxSource::open(outbox).await?;
-            source::run(claim, &mut outbox, records).await
+            source_loop::run(claim, &mut outbox, records).await
         }
         #[cfg(feature = "sql")]
         BridgeSettings::Sink(SinkSettings {
@@ -206,9 +206,9 @@ async fn open_and_run(
             events,
         }) => {
             let mut table = sql::TableMirror::open(table).await?;
-            sink::run(claim, &mut table, events).await
+            sink_loop::run(claim, &mut table, events).await
         }
-        #[allow(unreachable_patterns)] // reason: with all features there is nothing left
+        #[allow(unreachable_patterns)] // reason: unreachable if all bridge features are enabled
         _ => Err(ConfigError::UnsupportedBridge.into()),
     }
 }

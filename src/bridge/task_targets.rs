@@ -42,7 +42,7 @@ pub fn add_targets(
                     async move { list.send(&value).await }
                 })
             }
-            #[allow(unreachable_patterns)] // reason: with all features there is nothing left
+            #[allow(unreachable_patterns)] // reason: unreachable if all bridge features are enabled
             _ => Err(TargetError::Config {
                 name: name.clone(),
                 source: ConfigError::UnsupportedTarget,

@@ -6,12 +6,12 @@
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use super::cron_days::{DayFields, DayMatch, MonthLayout};
+use super::cron_day_fields::{DayFields, DayMatch, MonthLayout};
+use super::cron_dialect::{DayRule, Reading, SixFields};
 use super::cron_field::{
     DAY, FieldToken, HOUR, MINUTE, MONTH, SECOND, WEEKDAY_QUARTZ, WEEKDAY_UNIX, YEAR, YEAR_FIRST,
     YEAR_LAST,
 };
-use super::dialect::{DayRule, Reading, SixFields};
 use super::error::PlanError;
 use super::excluded_days::Exclusions;
 use crate::model::limits::EXPRESSION_BYTES_MAX;
@@ -38,9 +38,11 @@ pub(super) struct Cron {
     pub dialect: Dialect,
     /// Explains how the day fields were interpreted, if other cron implementations would differ.
     pub note: Option<String>,
-    /// Bit n is set if second n matches. `minutes` and `hours` work the same way.
+    /// Bit n is set if second n matches.
     seconds: u64,
+    /// Bit n is set if minute n matches.
     minutes: u64,
+    /// Bit n is set if hour n matches.
     hours: u64,
     pub days: DayFields,
     /// The matching months, as a bit set. Bit 1 is January.
@@ -298,7 +300,8 @@ enum DayCombination {
     And,
     /// A day matches if either field matches.
     Or,
-    /// See [`DayRule::Cron`].
+    /// The classic cron rule: either field may match, unless one starts with `*`. See
+    /// [`DayRule::Cron`].
     Cron,
 }
 

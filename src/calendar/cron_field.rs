@@ -1,7 +1,7 @@
 //! Parses one field of a cron expression: lists, ranges, steps and `H`.
 
 use super::error::PlanError;
-use super::name_hash;
+use super::schedule_name_hash;
 
 /// The first year that cron expressions support, as in Quartz.
 pub const YEAR_FIRST: i16 = 1970;
@@ -19,7 +19,8 @@ pub(super) struct CronField {
     pub size: u16,
     /// Names for the values, starting at `low`.
     pub names: &'static [&'static str],
-    /// The largest value that `H` can select, or `None` if the field does not support `H`.
+    /// The largest value that `H` (a value hashed from the schedule name) can select, or `None` if
+    /// the field does not support `H`.
     pub hash_max: Option<u16>,
 }
 
@@ -42,7 +43,7 @@ const fn numeric_field(name: &'static str, low: u16, high: u16) -> CronField {
 pub(super) const SECOND: CronField = numeric_field("second", 0, 59);
 pub(super) const MINUTE: CronField = numeric_field("minute", 0, 59);
 pub(super) const HOUR: CronField = numeric_field("hour", 0, 23);
-/// The day-of-month field. `H` only selects days that exist in every month.
+/// The day-of-month field. The hashed value `H` only selects days that exist in every month.
 pub(super) const DAY: CronField = CronField {
     hash_max: Some(28),
     ..numeric_field("day-of-month", 1, 31)
@@ -96,7 +97,7 @@ pub(super) struct FieldToken<'a> {
     pub field: &'a CronField,
     pub text: &'a str,
     pub column: usize,
-    /// The schedule name, which seeds `H`.
+    /// The schedule name, which is hashed to choose the value of an `H` field.
     pub schedule_name: &'a str,
 }
 
@@ -238,7 +239,8 @@ impl<'a> FieldToken<'a> {
             return Err(self.error("H(a-b) with a <= b"));
         }
         let width = step.unwrap_or(u16::MAX).min(b - a + 1);
-        let offset = name_hash::hash_below(self.schedule_name, field.name, u64::from(width)) as u16;
+        let offset =
+            schedule_name_hash::hash_below(self.schedule_name, field.name, u64::from(width)) as u16;
         let all = (a + offset..=b).step_by(usize::from(step.unwrap_or(u16::MAX)));
         all.for_each(|value| emit(field.index(value)));
         Ok(())

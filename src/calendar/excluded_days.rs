@@ -4,7 +4,7 @@ use jiff::civil::{Date, DateTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::cron_days::{DayBits, MonthLayout};
+use super::cron_day_fields::{DayBits, MonthLayout};
 use super::cron_field::WEEKDAYS;
 use super::error::PlanError;
 use crate::model::limits::EXCLUDED_DATES_MAX;

@@ -6,7 +6,8 @@
 //! time-zone database therefore cannot change past decisions, and can report which schedules it
 //! moves ([`moved`]).
 //!
-//! A [`PlanSpec`] is the user's input, and a [`Plan`] is its parsed form:
+//! A *plan* is a schedule's timing rules. A [`PlanSpec`] is the user's input, and a [`Plan`] is its
+//! parsed form:
 //!
 //! ```
 //! use horolog::calendar::{Plan, PlanSpec};
@@ -26,47 +27,53 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The submodules, from the bottom up: `cron_field` parses one field, `cron_days` selects the days
-//! of a month, `cron` finds matching local times, `time_zone` handles UTC offsets and daylight
-//! saving time (DST), and `plan` combines them into timestamps. `named_calendar` implements
-//! calendars that several plans share, `normalise` cleans up user input, and `dialect` selects the
-//! rules by which an expression is interpreted. `docs/schedules.md` describes the dialects and the
-//! DST behaviour.
+//! The main submodules, from the bottom up:
+//!
+//! * `cron_field` parses one field.
+//! * `cron_day_fields` selects the days of a month.
+//! * `cron` finds matching local times.
+//! * `time_zone` handles UTC offsets and daylight saving time (DST).
+//! * `occurrence_times` combines them into timestamps.
+//! * `named_calendar` implements calendars that several plans share.
+//! * `normalise_cron` cleans up user input.
+//! * `cron_dialect` selects the rules by which an expression is interpreted.
+//!
+//! `docs/schedules.md` describes the dialects and the DST behaviour.
 
-mod compare;
+mod compare_occurrences;
 mod cron;
-mod cron_days;
+mod cron_day_fields;
+mod cron_dialect;
 mod cron_field;
-mod dialect;
 mod dst_preview;
 mod error;
 mod excluded_days;
-mod forecast;
-mod interval;
-mod name_hash;
+mod fixed_interval;
+mod load_forecast;
 mod named_calendar;
-mod normalise;
-mod plan;
+mod named_calendar_storage;
+mod normalise_cron;
+mod occurrence_times;
 mod plan_spec;
-mod storage;
+mod schedule_name_hash;
 mod stored_plan;
 #[cfg(test)]
 mod tests;
 mod time_zone;
 
-pub use compare::{Difference, Foreseen, Move, compare, moved};
+pub use compare_occurrences::{Difference, Foreseen, Move, compare, moved};
 pub use cron::Dialect;
+pub use cron_dialect::{DayRule, Reading, SixFields};
 pub use cron_field::{YEAR_FIRST, YEAR_LAST};
-pub use dialect::{DayRule, Reading, SixFields};
 pub use dst_preview::{Effect, Jump, preview};
 pub use error::PlanError;
 pub use excluded_days::ExclusionSpec;
-pub use forecast::{Forecast, forecast};
+pub use load_forecast::{Forecast, forecast};
 pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
-pub use plan::{Count, Occurrences, Plan};
-pub use plan_spec::PlanSpec;
-pub use storage::{
+pub use named_calendar_storage::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
+pub use occurrence_times::{Count, Occurrences, Plan};
+pub use plan_spec::PlanSpec;
 pub use stored_plan::{from_text, to_text};
 pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::PlanError;
 use super::excluded_days::ExclusionSpec;
-use super::normalise::normalise_for_storage;
+use super::normalise_cron::normalise_for_storage;
 use super::time_zone::Dst;
 use crate::model::{Span, Time};
 

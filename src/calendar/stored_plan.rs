@@ -4,9 +4,9 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::dialect::Reading;
+use super::cron_dialect::Reading;
 use super::named_calendar::CalendarsSpec;
-use super::plan::Plan;
+use super::occurrence_times::Plan;
 use super::plan_spec::PlanSpec;
 
 /// The stored JSON form of a plan.

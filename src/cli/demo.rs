@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::local_cluster::{LocalCluster, LocalNodeHandle};
-use super::output::{StdoutError, print_line, try_print_data};
-use super::receiver::{ReceivedRequest, format_micros};
+use super::terminal_output::{StdoutError, print_line, try_print_data};
+use super::test_receiver::{ReceivedRequest, format_micros};
 use crate::api::models::ClusterDto;
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;
 
 /// Number of tasks submitted at the beginning.
 const INITIAL_TASKS: u64 = 60;
-/// The initial tasks are due within this period. Each later task is submitted this long before it
-/// is due.
+/// The initial tasks are due within this period. It is also the delay with which each later task is
+/// submitted.
 const INITIAL_PERIOD: Span = Span::seconds(20);
 /// Delay until the first task is due, which leaves time to read the preceding output.
 const FIRST_DELAY: Span = Span::seconds(2);
@@ -71,8 +71,8 @@ impl DemoPlan {
 
 /// The demo's output: scrolling lines, a status line below them, and final totals.
 pub(super) struct DemoOutput {
-    /// On a terminal, on-time deliveries are shown here so that the instructions do not scroll
-    /// away.
+    /// The status line. On a terminal, on-time deliveries are shown here so that the instructions
+    /// do not scroll away.
     pub(super) status: ProgressBar,
     submitted: Cell<u64>,
     fired: Cell<u64>,
@@ -100,13 +100,9 @@ impl DemoOutput {
         self.status.suspend(|| print_line(text));
     }
 
-    fn print_request(
-        &self,
-        print_request: &ReceivedRequest,
-        note: &str,
-    ) -> Result<(), StdoutError> {
+    fn print_request(&self, request: &ReceivedRequest, note: &str) -> Result<(), StdoutError> {
         self.status
-            .suspend(|| try_print_data(&format!("{print_request}{note}")))
+            .suspend(|| try_print_data(&format!("{request}{note}")))
     }
 
     /// Shows an on-time delivery. On a terminal, it replaces the previous one in the status line.

@@ -4,14 +4,14 @@
 //! rerun.
 
 #[cfg(feature = "sql")]
+mod create_schedules;
+#[cfg(feature = "sql")]
 mod database;
 #[cfg(feature = "sql")]
-mod legacy_invoke;
+mod legacy_invoke_strings;
 mod progress_file;
 #[cfg(feature = "sql")]
 mod quartz;
-#[cfg(feature = "sql")]
-mod schedules;
 mod task_reader;
 #[cfg(feature = "sql")]
 mod xxl_job;
@@ -27,15 +27,15 @@ use std::time::Duration;
 
 use self::progress_file::ProgressFile;
 use self::task_reader::{NumberedTask, TaskReader};
-use super::client::{ApiClient, ClientArgs};
-use super::output::{print_data, print_line, print_note};
+use super::api_client::{ApiClient, ClientArgs};
+use super::terminal_output::{print_data, print_line, print_note};
 use crate::api::models::BatchResult;
 use crate::model::Span;
 use crate::model::limits::TASK_BYTES_MAX;
 
 /// Maximum number of tasks in a batch.
 const BATCH_LINES: usize = 1_000;
-/// A batch ends with the task that reaches this size.
+/// Maximum size of a batch. The task that reaches this size is still included.
 const BATCH_BYTES: usize = 8 << 20;
 /// Extra request timeout for a batch.
 const BATCH_TIMEOUT: Span = Span::minutes(2);

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
-use super::client::{ApiClient, ClientArgs};
+use super::api_client::{ApiClient, ClientArgs};
 
 /// How often readiness and process exit are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -17,8 +17,9 @@ pub(super) const PEER_PORT_OFFSET: u16 = 100;
 /// A node that has not stopped within this time is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Environment variables that enable HTTPS on a node.
+/// Environment variable with a node's HTTPS certificate.
 const TLS_CERT_ENV: &str = "HOROLOG_API_TLS_CERT";
+/// Environment variable with a node's HTTPS private key.
 const TLS_KEY_ENV: &str = "HOROLOG_API_TLS_KEY";
 
 /// Environment variable that enables the change feed.

@@ -3,35 +3,35 @@
 //! Results go to standard output; notes and errors go to standard error. `--json` prints the
 //! server's response unchanged. The exit status is 1 for a failure and 2 for a usage error.
 
-mod app;
-mod audit;
+mod api_client;
+mod app_commands;
 mod backup;
 mod bench;
-mod bridge;
-mod calendar;
-mod certs;
-mod client;
-mod cluster;
+mod bridge_commands;
+mod calendar_commands;
+mod cluster_commands;
 mod demo;
-mod dev;
-mod examples;
+mod dev_cluster;
+mod generate_certs;
+mod help_examples;
 mod import;
-mod input;
-mod key;
+mod input_parsing;
+mod inspect_log;
 mod local_cluster;
-mod log;
-mod output;
-mod queue;
-mod receiver;
-mod recover;
+mod print_table;
+mod queue_commands;
+mod recover_quorum;
+mod run_node;
 mod schedule;
-mod serve;
-mod shards;
-mod sign;
-mod table;
+mod schedule_audit;
+mod shard_sets;
+mod signing_keys;
 mod task;
-mod token;
-mod top;
+mod terminal_output;
+mod test_receiver;
+mod token_commands;
+mod top_dashboard;
+mod webhook_signature;
 
 use anyhow::{Context, Result};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -39,12 +39,12 @@ use clap_complete::Shell;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-pub use log::lines as log_lines;
+pub use inspect_log::lines as log_lines;
 
+use api_client::RemoteCommand;
 use bench::BenchArgs;
-use client::RemoteCommand;
-use dev::DevArgs;
-use serve::ServeArgs;
+use dev_cluster::DevArgs;
+use run_node::ServeArgs;
 
 /// An event-sourced scheduler for delayed HTTP tasks. A single binary; three nodes form a cluster.
 #[derive(Debug, Parser)]
@@ -64,7 +64,7 @@ enum Command {
     /// defaults.
     Serve(Box<ServeArgs>),
     /// Starts a test HTTP endpoint that prints and responds to each request.
-    Receiver(receiver::ReceiverArgs),
+    Receiver(test_receiver::ReceiverArgs),
     /// Benchmarks a cluster and the machine that it runs on.
     ///
     /// Each result is shown next to its baseline: the best value possible on this machine, measured
@@ -74,48 +74,48 @@ enum Command {
     /// Submits, inspects and updates tasks.
     Task(RemoteCommand<task::TaskCommand>),
     /// Manages shard sets, which partition tasks among consumers.
-    Shards(RemoteCommand<shards::ShardsCommand>),
+    Shards(RemoteCommand<shard_sets::ShardsCommand>),
     /// Manages schedules and previews cron expressions.
     Schedule(RemoteCommand<schedule::ScheduleCommand>),
     /// Manages calendars: holidays and freeze periods shared by schedules.
-    Calendar(RemoteCommand<calendar::CalendarCommand>),
+    Calendar(RemoteCommand<calendar_commands::CalendarCommand>),
     /// Verifies that schedules fired when they should have.
     ///
     /// Recomputes all occurrences and compares them with the server's run history. The exit status
     /// is 1 if they differ.
-    Audit(audit::AuditArgs),
+    Audit(schedule_audit::AuditArgs),
     /// Shows a live dashboard of cluster activity.
     ///
     /// If the output is not a terminal, prints the dashboard once.
-    Top(top::TopArgs),
+    Top(top_dashboard::TopArgs),
     /// Shows cluster status; adds, removes and drains nodes.
-    Cluster(RemoteCommand<cluster::ClusterCommand>),
+    Cluster(RemoteCommand<cluster_commands::ClusterCommand>),
     /// Saves and verifies backups, and restores them as a new cluster.
     Backup(RemoteCommand<backup::BackupCommand>),
     /// Pauses and resumes applications, and manages their signing keys.
-    App(RemoteCommand<app::AppCommand>),
+    App(RemoteCommand<app_commands::AppCommand>),
     /// Lists, pauses and checks bridges (connectors to other systems).
-    Bridge(RemoteCommand<bridge::BridgeCommand>),
+    Bridge(RemoteCommand<bridge_commands::BridgeCommand>),
     /// Lists queues and workers; sets queue limits; pauses and resumes queues.
-    Queue(RemoteCommand<queue::QueueCommand>),
+    Queue(RemoteCommand<queue_commands::QueueCommand>),
     /// Creates, lists and revokes API tokens.
-    Token(RemoteCommand<token::TokenCommand>),
+    Token(RemoteCommand<token_commands::TokenCommand>),
     /// Prints the headers of a signed webhook request, for testing a receiver.
-    Sign(sign::SignArgs),
+    Sign(webhook_signature::SignArgs),
     /// Verifies the signature of a received webhook request.
     ///
     /// If the signature is invalid, prints the reason and exits with status 1.
-    Verify(sign::VerifyArgs),
+    Verify(webhook_signature::VerifyArgs),
     /// Submits the tasks in a file.
     ///
     /// The import is idempotent: tasks that were already submitted are not created again.
     Import(import::ImportArgs),
     /// Inspects and verifies the data directory of a stopped node.
-    Log(log::LogArgs),
+    Log(inspect_log::LogArgs),
     /// Forms a new cluster from one surviving node after the quorum is permanently lost.
     ///
     /// Without --accept-loss, changes nothing and shows the state of the surviving node.
-    Recover(recover::RecoverArgs),
+    Recover(recover_quorum::RecoverArgs),
     /// Prints a completion script for a shell.
     Completions {
         /// Shell to generate the script for.
@@ -138,50 +138,52 @@ pub fn run() -> ExitCode {
     // Storage code reports file corruption as an error, so suppress the panic backtrace.
     crate::log::install_engine_panic_hook();
     // Exits with status 2 on a usage error.
-    let matches = examples::add_to_help(Cli::command()).get_matches();
+    let matches = help_examples::add_to_help(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
     let result = match cli.command {
-        Command::Dev(args) => dev::run(&args),
-        Command::Serve(args) => serve::run(&args),
-        Command::Receiver(args) => block_on(receiver::run(args)),
+        Command::Dev(args) => dev_cluster::run(&args),
+        Command::Serve(args) => run_node::run(&args),
+        Command::Receiver(args) => block_on(test_receiver::run(args)),
         Command::Bench(args) => bench::run(&args),
         Command::Task(args) => block_on(task::run(args)),
-        Command::Shards(args) => block_on(shards::run(args)),
+        Command::Shards(args) => block_on(shard_sets::run(args)),
         Command::Schedule(args) => block_on(schedule::run(args)),
-        Command::Calendar(args) => block_on(calendar::run(args)),
-        Command::Top(args) => block_on(top::run(args)),
-        Command::Audit(args) => block_on(audit::run(args)),
-        Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Calendar(args) => block_on(calendar_commands::run(args)),
+        Command::Top(args) => block_on(top_dashboard::run(args)),
+        Command::Audit(args) => block_on(schedule_audit::run(args)),
+        Command::Cluster(args) => block_on(cluster_commands::run(args)),
         Command::Backup(args) => block_on(backup::run(args)),
-        Command::App(args) => block_on(app::run(args)),
-        Command::Bridge(args) => block_on(bridge::run(args)),
-        Command::Queue(args) => block_on(queue::run(args)),
-        Command::Token(args) => block_on(token::run(args)),
-        Command::Sign(args) => sign::sign(&args),
-        Command::Verify(args) => sign::verify(&args),
+        Command::App(args) => block_on(app_commands::run(args)),
+        Command::Bridge(args) => block_on(bridge_commands::run(args)),
+        Command::Queue(args) => block_on(queue_commands::run(args)),
+        Command::Token(args) => block_on(token_commands::run(args)),
+        Command::Sign(args) => webhook_signature::sign(&args),
+        Command::Verify(args) => webhook_signature::verify(&args),
         Command::Import(args) => block_on(import::run(args)),
-        Command::Log(args) => log::run(&args),
-        Command::Recover(args) => recover::run(&args),
+        Command::Log(args) => inspect_log::run(&args),
+        Command::Recover(args) => recover_quorum::run(&args),
         Command::Completions { shell } => {
             // Generate into a buffer, because `generate` panics on a write error.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "horolog", &mut script);
-            output::print_data(String::from_utf8_lossy(&script).trim_end());
+            terminal_output::print_data(String::from_utf8_lossy(&script).trim_end());
             Ok(())
         }
         Command::Manual { dir } => std::fs::create_dir_all(&dir)
-            .and_then(|()| clap_mangen::generate_to(examples::add_to_help(Cli::command()), &dir))
+            .and_then(|()| {
+                clap_mangen::generate_to(help_examples::add_to_help(Cli::command()), &dir)
+            })
             .with_context(|| dir.display().to_string()),
     };
     let is_broken_pipe = |error: &anyhow::Error| {
-        let stdout_error = error.downcast_ref::<output::StdoutError>();
-        stdout_error.is_some_and(output::StdoutError::is_broken_pipe)
+        let stdout_error = error.downcast_ref::<terminal_output::StdoutError>();
+        stdout_error.is_some_and(terminal_output::StdoutError::is_broken_pipe)
     };
-    match result.and_then(|()| output::check_stdout()) {
+    match result.and_then(|()| terminal_output::check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            output::print_error(&error);
+            terminal_output::print_error(&error);
             match error.is::<UsageError>() {
                 true => ExitCode::from(2),
                 false => ExitCode::FAILURE,
@@ -207,7 +209,8 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    /// Includes the old spellings of renamed verbs, which must keep working as aliases.
+    /// The command lines include the old names of renamed subcommands, which must keep working as
+    /// aliases.
     #[test]
     fn released_command_lines_still_parse() {
         for line in [

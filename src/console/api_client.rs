@@ -91,8 +91,8 @@ impl ConsoleClient {
         parse_response(&self.request(Method::GET, path, None).await?)
     }
 
-    /// Reads this node's local state without waiting for the leader. Opening a page has already
-    /// done one linearizable read; see [`Visitor`].
+    /// Sends a GET that reads this node's local state without waiting for the leader. That is fresh
+    /// enough, because opening a page has already done one linearizable read; see [`Visitor`].
     pub async fn get_local<T: DeserializeOwned>(&self, path: &str) -> PageResult<T> {
         parse_response(&self.get_local_raw(path).await?)
     }

@@ -5,22 +5,22 @@
 //! from the API.
 //!
 //! ```text
-//! api_client  the visitor, and API requests on their behalf
-//! layout      the page frame and shared components: tables, times, buttons
-//! charts      SVG and HTML charts
-//! actions     form submissions from buttons
-//! session     sign-in and sign-out
-//! pages       one file per page
+//! api_client      the visitor, and API requests on their behalf
+//! layout          the page frame and shared components: tables, times, buttons
+//! charts          SVG and HTML charts
+//! button_actions  form submissions from buttons
+//! sign_in         sign-in and sign-out
+//! pages           one file per page
 //! ```
 //!
 //! An open page polls for changes, and polls less often the longer the page takes to render.
 
-mod actions;
 mod api_client;
+mod button_actions;
 mod charts;
 mod layout;
 mod pages;
-mod session;
+mod sign_in;
 
 use axum::Router;
 use axum::http::{HeaderValue, header};
@@ -31,8 +31,8 @@ use std::sync::Arc;
 
 use self::api_client::ConsoleState;
 use self::pages::{
-    bridges, calendars, cluster, cron_preview, dead_letters, events, overview, queues, schedule,
-    schedules, targets, task, tasks, tokens,
+    bridges, calendars, cluster, cron_preview, dead_letters, delivery_targets, live_events,
+    overview, queues, schedule_detail, schedule_list, task_detail, task_list, tokens,
 };
 use crate::model::Clock;
 
@@ -52,27 +52,27 @@ pub fn with_console(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, http
     });
     let pages = Router::new()
         .route("/ui", get(overview::show))
-        .route("/ui/tasks", get(tasks::show))
-        .route("/ui/tasks/{app}/{id}", get(task::show))
+        .route("/ui/tasks", get(task_list::show))
+        .route("/ui/tasks/{app}/{id}", get(task_detail::show))
         .route("/ui/dead", get(dead_letters::show))
-        .route("/ui/schedules", get(schedules::show))
+        .route("/ui/schedules", get(schedule_list::show))
         .route("/ui/schedules/preview", get(cron_preview::show))
-        .route("/ui/schedules/{id}", get(schedule::show))
+        .route("/ui/schedules/{id}", get(schedule_detail::show))
         .route("/ui/calendars", get(calendars::show))
-        .route("/ui/targets", get(targets::show))
+        .route("/ui/targets", get(delivery_targets::show))
         .route("/ui/queues", get(queues::show))
         .route("/ui/bridges", get(bridges::show))
         .route("/ui/cluster", get(cluster::show))
         .route("/ui/tokens", get(tokens::show))
-        .route("/ui/events", get(events::show))
-        .route("/ui/events/stream", get(events::stream))
+        .route("/ui/events", get(live_events::show))
+        .route("/ui/events/stream", get(live_events::stream))
         .route(
             "/ui/sign-in",
-            get(session::sign_in_page).post(session::sign_in),
+            get(sign_in::sign_in_page).post(sign_in::sign_in),
         )
-        .route("/ui/sign-out", post(session::sign_out))
-        .route("/ui/sure", post(actions::confirm))
-        .route("/ui/do", post(actions::execute))
+        .route("/ui/sign-out", post(sign_in::sign_out))
+        .route("/ui/sure", post(button_actions::confirm))
+        .route("/ui/do", post(button_actions::execute))
         .route("/ui/assets/{version}/{file}", get(layout::asset))
         .layer(map_response(add_security_headers))
         .with_state(site);

@@ -1,5 +1,5 @@
-//! Looks up attempts in the state, decodes their specs and derives flow key, placement and
-//! deadline.
+//! Looks up attempts in the state, decodes their task specs, and derives each attempt's queue (flow
+//! key), placement and start deadline.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) struct PreparedAttempt {
     pub spec: Result<Spec, CodecError>,
 }
 
-/// An attempt to look up, with its flow key if that is already known.
+/// An attempt to look up, with the key of its (application, target) queue if that is already known.
 pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
 
 impl PreparedAttempt {
@@ -68,7 +68,7 @@ impl Inner {
             .collect()
     }
 
-    /// Returns the task's placement, or the node's default.
+    /// Returns the task's placement rule (which node executes it), or this node's default rule.
     pub fn placement<'a>(&'a self, prepared: &'a PreparedAttempt) -> &'a Placement {
         let own = prepared
             .spec

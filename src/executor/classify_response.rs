@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::AttemptId;
-use super::delivery::{DeliveryFailure, DeliveryResult, FailureKind};
+use super::delivery_trait::{DeliveryFailure, DeliveryResult, FailureKind};
 use super::flow_control::TargetFeedback;
 use super::metrics::{AttemptResult, Metrics};
 use crate::model::limits::ERROR_BYTES_MAX;
@@ -128,11 +128,11 @@ pub(super) struct OutcomeBuilder {
 
 impl OutcomeBuilder {
     /// Builds the outcome of an attempted delivery.
-    pub fn delivered(self, delivered: DeliveryResult, now: Time, metrics: &Metrics) -> Event {
-        let classification = classify(&delivered, now);
+    pub fn delivered(self, delivery: DeliveryResult, now: Time, metrics: &Metrics) -> Event {
+        let classification = classify(&delivery, now);
         let mut end = self.end(now);
-        end.status = delivered.status;
-        end.answer = delivered.body;
+        end.status = delivery.status;
+        end.answer = delivery.body;
         let ((seq, fence), node) = (self.id, self.node);
         match classification {
             Classification::Done => {

@@ -1,21 +1,22 @@
 //! Dispatch: picks the next attempt to start and the node that executes it.
 //!
-//! A due attempt gets a permit immediately or joins its flow's queue, and each released permit goes
-//! to the next in line. With its permit, an attempt is placed: locally, on another node, on all
-//! nodes, or nowhere for now. An overloaded node also offloads queued attempts to other nodes.
+//! A due attempt gets a permit immediately or joins the queue of its flow (its application and
+//! target), and each released permit goes to the next in line. With its permit, an attempt is
+//! placed: locally, on another node, on all nodes, or nowhere for now. An overloaded node also
+//! offloads queued attempts to other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempt_lookup::PreparedAttempt;
-use super::core::{Core, NodeChoice};
 use super::flow_control::{AttemptRef, DeliveryPermit, TargetFeedback};
+use super::locked_state::{Core, NodeChoice};
 use super::run_attempt::AttemptSlot;
 use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::{NodeId, Placement};
 use crate::raft::LiveNodes;
 
-/// Queueing delay after which attempts are offloaded regardless of this node's load.
+/// Queueing delay after which attempts are offloaded to other nodes regardless of this node's load.
 const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
 /// Minimum interval between offload checks, each of which scans all targets.
 const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
@@ -44,14 +45,14 @@ impl Inner {
         }
     }
 
-    /// Grants permits to queued attempts until either runs out.
+    /// Grants permits to queued attempts until there are no more permits or no more attempts.
     pub fn dispatch_queued(self: &Arc<Self>) {
         loop {
-            let steady = self.clock.steady();
+            let monotonic = self.clock.steady();
             let mut core = self.lock();
-            let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), steady);
+            let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), monotonic);
             if taken.is_empty() {
-                taken = core.dequeue(LOOKUP_BATCH_SIZE, steady);
+                taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
             }
             let wake = core.needs_reload();
             drop(core);
@@ -117,8 +118,8 @@ impl Inner {
         (placed || load >= self.settings.placement_threshold).then(|| remote_nodes.cluster_view())
     }
 
-    /// Places an attempt that is newly due (no permit) or was just dequeued (with its permit).
-    /// Returns it with a slot if it should start now.
+    /// Chooses the node for an attempt that is newly due (no permit) or was just dequeued (with its
+    /// permit). If it should start now, returns it with the guard that holds its permit.
     fn place_attempt(
         self: &Arc<Self>,
         core: &mut Core,
@@ -128,11 +129,11 @@ impl Inner {
         let placement = self.placement(&prepared);
         prepared.reference.offloadable =
             *placement == Placement::Owner && prepared.handler().is_none();
-        let (wall, steady) = (self.clock.wall(), self.clock.steady());
+        let (wall, monotonic) = (self.clock.wall(), self.clock.steady());
         let acquire = |core: &mut Core,
                        prepared: &PreparedAttempt,
                        permit: Option<DeliveryPermit>| {
-            permit.or_else(|| core.acquire_or_enqueue(&prepared.key, prepared.reference, steady))
+            permit.or_else(|| core.acquire_or_enqueue(&prepared.key, prepared.reference, monotonic))
         };
         let run_locally =
             |core: &mut Core, prepared: Box<PreparedAttempt>, permit: Option<DeliveryPermit>| {
@@ -146,8 +147,8 @@ impl Inner {
             None if !self.can_execute(&prepared) => &empty_view,
             None => return run_locally(core, prepared, permit),
         };
-        // An attempt that cannot start waits in its flow and is placed later.
-        if !core.may_start(steady) || core.flows.is_paused(&prepared.key.app) {
+        // An attempt that cannot start yet waits in its queue, and its node is chosen later.
+        if !core.may_start(monotonic) || core.flows.is_paused(&prepared.key.app) {
             return run_locally(core, prepared, permit);
         }
         let offloadable = prepared.reference.offloadable;
@@ -162,7 +163,7 @@ impl Inner {
             prepared.handler(),
         );
         let threshold = (self.settings.placement_threshold, false);
-        match core.choose(query, view, threshold, steady) {
+        match core.choose(query, view, threshold, monotonic) {
             NodeChoice::Local => run_locally(core, prepared, permit),
             NodeChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
             NodeChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
@@ -170,7 +171,7 @@ impl Inner {
                 core.attempts.mark_waiting_for_node(id);
                 core.hold_until(id, self.placement_retry_at(prepared.reference));
                 permit.into_iter().for_each(|permit| {
-                    core.release_permit(key, permit, TargetFeedback::NONE, (wall, steady))
+                    core.release_permit(key, permit, TargetFeedback::NONE, (wall, monotonic))
                 });
                 None
             }
@@ -216,12 +217,12 @@ impl Inner {
             oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER)
         };
         {
-            let (mut core, steady) = (self.lock(), self.clock.steady());
-            let has_backlog = core.flows.queued() > 0 && core.may_start(steady);
-            if !has_backlog || steady < core.outbound.next_offload_at {
+            let (mut core, monotonic) = (self.lock(), self.clock.steady());
+            let has_backlog = core.flows.queued() > 0 && core.may_start(monotonic);
+            if !has_backlog || monotonic < core.outbound.next_offload_at {
                 return;
             }
-            core.outbound.next_offload_at = steady + OFFLOAD_INTERVAL;
+            core.outbound.next_offload_at = monotonic + OFFLOAD_INTERVAL;
             if core.load() < threshold && !late(&core) {
                 return;
             }
@@ -231,9 +232,9 @@ impl Inner {
         let mut core = self.lock();
         let mut offloaded = Vec::new();
         while offloaded.len() < LOOKUP_BATCH_SIZE {
-            let (steady, late) = (self.clock.steady(), late(&core));
+            let (monotonic, late) = (self.clock.steady(), late(&core));
             let query = (&Placement::Owner, 0, None);
-            let choice = core.choose(query, &view, (threshold, late), steady);
+            let choice = core.choose(query, &view, (threshold, late), monotonic);
             let NodeChoice::Remote(node) = choice else {
                 break;
             };

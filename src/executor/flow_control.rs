@@ -1,14 +1,14 @@
-//! Flow control for deliveries: per-flow queues, concurrency limits, circuit breakers and fair
-//! queueing.
+//! Flow control for deliveries: queues, concurrency limits, circuit breakers and fair queueing. A
+//! *flow* is the queue of one application's deliveries to one target.
 //!
 //! ```text
-//! due attempt ─► flow (application, target) ─► target has capacity: offered ─► round-robin over
-//!                queue (spill.rs)              breaker, limit (targets.rs)     applications ─► permit
+//! due attempt ─► flow's queue ─► target has capacity ─► round-robin over applications ─► permit
 //! ```
 //!
-//! * A target accepts deliveries up to its adaptive concurrency limit (`concurrency_limit.rs`), and
-//!   none while its circuit breaker is open (`circuit_breaker.rs`). Flows that wait for the same
-//!   target are served round-robin.
+//! * A target (`target_state.rs`) accepts deliveries up to its adaptive concurrency limit
+//!   (`concurrency_limit.rs`), and none while its circuit breaker is open (`circuit_breaker.rs`).
+//!   Flows that wait for the same target are served round-robin. The target *offers* its capacity
+//!   to a flow by reserving a slot for it.
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
 //! * When permits are scarce, a target may hold at most twice the number that are still free (the
@@ -17,15 +17,16 @@
 //! * An outbound remote attempt counts against the target's concurrency limit here, but holds no
 //!   permit. An inbound one counts against that limit on its owner, and takes a permit from a
 //!   second pool of the same size.
-//! * Queue memory is shared by the same dynamic threshold (`spill.rs`). Attempts that do not fit
-//!   are dropped and later reloaded from the state. A paused application keeps nothing in memory.
+//! * Queue memory is shared by the same dynamic threshold (`queue_overflow.rs`). Attempts that do
+//!   not fit are *spilled*: dropped and later reloaded from the state. A paused application keeps
+//!   nothing in memory.
 
 mod circuit_breaker;
 mod concurrency_limit;
-mod permits;
+mod delivery_permits;
+mod queue_overflow;
 mod round_robin;
-mod spill;
-mod targets;
+mod target_state;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -34,11 +35,11 @@ use std::time::Duration;
 use super::AttemptId;
 use crate::model::{Seq, Time, Wait};
 use crate::raft::TargetHealth;
-use targets::TargetState;
+use target_state::TargetState;
 
 pub use circuit_breaker::{BreakerSettings, BreakerState};
-pub(super) use permits::DeliveryPermit;
-pub use targets::TargetView;
+pub(super) use delivery_permits::DeliveryPermit;
+pub use target_state::TargetView;
 
 /// A reference to a due attempt that is waiting for a permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,7 @@ pub(super) struct AttemptRef {
     pub at: Time,
     /// When the attempt left the timer heap.
     pub released_at: Time,
-    /// Size of the task's spec in bytes, or 0 before the lookup.
+    /// Size of the task's spec in bytes, or 0 until the spec has been read from the state.
     pub bytes: usize,
     /// When the attempt expires (`expires_at` or `max_age`), if known.
     pub deadline: Option<Time>,
@@ -58,7 +59,7 @@ pub(super) struct AttemptRef {
     pub offloadable: bool,
 }
 
-/// `scheme://host:port`, in lower case.
+/// Identifies a delivery target: `scheme://host:port`, in lower case.
 pub(super) type TargetKey = Arc<str>;
 /// An application's name.
 pub(super) type App = Arc<str>;
@@ -88,14 +89,14 @@ impl TargetFeedback {
     };
 }
 
-/// The limits of [`Flows`].
+/// The concurrency and memory limits of flow control.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FlowLimits {
     pub per_target: usize,
     pub total: usize,
     /// Maximum total size of the tasks in flight, in bytes.
     pub bytes: usize,
-    /// Maximum number of queued attempts across all flows.
+    /// Maximum number of attempts in all queues together.
     pub queued: usize,
     pub breaker: BreakerSettings,
 }
@@ -109,7 +110,8 @@ enum FlowState {
     Idle,
     /// Waiting for capacity in the target's `blocked` queue.
     Blocked,
-    /// Holds capacity at the target and waits in its application's ring.
+    /// Has a concurrency slot reserved at its target, and waits for its turn within its
+    /// application.
     Offered,
 }
 
@@ -117,14 +119,16 @@ enum FlowState {
 struct Flow {
     queue: VecDeque<AttemptRef>,
     state: FlowState,
-    /// The first position that did not fit into the queue.
+    /// The (due time, seq) of the earliest attempt that did not fit into the queue and must be
+    /// reloaded.
     spilled: Option<(Time, Seq)>,
 }
 
 #[derive(Default)]
 struct AppFlows {
     flows: BTreeMap<TargetKey, Flow>,
-    /// Targets of the offered flows, in round-robin order.
+    /// The targets that have reserved a concurrency slot for this application, in round-robin
+    /// order.
     ring: VecDeque<TargetKey>,
     in_ring: bool,
     queued: usize,
@@ -132,7 +136,8 @@ struct AppFlows {
     paused: bool,
     /// When the application was last resumed. Attempts due earlier were delayed by the pause.
     resumed: Option<Time>,
-    /// The first position dropped because the application was at its limit or paused.
+    /// The (due time, seq) of the earliest attempt dropped from memory because the application was
+    /// paused or at its queue limit.
     spilled: Option<(Time, Seq)>,
 }
 
@@ -150,17 +155,18 @@ impl AppFlows {
     }
 }
 
-/// The queues, targets and permits of all flows.
+/// The delivery queues (one per application and target), the state of each target, and the permits.
 pub(super) struct Flows {
     limits: FlowLimits,
     targets: HashMap<TargetKey, TargetState>,
     apps: BTreeMap<App, AppFlows>,
-    /// Applications with an offered flow, in round-robin order.
+    /// Applications for which some target has reserved a concurrency slot, in round-robin order.
     ring: VecDeque<App>,
     /// Open circuit breakers, ordered by when they become half-open.
     open_breakers: BTreeSet<(Duration, TargetKey)>,
     in_flight: usize,
-    /// Number of inbound remote attempts that use the second permit pool.
+    /// Number of attempts that this node is delivering for other nodes. They have a permit pool of
+    /// their own.
     inbound: usize,
     bytes: usize,
     queued: usize,

@@ -8,10 +8,10 @@
 
 mod connector;
 mod dns;
+mod non_public_addresses;
 mod proxy;
 mod resend;
 mod resource_exhaustion;
-mod special_addresses;
 mod ssrf_guard;
 mod trust_store;
 
@@ -38,7 +38,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Settings;
 use super::classify_response::truncate;
-use super::delivery::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
+use super::delivery_trait::{
+    Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind,
+};
 use super::signing::Keyring;
 use crate::model::limits::{ANSWER_KEPT_BYTES, ANSWER_READ_BYTES};
 use crate::model::{Body, Time};
@@ -148,8 +150,8 @@ impl Delivery for HttpDelivery {
                         if resends.may_have_been_processed()
                             && failure.kind == FailureKind::ResourceExhausted
                         {
-                            // An earlier request may have been processed, so the attempt counts as
-                            // started.
+                            // An earlier send of this request may have been processed, so report a
+                            // failed attempt rather than one that never started.
                             failure.kind = FailureKind::Connect;
                         }
                         DeliveryResult {
@@ -288,6 +290,8 @@ struct SignedPayload {
 }
 
 impl SignedPayload {
+    /// Builds and signs the payload.
+    ///
     /// # Errors
     /// Fails if the application has signing keys that this node cannot use.
     fn new(call: &DeliveryRequest, keyring: &Keyring) -> Result<SignedPayload, String> {

@@ -8,9 +8,9 @@ use futures::future::BoxFuture;
 
 use super::attempt_lookup::PreparedAttempt;
 use super::classify_response;
-use super::delivery::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
+use super::delivery_trait::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
 use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
-use super::handlers::AttemptContext;
+use super::in_process_handlers::AttemptContext;
 use super::metrics::AttemptResult;
 use super::shared_state::Inner;
 #[cfg(feature = "otlp")]
@@ -66,8 +66,8 @@ impl Inner {
             node: self.settings.node,
             started,
             queued: match waited_for {
-                // The attempt was held again or reloaded while it waited, so `released_at` is too
-                // late. Measure from the due time.
+                // The attempt went back to the timer heap or was reloaded while it waited, so
+                // `released_at` would understate the wait. Measure from the due time.
                 Wait::Paused | Wait::Node => started.since(reference.at),
                 _ => started.since(reference.at.max(reference.released_at)),
             },

@@ -3,7 +3,7 @@
 use prometheus_client::metrics::histogram::Histogram;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Upper bounds of the buckets, in seconds.
+/// Upper bounds, in seconds, of the histogram buckets for the delay from due time to start.
 const LATENESS_BOUNDS: [f64; 18] = [
     0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
     10.0, 30.0, 60.0,
@@ -39,7 +39,8 @@ results! {
     Broken = "broken",
     /// Not started before `expires_at` or `max_age`.
     Expired = "expired",
-    /// No longer current at lookup, so nothing was delivered.
+    /// The attempt had already been closed or superseded when it was looked up, so nothing was
+    /// delivered.
     Stale = "stale",
     /// Executed by another node, which counts the actual result.
     Remote = "away",

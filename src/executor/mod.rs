@@ -5,8 +5,8 @@
 //! owner becomes an attempt.
 //!
 //! ```text
-//! changed ─► hold until wall ≥ at ─► look up, queue per flow ─► start ─► deliver ─► outcome
-//!            timer thread, heap      limits, circuit breaker    test-and-set
+//! trigger ─► wait until due ─► look up, queue per target ─► start ─► deliver ─► outcome
+//!            timer heap        limits, circuit breaker      test-and-set
 //! ```
 //!
 //! Guarantees:
@@ -14,8 +14,8 @@
 //! * **Never early.** An attempt starts only if `clock.wall() ≥ at`, which is checked again
 //!   immediately before the start. The timer sleeps on a monotonic clock for at most a second, so a
 //!   wall-clock jump neither fires an attempt early nor stalls a due one.
-//! * **Started or withdrawn, never both.** Both are decided under one lock (`core.rs`). A withdrawn
-//!   attempt stays withdrawn until the log closes it or the withdrawal is undone.
+//! * **Started or withdrawn, never both.** Both are decided under one lock (`locked_state.rs`). A
+//!   withdrawn attempt stays withdrawn until the log closes it or the withdrawal is undone.
 //! * **Only under the dispatch lease.** An attempt starts only if `now < contact + lease` on the
 //!   monotonic clock, where `contact` is the last contact with a leader that had a quorum. Due
 //!   attempts wait for a renewal, unless the log closes them first.
@@ -27,39 +27,40 @@
 //! * **Backpressure.** A delivery keeps its permit until the outcome channel accepts its event, so
 //!   fewer deliveries start when the log is slow.
 //!
-//! Another node may execute an attempt for its owner (`core/placement.rs`, `remote_outbound.rs`).
-//! The owner still starts the attempt under its own lease and fencing token, and proposes the
-//! outcome.
+//! Another node may execute an attempt for its owner (`locked_state/node_placement.rs`,
+//! `outbound_remote_attempts.rs`). The owner still starts the attempt under its own lease and
+//! fencing token, and proposes the outcome.
 //!
 //! Layers, from the bottom: `http_client.rs` sends requests, `flow_control.rs` has the queues,
-//! `core.rs` decides under the lock, and `shared_state.rs` ties them together. `run_attempt.rs`
-//! drives one attempt, `dispatch.rs` picks the next attempt and its node, and `timer.rs` waits for
-//! due times. Each uses only lower layers, except that a finished attempt passes its permit on.
+//! `locked_state.rs` decides under the lock, and `shared_state.rs` ties them together.
+//! `run_attempt.rs` drives one attempt, `dispatch.rs` picks the next attempt and its node, and
+//! `timer.rs` waits for due times. Each uses only lower layers, except that a finished attempt
+//! passes its permit on.
 //!
 //! Delivery is at least once. No lease can cover a process pause between the last check and the
 //! first byte on the wire, so each request carries a fencing token with which the receiver can
 //! reject stale attempts.
 
 mod attempt_lookup;
-mod broadcast;
+mod broadcast_outcome;
 mod classify_response;
-mod core;
-mod delivery;
+mod delivery_trait;
 mod dispatch;
 mod flow_control;
-mod handlers;
 mod http_client;
+mod in_process_handlers;
+mod inbound_remote_attempts;
 mod local_delivery;
+mod locked_state;
+mod long_running_attempts;
 mod metrics;
+mod outbound_remote_attempts;
 mod raft_hooks;
-mod remote_inbound;
-mod remote_outbound;
 mod run_attempt;
 mod shared_state;
 pub mod signing;
 #[cfg(feature = "otlp")]
 pub mod spans;
-mod start_reports;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -74,11 +75,13 @@ use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
 pub use attempt_lookup::target_of;
-pub use delivery::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
+pub use delivery_trait::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
 pub use flow_control::{BreakerSettings, BreakerState, TargetView};
-pub use handlers::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub(crate) use http_client::{Connector, TrustStore};
 pub use http_client::{Guard, HttpDelivery, Proxy, Rule};
+pub use in_process_handlers::{
+    FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply,
+};
 pub use metrics::AttemptResult;
 pub use shared_state::RemoteNodes;
 
@@ -125,7 +128,7 @@ pub struct Settings {
     pub spans: Option<Arc<spans::Spans>>,
     /// In-process handlers registered by the embedding program.
     pub handlers: Handlers,
-    /// Default placement, for tasks that specify none.
+    /// The default rule for which node executes an attempt, for tasks that specify none.
     pub placement: Placement,
     /// Load (0 to 1) at which this node offloads attempts to less loaded nodes.
     pub placement_threshold: f64,
@@ -167,20 +170,21 @@ type AttemptId = (Seq, Fence);
 pub type LookupFn =
     Box<dyn Fn(&[(Seq, Fence)]) -> Vec<Option<crate::state::Dispatch>> + Send + Sync>;
 
-/// Lists this node's open attempts after a position, in (at, seq) order, up to a limit.
+/// Lists this node's open attempts after a position, ordered by due time and sequence number, up to
+/// a limit.
 pub type ListOpenFn = Box<dyn Fn(Option<(Time, Seq)>, usize) -> Vec<OpenAttempt> + Send + Sync>;
 
 /// The executor's read access to the state.
 ///
-/// Never call these functions while holding the executor's lock: the state machine calls `changed`
-/// while it may hold the state lock, so that could deadlock.
+/// Never call these functions while holding the executor's lock: the state machine calls
+/// `on_changes` while it may hold the state lock, so that could deadlock.
 pub struct StateReader {
     pub dispatch: LookupFn,
     pub open_after: ListOpenFn,
 }
 
 /// Handle to the executor; clones share one instance. The Raft layer calls it through
-/// [`ExecutorHooks`](crate::raft::Rim).
+/// [`ExecutorHooks`](crate::raft::ExecutorHooks).
 #[derive(Clone)]
 pub struct Executor {
     inner: Arc<Inner>,
@@ -200,7 +204,8 @@ impl Executor {
         let timer_inner = inner.clone();
         match inner.settings.timer_mode {
             TimerMode::Thread => {
-                #[allow(clippy::expect_used)] // A node that cannot have one thread cannot run.
+                #[allow(clippy::expect_used)]
+                // A node that cannot spawn its timer thread cannot run.
                 let thread = std::thread::Builder::new()
                     .name("horolog-hold".into())
                     .spawn(guarded_blocking("the executor", move || {

@@ -11,19 +11,19 @@ use crate::model::{Change, Fence, Seq};
 use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome};
 use crate::state::{OpenAttempt, ShardRelease};
 
-/// Maximum number of attempts that one watchdog query looks up to check whether they were spilled.
+/// Maximum number of attempts that one watchdog query looks up to check whether a full queue
+/// dropped them from memory.
 const MAX_SPILL_LOOKUPS: usize = 64;
 
 impl ExecutorHooks for Executor {
-    /// Takes one lock, with no lookups and no waiting. Every triggered attempt must eventually be
-    /// closed by a change, whatever its outcome. Until then the executor remembers that it started.
+    /// Runs on the apply path, so it takes one lock and neither reads the state nor waits. The
+    /// executor remembers that an attempt started until a change closes it, so every triggered
+    /// attempt must eventually be closed, whatever its outcome.
     fn on_changes(&self, changes: &[Change]) {
         let mut core = self.inner.lock();
         let before = core.next_at();
         let wall = self.inner.clock.wall();
-        changes
-            .iter()
-            .for_each(|change| core.apply_change(change, wall));
+        changes.iter().for_each(|change| core.change(change, wall));
         let dispatch_requested = core.dispatch_requested;
         let earlier = match (before, core.next_at()) {
             (Some(before), Some(now)) => now < before,
@@ -38,7 +38,8 @@ impl ExecutorHooks for Executor {
     fn renew_lease(&self, contact: Duration) {
         let mut core = self.inner.lock();
         let renewed = core.renew_lease(contact, self.inner.clock.steady());
-        // Queued attempts may now be offloaded, and nothing else would trigger that check.
+        // Wake the dispatcher also if attempts are queued: they may now be offloaded to another
+        // node, and nothing else would trigger that check.
         if renewed || core.flows.queued() > 0 {
             core.dispatch_requested = true;
             drop(core);
@@ -48,9 +49,9 @@ impl ExecutorHooks for Executor {
 
     /// Works even if the change that triggers the attempt has not arrived yet.
     fn withdraw(&self, seq: Seq, fence: Fence) -> bool {
-        let steady = self.inner.clock.steady();
+        let monotonic = self.inner.clock.steady();
         let mut core = self.inner.lock();
-        core.attempts.withdraw((seq, fence), steady)
+        core.attempts.withdraw((seq, fence), monotonic)
     }
 
     fn restore(&self, seq: Seq, fence: Fence) {
@@ -59,7 +60,7 @@ impl ExecutorHooks for Executor {
     }
 
     fn release(&self, release: &ShardRelease) -> Vec<AttemptId> {
-        self.inner.lock().release_shards(release)
+        self.inner.lock().release(release)
     }
 
     fn on_new_term(&self, term: u64) {
@@ -67,16 +68,16 @@ impl ExecutorHooks for Executor {
         self.inner.timer.wake();
     }
 
-    /// Spills are tracked per flow, and finding an attempt's flow needs a lookup. So only a
-    /// rotating sample of the candidates is looked up, and the rest are assumed known. A lost
-    /// attempt is then detected slightly later, but a long pause does not cause its whole backlog
-    /// to be read.
+    /// Attempts that a full queue dropped from memory still count as known. Checking that needs a
+    /// state lookup to find the attempt's queue, so only a rotating sample is checked and the rest
+    /// are assumed known. A lost attempt is then detected slightly later, but a long pause does not
+    /// cause its whole backlog to be read.
     fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool> {
-        let steady = self.inner.clock.steady();
+        let monotonic = self.inner.clock.steady();
         let core = self.inner.lock();
         let mut known: Vec<bool> = open
             .iter()
-            .map(|open| core.is_tracked(open, steady))
+            .map(|open| core.is_tracked(open, monotonic))
             .collect();
         let first = core.flows.first_spilled();
         drop(core);
@@ -86,7 +87,7 @@ impl ExecutorHooks for Executor {
         let unsure: Vec<usize> = unsure.collect();
         unsure.iter().for_each(|n| known[*n] = true);
         let sample_size = MAX_SPILL_LOOKUPS.min(unsure.len());
-        let offset = steady.as_secs() as usize * sample_size % unsure.len().max(1);
+        let offset = monotonic.as_secs() as usize * sample_size % unsure.len().max(1);
         let sample: Vec<usize> = unsure
             .iter()
             .cycle()
@@ -107,7 +108,8 @@ impl ExecutorHooks for Executor {
                 flow_key(&dispatch, &decode_spec(&dispatch)),
                 (open[n].at, open[n].seq),
             );
-            known[n] = core.flows.has_spilled(&key, position) || core.is_tracked(&open[n], steady);
+            known[n] =
+                core.flows.has_spilled(&key, position) || core.is_tracked(&open[n], monotonic);
         }
         known
     }
@@ -116,7 +118,7 @@ impl ExecutorHooks for Executor {
         &self,
         errand: RemoteAttempt,
     ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
-        self.inner.clone().execute_inbound(errand).boxed()
+        self.inner.clone().attempt(errand).boxed()
     }
 
     fn load(&self) -> f64 {

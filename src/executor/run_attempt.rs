@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::AttemptId;
 use super::attempt_lookup::PreparedAttempt;
-use super::core::{NodeChoice, StartDecision};
 use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
+use super::locked_state::{NodeChoice, StartDecision};
 use super::shared_state::Inner;
 use crate::model::{Event, Time, Wait};
 
@@ -15,7 +15,7 @@ pub(super) struct AttemptSlot {
     inner: Arc<Inner>,
     id: AttemptId,
     pub choice: NodeChoice,
-    /// `None` if the attempt was offloaded straight from the queue.
+    /// The local permit, or `None` if the attempt went to another node straight from the queue.
     pub permit: Option<(FlowKey, DeliveryPermit)>,
     pub feedback: TargetFeedback,
     /// Whether the attempt's tokio task has been polled.
@@ -41,8 +41,8 @@ impl AttemptSlot {
         }
     }
 
-    /// Returns whether the attempt is placed anywhere other than this node alone, including
-    /// nowhere.
+    /// Returns `false` only if the attempt runs on this node alone. An attempt with no available
+    /// node counts as remote.
     pub fn is_remote(&self) -> bool {
         self.choice != NodeChoice::Local
     }
@@ -50,16 +50,16 @@ impl AttemptSlot {
 
 impl Drop for AttemptSlot {
     fn drop(&mut self) {
-        let (wall, steady) = (self.inner.clock.wall(), self.inner.clock.steady());
+        let (wall, monotonic) = (self.inner.clock.wall(), self.inner.clock.steady());
         let mut core = self.inner.lock();
         for node in self.choice.nodes() {
             core.outbound.remove(*node);
         }
         if self.started {
-            core.attempts.mark_finished(self.id, steady);
+            core.attempts.mark_finished(self.id, monotonic);
         }
         if let Some((key, grant)) = &self.permit {
-            core.release_permit(key, *grant, self.feedback, (wall, steady));
+            core.release_permit(key, *grant, self.feedback, (wall, monotonic));
         }
         // A task dropped before its first poll means that the runtime has shut down. Stop, or each
         // following attempt would be spawned and dropped too.
@@ -100,10 +100,10 @@ impl Inner {
         let wall = Time(wall_us / 1000);
         let (decision, waited_for, lease_expiry) = {
             let (key, reference) = (&prepared.key, prepared.reference);
-            let steady = self.clock.steady();
+            let monotonic = self.clock.steady();
             let mut core = self.lock();
             let waited_for = core.wait_reason(key, reference);
-            let decision = core.try_start(key, reference, wall, steady);
+            let decision = core.try_start(key, reference, wall, monotonic);
             if let (StartDecision::Started, NodeChoice::Remote(node)) = (decision, &slot.choice) {
                 core.attempts.set_remote_executor(reference.id, *node);
             }

@@ -9,8 +9,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::core::Core;
-use super::delivery::Delivery;
+use super::delivery_trait::Delivery;
+use super::locked_state::Core;
 use super::metrics::Metrics;
 use super::{Settings, StateReader};
 use crate::model::{Clock, Event, NodeId};

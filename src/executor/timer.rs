@@ -9,8 +9,8 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::core::Core;
 use super::flow_control::AttemptRef;
+use super::locked_state::Core;
 use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::Time;
 
@@ -22,8 +22,8 @@ const SPIN_MARGIN: Duration = Duration::from_micros(150);
 const MAX_SPINS: u32 = 4096;
 /// Number of attempts reloaded from the state per batch.
 const RELOAD_BATCH_SIZE: usize = 1024;
-/// While busy, reload one batch every this many iterations. Attempts in memory have priority, but
-/// spilled ones do not starve.
+/// While busy, the loop reloads one batch of attempts from the state once per this many iterations.
+/// Attempts in memory have priority, but the others do not starve.
 const RELOAD_EVERY: u32 = 8;
 
 /// The next step of the timer loop.
@@ -102,13 +102,13 @@ impl Inner {
         }
     }
 
-    /// Chooses the next step, under the core lock.
+    /// Chooses the timer loop's next step, under the executor's lock.
     fn next_step(&self, core: &mut Core) -> TimerStep {
         if core.stopping {
             return TimerStep::Stop;
         }
-        let steady = self.clock.steady();
-        if core.should_dispatch(steady) {
+        let monotonic = self.clock.steady();
+        if core.should_dispatch(monotonic) {
             return TimerStep::DispatchQueued;
         }
         let now_us = self.clock.wall_us();
@@ -132,7 +132,7 @@ impl Inner {
         let half_open_in = core
             .flows
             .next_half_open()
-            .map(|at| at.saturating_sub(steady));
+            .map(|at| at.saturating_sub(monotonic));
         TimerStep::Sleep(half_open_in.map_or(sleep, |half_open_in| sleep.min(half_open_in)))
     }
 
@@ -146,7 +146,8 @@ impl Inner {
         }
     }
 
-    /// Reloads one batch of spilled attempts from the state, if memory has capacity.
+    /// Reloads from the state one batch of attempts that did not fit into memory, if there is
+    /// capacity now.
     fn reload_missing(&self) {
         let mut core = self.lock();
         if !core.needs_reload() {

@@ -16,14 +16,14 @@
 //! * **Failures do not block the node.** If the files cannot be written, the feed drops old events
 //!   and logs an error. Slow readers are served from disk and pin no memory.
 //!
-//! `position` defines positions, `block` the on-disk format, `writer` the write path and retention,
-//! and `verify` the offline check.
+//! `position` defines positions, `block_format` the on-disk format, `writer` the write path and
+//! retention, and `verify_files` the offline check.
 
-mod block;
+mod block_format;
 mod position;
 #[cfg(test)]
 mod tests;
-mod verify;
+mod verify_files;
 mod writer;
 
 use bincode::{Decode, Encode};
@@ -38,11 +38,11 @@ use crate::bugs::{self, Bug};
 use crate::log::{RecordLocation, Segments};
 use crate::model::{News, Span};
 use crate::supervisor::guarded_blocking;
-use block::BlockHeader;
+use block_format::BlockHeader;
 use writer::FeedWriter;
 
 pub use position::FeedPosition;
-pub use verify::verify;
+pub use verify_files::verify;
 
 /// Maximum number of events per page read from memory.
 const PAGE_MAX: usize = 1_024;
@@ -176,7 +176,8 @@ impl Feed {
         let is_startup = !self.0.started.swap(true, Ordering::Relaxed);
         let end = self.end_position();
         if end < at && !bugs::on(Bug::FeedGapHidden) {
-            // Later gaps come from installing a snapshot, which is routine.
+            // Report a gap only at startup. Later gaps come from installing a snapshot, which is
+            // routine.
             if is_startup && applied > 0 {
                 tracing::warn!(
                     "the change feed ends at {end}, before the checkpoint, and restarts at {at}; this \
@@ -255,8 +256,8 @@ impl Feed {
             FeedLookup::InMemory(page) => return Ok(page),
             FeedLookup::OnDisk(header, location) => (header, location),
         };
-        let read = location.read().map_err(block::BlockError::Io);
-        match read.and_then(|bytes| block::decode_block(&bytes)) {
+        let read = location.read().map_err(block_format::BlockError::Io);
+        match read.and_then(|bytes| block_format::decode_block(&bytes)) {
             Ok((header, mut events)) => {
                 events.retain(|(position, _)| *position > after);
                 Ok(FeedChunk {

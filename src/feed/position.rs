@@ -10,7 +10,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct FeedPosition {
     index: u64,
-    /// 0 means before the entry's first event.
+    /// The event's 1-based number within its log entry. 0 means before the entry's first event.
     offset: u32,
 }
 

@@ -88,7 +88,8 @@ pub fn check_directory(dir: &Path) -> Result<Option<Identity>, LogFault> {
     if EngineKind::found(dir).is_none() && (identity.cluster != 0 || later_file.is_some()) {
         return corrupt("its log is missing, and with it the node's vote and acknowledged writes");
     }
-    // Reusing a boot number would make the node repeat the deliveries of that start.
+    // A start counter below the recorded one means a stale identity file. Reusing a counter value
+    // would make the node repeat the deliveries of that earlier start.
     if identity.boot < HighWaterMark::last_boot(dir) {
         return corrupt("its identity file is an older copy: a later start has written to the log");
     }
@@ -121,7 +122,8 @@ impl LogStore {
     }
 
     /// Creates an empty log in a new folder, to [replace](LogStore::replace) this one. The new log
-    /// continues this log's frame numbers, so the high-water mark files are valid for both.
+    /// continues this log's write counter (frame number), so the high-water mark files, which
+    /// detect lost writes, are valid for both.
     pub fn successor(&self, folder: &Path, engine: EngineKind) -> Result<LogStore, LogFault> {
         let engine = open_engine(folder, engine)?;
         let head = LogHead {

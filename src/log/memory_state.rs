@@ -47,7 +47,7 @@ pub(crate) struct LogState {
     /// Cleared on close, which unlocks the directory even while handles still exist.
     pub(crate) engine: Option<Arc<dyn Engine>>,
     pub(crate) bounds: LogBounds,
-    /// The bounds as of the last durable frame.
+    /// The log's bounds as of the last durable write.
     pub(crate) synced: LogBounds,
     /// The index of the first live entry, if the log is not empty.
     pub(crate) first: u64,
@@ -60,13 +60,13 @@ pub(crate) struct LogState {
     pub(crate) queue: VecDeque<LogWriteRequest>,
     queued_bytes: usize,
     pub(crate) last_number: u64,
-    /// The number of the last durable request.
+    /// The sequence number of the last write request that is durable.
     pub(crate) durable_number: u64,
     pub(crate) closing: bool,
     pub(crate) poisoned: Option<String>,
     pub(crate) hook: Option<FaultHook>,
     pub(crate) syncs: u64,
-    /// Number of the last durable frame.
+    /// The counter of the last durable write batch (frame).
     pub(crate) frame: u64,
 }
 

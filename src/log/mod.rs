@@ -9,10 +9,11 @@
 //!   `redb` engine are also safe against power loss. The `sled` engine fsyncs every write, but its
 //!   recovery from power loss is not proven. [`LogStore::status`] reports the guarantee of the
 //!   engine in use.
-//! * **Integrity.** Corrupt data is never returned. Every row has a CRC-32C that is verified on
-//!   each read from disk. A head row records which rows must exist, so missing rows are detected
-//!   too. Two high-water mark files outside the engine detect a log that has lost its end.
-//! * **Scrubbing.** [`LogScrub`] slowly re-reads all rows in the background, and then the file's
+//! * **Integrity.** Corrupt data is never returned. Every entry has a CRC-32C that is verified on
+//!   each read from disk. A metadata row (the *head*) records which entries must exist, so missing
+//!   entries are detected too. Two high-water mark files outside the engine detect a log that has
+//!   lost its end.
+//! * **Scrubbing.** [`LogScrub`] slowly re-reads all entries in the background, and then the file's
 //!   blocks, bypassing all caches ([`BlockChecker`]).
 //! * **Waiting on a full disk.** Writes that do not fit are buffered until there is free space, and
 //!   are not acknowledged before then.
@@ -20,12 +21,12 @@
 //!   stops, reports the fault once through [`LogStore::on_fault`] and rejects all further requests.
 //!
 //! On the write path, [`LogStore`] validates a request and updates the in-memory state. The
-//! [`LogWriter`] turns the queued requests into one [`Frame`] of row operations and a head, and an
-//! [`Engine`] makes the frame durable. [`Identity`] records which node owns the data directory.
+//! [`LogWriter`] turns the queued requests into one atomic write, a [`Frame`], and an [`Engine`]
+//! makes it durable. [`Identity`] records which node owns the data directory.
 //!
 //! Each submodule depends only on earlier ones in this list: `error`, `format`, `disk`, `engine`,
-//! `tail_cache`, `memory_state`, `shared_state`, `read`, `writer`, `store`, `data_dir`, `salvage`,
-//! `scrub`. The independent `segments` module stores arbitrary records in append-only files.
+//! `tail_cache`, `memory_state`, `state_lock`, `read`, `writer`, `store`, `data_dir`, `salvage`,
+//! `scrub`. The independent `segment_files` module stores arbitrary records in append-only files.
 
 mod data_dir;
 mod disk;
@@ -36,8 +37,8 @@ mod memory_state;
 mod read;
 mod salvage;
 mod scrub;
-mod segments;
-mod shared_state;
+mod segment_files;
+mod state_lock;
 mod store;
 mod tail_cache;
 #[cfg(test)]
@@ -62,7 +63,7 @@ pub use format::{
 pub use memory_state::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
 pub(crate) use salvage::SalvagedLog;
 pub use scrub::{LogScrub, LogScrubStep};
-pub use segments::{RecordLocation, SegmentScan, Segments};
+pub use segment_files::{RecordLocation, SegmentScan, Segments};
 pub use store::{LogStatus, LogStore};
 pub use tail_cache::TAIL_BYTES_MAX;
 pub use writer::{LogWriter, WriterStep};

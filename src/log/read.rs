@@ -8,14 +8,14 @@ use super::engine::Engine;
 use super::error::LogFault;
 use super::format::{Entry, LogHead, LogPosition};
 use super::memory_state::LogState;
-use super::shared_state::SharedLogState;
+use super::state_lock::SharedLogState;
 use super::tail_cache::ReadBudget;
 
-/// Reads and validates the head when the log is opened. Returns the head and the index of the first
-/// live entry.
+/// Reads and validates the log's metadata when the log is opened. Returns it with the index of the
+/// first live entry.
 ///
 /// # Errors
-/// The head and the rows are inconsistent.
+/// The metadata and the stored entries are inconsistent.
 pub(crate) fn recover(engine: &dyn Engine) -> Result<(LogHead, u64), LogFault> {
     let ends = engine.index_range()?;
     let head = match engine.head()? {
@@ -54,7 +54,7 @@ pub(super) fn read_entry(engine: &dyn Engine, index: u64) -> Result<Entry, LogFa
     decode_row(index, &bytes)
 }
 
-/// Decodes a row, and verifies its checksum and that it holds entry `index`.
+/// Decodes a stored entry, and verifies its checksum and that its index is `index`.
 pub(crate) fn decode_row(index: u64, bytes: &bytes::Bytes) -> Result<Entry, LogFault> {
     let relabel = |fault| match fault {
         LogFault::Corrupt { reason, .. } => LogFault::corrupt(format!("entry {index}"), reason),
@@ -88,7 +88,8 @@ pub(crate) fn last_position_after_truncation(
     }
 }
 
-/// Implements [`LogStore::read`](super::LogStore::read).
+/// Reads the entries of `range` from the tail cache or from disk. See
+/// [`LogStore::read`](super::LogStore::read).
 pub(crate) fn read(
     shared: &SharedLogState,
     range: Range<u64>,

@@ -109,8 +109,8 @@ impl LogScrub {
             decode_row(*index, row)?;
             self.entries += 1;
         }
-        // No rows are left. Compare this end with the head, unless a concurrent write changed the
-        // head.
+        // No entries are left. Check that the log's metadata records the same end, unless a
+        // concurrent write changed it.
         if last.is_none() {
             let end = after.bounds.next_index().unwrap_or(0);
             if before.frame == after.frame && first_live < end && !after.bounds.is_empty() {

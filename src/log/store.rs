@@ -13,7 +13,7 @@ use super::error::LogFault;
 use super::format::{Entry, LogBounds, LogHead, LogPosition, PAYLOAD_BYTES_MAX, clamp_committed};
 use super::memory_state::{FaultHook, LogState, WriteCallback, encoded_size};
 use super::read;
-use super::shared_state::SharedLogState;
+use super::state_lock::SharedLogState;
 use super::writer::LogWriter;
 use crate::supervisor::guarded_blocking;
 
@@ -27,7 +27,7 @@ pub struct LogStatus {
     pub entries: u64,
     /// The size on disk in bytes, including free pages.
     pub bytes: u64,
-    /// The number of frames made durable since the log was opened.
+    /// The number of write batches synced since the log was opened.
     pub syncs: u64,
     /// The number of requests waiting for the writer.
     pub queued: usize,
@@ -60,8 +60,8 @@ impl LogStore {
         LogStore::open_threaded(engine, |_| Ok(None))
     }
 
-    /// Opens a log and starts its writer thread. `high_water_mark` checks the recovered head before
-    /// anything is written.
+    /// Opens a log and starts its writer thread. Before anything is written, `high_water_mark`
+    /// checks that the recovered log has not lost acknowledged writes.
     pub(super) fn open_threaded(
         engine: Box<dyn Engine>,
         high_water_mark: impl FnOnce(&LogHead) -> Result<Option<HighWaterMark>, LogFault>,
@@ -136,7 +136,8 @@ impl LogStore {
         (state.last_number, state.durable_number)
     }
 
-    /// Returns the number of the last durable frame, or 0 if the log has never been written to.
+    /// Returns the counter of the last durable write batch (frame), or 0 if the log has never been
+    /// written to.
     pub fn frame(&self) -> u64 {
         self.shared().lock().frame
     }
@@ -199,7 +200,7 @@ impl LogStore {
         self.shared().lock().vote.clone()
     }
 
-    /// Records the committed position in memory. It is persisted with the next frame, or when the
+    /// Records the committed position in memory. It is persisted with the next write, or when the
     /// log is closed.
     pub fn set_committed(&self, at: Option<LogPosition>) {
         self.shared().lock().committed = at;

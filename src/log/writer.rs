@@ -14,13 +14,13 @@ use super::engine::{Engine, Frame, RowOp};
 use super::error::LogFault;
 use super::format::{LogHead, LogPosition};
 use super::memory_state::{LogMutation, LogWriteRequest, WriteCallback};
-use super::shared_state::SharedLogState;
+use super::state_lock::SharedLogState;
 use super::tail_cache::TAIL_BYTES_MAX;
 
 /// The result of one writer step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriterStep {
-    /// A frame was written.
+    /// A batch of requests was written.
     Wrote,
     /// There was nothing to write.
     Idle,
@@ -34,9 +34,9 @@ pub struct LogWriter {
     engine: Arc<dyn Engine>,
     /// `None` unless the log was opened in a data directory.
     high_water_mark: Option<HighWaterMark>,
-    /// The head of the last frame written.
+    /// The log's metadata as of the last write.
     head: LogHead,
-    /// Rows below this index belong to purged entries and can be deleted.
+    /// Stored entries below this index were purged and can be deleted.
     sweep_to: u64,
 }
 
@@ -60,8 +60,8 @@ impl LogWriter {
         }
     }
 
-    /// Writes all queued requests as one frame and runs their callbacks. Returns immediately if
-    /// there is nothing to do.
+    /// Writes all queued requests as one atomic batch and runs their callbacks. Returns immediately
+    /// if there is nothing to do.
     pub fn step(&mut self) -> WriterStep {
         let (requests, committed, closing) = {
             let mut state = self.shared.lock();
@@ -70,7 +70,7 @@ impl LogWriter {
             }
             (state.take_queue(), state.committed, state.closing)
         };
-        // A new committed position gets a frame of its own only on close.
+        // A change to the committed position alone triggers a write only when the log is closing.
         let flush_committed = closing && committed != self.head.committed;
         let sweeping = !closing && self.head.swept < self.sweep_to;
         if requests.is_empty() && !flush_committed && !sweeping {
@@ -139,7 +139,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Converts a request into row operations and updates the head.
+    /// Converts a request into storage operations and updates the log's metadata.
     fn stage_change(&mut self, change: LogMutation, ops: &mut Vec<RowOp>) {
         match change {
             LogMutation::Append(entries) => {
@@ -169,14 +169,13 @@ impl LogWriter {
         }
     }
 
-    /// Adds an operation that deletes the next batch of purged rows. Purged entries are invisible
-    /// to readers as soon as the head is updated; their rows are deleted incrementally, and this
-    /// resumes after a restart.
+    /// Adds an operation that deletes the next batch of purged entries from disk. Purged entries
+    /// are invisible to readers immediately; deletion is incremental and resumes after a restart.
     fn stage_sweep(&mut self, ops: &mut Vec<RowOp>) -> io::Result<()> {
         if self.head.swept >= self.sweep_to {
             return Ok(());
         }
-        // After a snapshot is installed, the purge point may be far beyond the last row.
+        // After a snapshot is installed, the purge point may be far beyond the last stored entry.
         let stored = self.engine.index_range()?.map(|(first, _)| first);
         let pending_indexes = ops.iter().filter_map(|op| match op {
             RowOp::Put(entry) => Some(entry.at.index),

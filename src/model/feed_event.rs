@@ -3,8 +3,8 @@
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
-use crate::model::base::ids::By;
-use crate::model::base::time::Time;
+use crate::model::primitives::ids::By;
+use crate::model::primitives::time::Time;
 use crate::model::schedules::schedule::split_schedule_id;
 use crate::model::tasks::history::{Row, RowKind};
 use crate::model::tasks::task::Task;
@@ -12,7 +12,7 @@ use crate::model::tasks::task::Task;
 /// A change-feed event.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum News {
-    /// A task changed. Holds the task after the change and the new history row.
+    /// A task changed. Holds the task after the change and the event that was added to its history.
     Task(Arc<(Task, Row)>),
     /// A finished task was purged, which frees its id. Holds the task's last state and the time of
     /// the purge.

@@ -31,7 +31,7 @@ pub struct Part {
 
 impl Part {
     /// Bootstraps, joins or rejoins the cluster, and returns once this node is a member. The
-    /// executor starts earlier and is stored in `slot`.
+    /// executor is stored in `slot` as soon as it starts, which is before this returns.
     ///
     /// # Errors
     /// Fails if the log, the store or the cluster membership prevents the start. The message says

@@ -91,7 +91,7 @@ impl<S: Subscriber> Layer<S> for LogRateLimiter {
         if metadata.target().starts_with("horolog") {
             event.record(&mut content);
         }
-        #[allow(clippy::disallowed_methods)] // Whoever writes a line has no clock to hand.
+        #[allow(clippy::disallowed_methods)] // A tracing layer has no access to the node's `Clock`.
         let now = Instant::now();
         let decision = self.check(site.finish(), content.0.finish(), now);
         if let LogDecision::LogAfterSuppressed(count) = decision {
@@ -108,7 +108,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    #[allow(clippy::disallowed_methods)] // An instant to count from.
+    #[allow(clippy::disallowed_methods)] // The test needs an arbitrary `Instant` as its start time.
     fn logs_duplicate_once_per_window_with_count() {
         let (limiter, now, site) = (LogRateLimiter::default(), Instant::now(), 7);
         assert_eq!(limiter.check(site, 1, now), LogDecision::Log);

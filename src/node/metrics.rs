@@ -4,7 +4,7 @@ use super::backups::Backups;
 use super::process_stats;
 use crate::api::AccessLog;
 use crate::api::bridges;
-use crate::api::metrics::{Metric, counter, counters, gauge, gauges};
+use crate::api::metric_collectors::{Metric, counter, counters, gauge, gauges};
 use crate::executor::{AttemptResult, Executor, TargetView};
 use crate::feed::Feed;
 use crate::model::{Fate, Span, Stage, Time};
@@ -162,7 +162,7 @@ fn task_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
 
 fn storage_metrics(cluster: &Cluster) -> Vec<Metric> {
     let (log, scrub) = (cluster.log_status(), cluster.scrubbed());
-    // A store error is reported by the operations that need the store.
+    // Ignore a store error here; the operations that need the store report it.
     let history = cluster.state().read(|state| state.archive_size());
     let history = history.unwrap_or_default();
     vec![

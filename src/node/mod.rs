@@ -30,19 +30,19 @@
 //! ```
 
 pub(crate) mod backups;
-mod clock;
 mod cluster_member;
-mod config;
 pub mod descriptors;
 mod executor_adapters;
+mod file_permissions;
 mod log_rate_limit;
 mod metrics;
 mod outcome_proposer;
 mod peer_network;
-mod permissions;
 mod process_stats;
-mod secrets;
+mod secret_files;
 pub mod settings;
+mod startup_config;
+mod system_clock;
 pub mod telemetry;
 
 use anyhow::Context as _;
@@ -73,11 +73,11 @@ use crate::supervisor::{Supervisor, essential};
 
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
-pub use clock::SystemClock;
 pub use cluster_member::Part;
 use peer_network::PeerNetwork;
-pub use secrets::SecretFiles;
+pub use secret_files::SecretFiles;
 pub use settings::{keys as settings_keys, load as settings_load};
+pub use system_clock::SystemClock;
 
 /// A node's startup configuration, normally built from the settings by `Config::new`.
 pub struct Config {
@@ -85,9 +85,9 @@ pub struct Config {
     pub dir: PathBuf,
     pub http: SocketAddr,
     pub peer: SocketAddr,
-    /// The advertised API address, if it differs from the listen address. `peer_advertised` is the
-    /// same for peers.
+    /// The API address that this node advertises, if it differs from the listen address.
     pub http_advertised: Option<String>,
+    /// The peer address that this node advertises, if it differs from the listen address.
     pub peer_advertised: Option<String>,
     pub origin: Origin,
     pub engine: EngineKind,
@@ -153,7 +153,8 @@ pub struct Config {
 
 /// A running node.
 pub struct Node {
-    /// Must be dropped first: after that, an essential task ending is no longer a fault.
+    /// Marks the node as running. Must be dropped first, so that essential background tasks that
+    /// end during shutdown are not reported as fatal errors.
     running: DropGuard,
     bridges: Bridges,
     member: Part,
@@ -199,7 +200,7 @@ impl Node {
         let handlers = bridge::add_targets(&config.targets, handlers);
         config.handlers = handlers.map_err(anyhow::Error::msg)?;
         let (lock, identity) = open_dir(&config)?;
-        secrets::check_strength(&config, &identity)?;
+        secret_files::check_strength(&config, &identity)?;
         let peer_network = PeerNetwork::new(&config, clock.clone())?;
         let settings = executor_settings(&config).map_err(anyhow::Error::msg)?;
         let delivery = Arc::new(HttpDelivery::new(&settings));
@@ -264,9 +265,10 @@ impl Node {
             fault,
         };
         // The log and store files exist now, so their permissions can be restricted.
-        permissions::restrict(&options.dir);
+        file_permissions::restrict(&options.dir);
         let member = Part::start(options, settings, delivery.clone(), &executor).await?;
-        // Set only here. The API is unavailable until then.
+        // Publish the cluster handle, which makes the full API available. This cannot fail, because
+        // it is set only here.
         let _ = cluster.set(member.cluster().clone());
         if let Some(backups) = config.backups {
             let (cluster, clock) = (member.cluster().clone(), clock.clone());
@@ -345,7 +347,7 @@ impl Node {
 
 /// Locks the data directory and increments the boot counter in its identity file.
 fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
-    permissions::create_private_dir(&config.dir)
+    file_permissions::create_private_dir(&config.dir)
         .with_context(|| format!("cannot create the data directory {}", config.dir.display()))?;
     let lock = DirLock::acquire(&config.dir)?;
     backups::RestoreStaging::ensure_finished(&config.dir)?;
@@ -454,7 +456,7 @@ fn api_state(
         }
         list
     };
-    api::metrics::register(&mut metrics, Box::new(source));
+    api::metric_collectors::register(&mut metrics, Box::new(source));
     let guard = config.guard.clone();
     Ok(Arc::new(Api {
         cluster: cluster.clone(),

@@ -15,8 +15,8 @@ const MAX_BATCH_SIZE: usize = 512;
 /// Delay between retries while no leader accepts the events.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
-/// Proposes the executor's events until each is committed, because the next owner would repeat an
-/// attempt whose outcome is missing. After `stop`, drains the channel and returns.
+/// Proposes the executor's events until each is committed, because a shard's next owner would
+/// repeat an attempt whose outcome is missing. After `stop`, drains the channel and returns.
 pub(super) async fn run(
     cluster: Cluster,
     mut inbox: mpsc::Receiver<Event>,
@@ -53,7 +53,7 @@ where
             events.clear();
         }
         if !events.is_empty() {
-            #[allow(clippy::disallowed_methods)] // Until there is a leader.
+            #[allow(clippy::disallowed_methods)] // Retry delay while there is no leader.
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }

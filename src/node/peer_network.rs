@@ -15,6 +15,8 @@ pub(super) struct PeerNetwork {
 }
 
 impl PeerNetwork {
+    /// Creates the peer transport from the node's TLS configuration.
+    ///
     /// # Errors
     /// Fails if the TLS certificates cannot be loaded.
     pub fn new(config: &Config, clock: Arc<dyn Clock>) -> Result<PeerNetwork, PeerTlsError> {

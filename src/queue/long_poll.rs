@@ -1,31 +1,35 @@
 //! A worker's long poll, on the node that the worker is connected to.
 //!
-//! A poll alternates between two requests to the owner. A *claim* leases what is ready and does not wait. A
-//! *watch* waits until something is ready and leases nothing. A poll that is abandoned while it waits, because
-//! the worker disconnected or this node died, therefore never receives a task.
+//! A poll alternates between two requests to the queue's owner. A *claim* leases what is ready and
+//! does not wait. A *watch* waits until something is ready and leases nothing. A poll that is
+//! abandoned while it waits, because the worker disconnected or this node died, therefore never
+//! receives a task.
 //!
-//! Each owner remembers its own responses to a `request`. A poll with several owners first asks all of them
-//! for those, because a new lease from one owner would take the place of the lost ones from another.
+//! Each owner remembers its own responses by idempotency key (`request`). A retried poll with
+//! several owners first asks all of them for those responses; otherwise new leases from one owner
+//! would take the place of the lost ones from another.
 
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-use super::grant::GRANT_TIMEOUT;
-use super::messages::{Fetch, GrantedTask, OwnerRequest, OwnerResponse};
+use super::grant_leases::GRANT_TIMEOUT;
 use super::owner_client::{by_owner, call_owner};
+use super::rpc_messages::{Fetch, GrantedTask, OwnerRequest, OwnerResponse};
 use super::{RETRY_DELAY, sleep};
 use crate::model::{Clock, NodeId, Span};
 use crate::raft::{Cluster, WeakCluster};
 
-/// How long a poll waits for a claim. Tasks that arrive later are released.
+/// How long a poll waits for a queue's owner to lease tasks. Tasks that arrive later are released.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bounds the time for which a poll watches a node that no longer owns the queue.
+/// Longest single wait at a queue's owner for tasks to become ready. Bounds the time spent waiting
+/// at a node that no longer owns the queue.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Shorter with several owners, because the first response leaves the other watches behind.
+/// Longest single wait for ready tasks when the polled queues have several owners. It is shorter,
+/// because the waits at the other owners keep running after the first one responds.
 const MULTI_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of consecutive watches that may return immediately without yielding a task before the
-/// poll backs off.
+/// How many times in a row an owner may report ready tasks immediately, without the poll getting
+/// one, before the poll backs off.
 const FAST_RETRIES: u32 = 3;
 
 /// The worker has deregistered.
@@ -61,7 +65,8 @@ impl Drop for Claim {
             && let Some(cluster) = self.cluster.upgrade()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            // The owner decides, because a retry of the same request may have received these leases.
+            // Let the queue's owner decide whether to release these leases, because a retry of the
+            // same request may have received them.
             let undelivered =
                 OwnerRequest::Undelivered(self.tasks.iter().map(GrantedTask::id).collect());
             let owner = self.owner;
@@ -109,8 +114,8 @@ pub async fn fetch(
 
 type OwnedQueues = (NodeId, Vec<Arc<str>>);
 
-/// Returns the leases that an earlier try of this request received. Needed only with several
-/// owners: a sole owner replays them on the first claim.
+/// Returns the leases that an earlier try of this request received. Needed only if the queues have
+/// several owners: a sole owner returns them when it is first asked for tasks.
 async fn replay(cluster: &Cluster, fetch: &Fetch) -> Result<ClaimedTasks, WorkerDeregistered> {
     if fetch.request.is_none() || fetch.queues.len() < 2 {
         return Ok(ClaimedTasks::default());
@@ -153,7 +158,8 @@ async fn claim_from(
         };
         // Spawned so that the response is still received, and its tasks released, if this future is dropped.
         let claim = tokio::spawn(claim(cluster.clone(), *owner, fetch));
-        // Do not let an unresponsive owner run down the leases already claimed from the others.
+        // Do not let the leases already obtained from other owners run out while waiting for an
+        // unresponsive one.
         let timeout = match claimed.tasks().next() {
             Some(_) => MULTI_WATCH_TIMEOUT,
             None => CLAIM_TIMEOUT,
@@ -178,7 +184,7 @@ async fn claim(cluster: Cluster, owner: NodeId, fetch: Fetch) -> Result<Claim, W
     })
 }
 
-/// Returns when a claim may succeed, or after `remaining` at the latest.
+/// Waits until an owner reports that tasks may be ready, or for `remaining` at most.
 async fn watch(cluster: &Cluster, owners: Vec<OwnedQueues>, fetch: &Fetch, remaining: Duration) {
     let wait = remaining.min(match owners.len() {
         1 => WATCH_TIMEOUT,
@@ -188,7 +194,7 @@ async fn watch(cluster: &Cluster, owners: Vec<OwnedQueues>, fetch: &Fetch, remai
         let fetch = Fetch {
             queues,
             max: 0,
-            // Rounded up, so that the last watch ends after the poll's deadline.
+            // Rounded up, so that the last wait ends after the poll's deadline.
             wait: (wait + Duration::from_millis(1)).into(),
             request: None,
             ..fetch.clone()

@@ -6,34 +6,34 @@
 //!              └──────► log: the outcome
 //! ```
 //!
-//! Ready and leased tasks are replicated state. The *owner* of a queue (`State::keeper`) is the
-//! node that owns the shard of the queue's name. Only the owner proposes leases, which keeps
+//! Ready and leased tasks are replicated state. The *owner* of a queue (`State::queue_owner`) is
+//! the node that owns the shard of the queue's name. Only the owner proposes leases, which keeps
 //! concurrency and rate limits exact, and the state machine rejects a lease from any other node.
 //! Lease deadlines and rate limit buckets live in the owner's memory; a new owner starts both
 //! conservatively.
 //!
 //! * `long_poll.rs`, `owner_client.rs`: requests to the owners, from the node that the worker is
 //!   connected to.
-//! * `messages.rs`, `owner_rpc.rs`: those messages, and their handlers.
-//! * `rounds.rs`, `task_selection.rs`, `rate_limit.rs`: matching polls with ready tasks, within the
-//!   limits in `settings.rs`.
-//! * `grant.rs`: committing leases, and why an attempt has only one holder.
-//! * `leases.rs`, `expiry.rs`: lease deadlines, and why a lease lasts as long as the worker was
-//!   promised.
-//! * `workers.rs`: recently seen and deregistered workers.
+//! * `rpc_messages.rs`, `owner_rpc.rs`: those messages, and their handlers.
+//! * `poll_matching.rs`, `task_selection.rs`, `rate_limit.rs`: matching polls with ready tasks,
+//!   within the limits in `settings.rs`.
+//! * `grant_leases.rs`: committing leases, and why an attempt has only one holder.
+//! * `lease_deadlines.rs`, `lease_expiry.rs`: lease deadlines, and why a lease lasts as long as the
+//!   worker was promised.
+//! * `worker_registry.rs`: recently seen and deregistered workers.
 
-mod expiry;
-mod grant;
-mod leases;
+mod grant_leases;
+mod lease_deadlines;
+mod lease_expiry;
 mod long_poll;
-mod messages;
 mod owner_client;
 mod owner_rpc;
+mod poll_matching;
 mod rate_limit;
-mod rounds;
+mod rpc_messages;
 mod settings;
 mod task_selection;
-mod workers;
+mod worker_registry;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -43,16 +43,16 @@ use tokio_util::task::TaskTracker;
 
 use crate::model::{Clock, Fence, NodeId, Seq};
 use crate::raft::{Cluster, WeakCluster};
-use leases::LeaseTable;
+use lease_deadlines::LeaseTable;
+use poll_matching::WaitingPolls;
 use rate_limit::RateLimiter;
-use rounds::WaitingPolls;
 use task_selection::PendingLeases;
-use workers::Workers;
+use worker_registry::Workers;
 
-pub use grant::release_event;
+pub use grant_leases::release_event;
 pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
-pub use messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
+pub use rpc_messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
 pub use settings::{
     InvalidQueueSettings, InvalidRate, KeyLimits, PerKeyLimits, QueueLimits, QueuePause,
     QueueSettings, Rate, memo_of, settings_of,
@@ -88,7 +88,7 @@ struct Inner {
     owner_state: Mutex<OwnerState>,
     /// Wakes the loop that matches polls with ready tasks.
     wake: Notify,
-    /// Lease grants in flight. `abort` cancels them.
+    /// The tokio tasks that are committing and delivering leases. `abort` cancels them.
     grants: TaskTracker,
     abort: CancellationToken,
 }
@@ -110,7 +110,8 @@ impl Inner {
         started
     }
 
-    /// Finishes the grants in flight and stores unsaved progress, so that a graceful stop loses neither.
+    /// Finishes the lease grants in flight and logs the buffered progress reports, so that a
+    /// graceful shutdown loses neither.
     async fn drain(&self) {
         self.lock().waiting.close();
         self.grants.close();
@@ -144,7 +145,8 @@ pub fn start_owner(
             () = inner.run_rounds() => {}
             () = inner.run_expiry() => {}
         }
-        // Without a quorum nothing can finish; the next owner expires what is left.
+        // Time out, because nothing can commit without a quorum. The queue's next owner expires the
+        // leases that are left.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, inner.drain()).await;
         inner.abort.cancel();
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::messages::{
+use super::rpc_messages::{
     ExtensionRequest, OwnedQueueStatus, OwnerRequest, OwnerResponse, RecentWorker,
 };
 use super::{AttemptId, RETRY_DELAY, sleep};

@@ -4,8 +4,8 @@ use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::leases::OWNERSHIP_GRACE;
-use super::messages::{ExtensionRequest, Fetch, OwnedQueueStatus, OwnerRequest, OwnerResponse};
+use super::lease_deadlines::OWNERSHIP_GRACE;
+use super::rpc_messages::{ExtensionRequest, Fetch, OwnedQueueStatus, OwnerRequest, OwnerResponse};
 use super::settings::settings_of;
 use super::{AttemptId, Inner, OwnerState};
 use crate::model::{Time, decode, encode};
@@ -85,8 +85,8 @@ impl Inner {
         worker: &Arc<str>,
         leases: &[ExtensionRequest],
     ) -> Result<Vec<Option<Time>>, Unavailable> {
-        // At shutdown the last progress is stored once, so further extensions must go to the next
-        // owner.
+        // At shutdown the buffered progress reports are logged one last time, so further lease
+        // extensions must go to the next owner.
         if self.grants.is_closed() {
             return Err(Unavailable::Stopping);
         }

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Rate;
-use crate::state::QueueLane;
+use crate::state::FairnessGroup;
 
-/// Identifies a token bucket: a whole queue, or one lane (application and key) in it.
-type BucketKey = (Arc<str>, Option<QueueLane>);
+/// Identifies a token bucket: a whole queue, or one (application, key) pair in it.
+type BucketKey = (Arc<str>, Option<FairnessGroup>);
 
 /// Idle time after which a bucket is full and can be evicted.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(7_200);
-/// A sweep runs when there are more buckets than this, and more than twice as many as the last
-/// sweep left.
+/// Idle buckets are evicted when there are more buckets than this, and more than twice as many as
+/// the last eviction left.
 const SWEEP_THRESHOLD: usize = 4_096;
 
 struct TokenBucket {

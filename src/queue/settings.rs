@@ -1,5 +1,5 @@
 //! User-configured queue settings: lease duration, concurrency and rate limits, and pauses. Stored
-//! as one replicated metadata entry (memo) per queue.
+//! as one replicated metadata entry per queue.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -12,11 +12,13 @@ use crate::state::State;
 
 /// Default lease duration.
 const LEASE_DEFAULT: Span = Span::seconds(30);
-/// The shortest first lease. A task whose worker died on receiving it is retried after this.
+/// The shortest initial lease, before any extension. A task whose worker died on receiving it is
+/// retried after this.
 const FIRST_LEASE_MIN: Span = Span::seconds(10);
 const LEASE_MIN: Span = Span::seconds(5);
 const LEASE_MAX: Span = Span::hours(1);
-/// Maximum number of keys with overrides, and of paused keys. All must fit into one memo.
+/// Maximum number of task keys with their own limits, and of paused keys. All must fit into the
+/// queue's single metadata entry.
 const KEYS_MAX: usize = 500;
 const WEIGHT_MAX: u32 = 1_000;
 
@@ -263,7 +265,7 @@ impl QueueSettings {
     }
 }
 
-/// Returns the name of the memo that holds a queue's settings.
+/// Returns the name of the metadata entry that holds a queue's settings.
 pub fn memo_of(queue: &str) -> String {
     format!("queue.{queue}")
 }

@@ -5,18 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::messages::Fetch;
-use super::rounds::WAKEUP_TIMEOUT;
+use super::poll_matching::WAKEUP_TIMEOUT;
+use super::rpc_messages::Fetch;
 use super::settings::{QueueSettings, settings_of};
 use super::{AttemptId, OwnerState};
 use crate::bugs::{self, Bug};
 use crate::model::{Epoch, NodeId, Seq, Span, Time};
-use crate::state::{QueueIndex, QueueLane, ReadyTask, State};
+use crate::state::{FairnessGroup, QueueIndex, ReadyTask, State};
 
 /// How long before its due time a task may be leased to a waiting worker. The response is delayed
 /// until the due time, which hides the commit latency.
 pub(super) const LEASE_AHEAD: Span = Span::millis(50);
-/// Tasks due within this span of each other are leased ahead in one response.
+/// Tasks that are leased before their due time share a response if they are due within this span of
+/// each other.
 const BATCH_WINDOW: Span = Span::millis(1);
 /// Size limit for the tasks of one response. A single larger task is still delivered.
 const FETCH_BYTES_MAX: usize = 8 << 20;
@@ -26,8 +27,8 @@ const FETCH_BYTES_MAX: usize = 8 << 20;
 #[derive(Default)]
 pub(super) struct PendingLeases {
     taken: BTreeSet<Seq>,
-    /// Number of pending leases per queue, and per lane (application and key) in it.
-    counts: BTreeMap<(Arc<str>, Option<QueueLane>), usize>,
+    /// Number of pending leases per queue, and per (application, key) pair in it.
+    counts: BTreeMap<(Arc<str>, Option<FairnessGroup>), usize>,
 }
 
 impl PendingLeases {
@@ -35,8 +36,8 @@ impl PendingLeases {
         self.taken.contains(&seq)
     }
 
-    fn count(&self, queue: &Arc<str>, lane: Option<&QueueLane>) -> usize {
-        let bucket = (queue.clone(), lane.cloned());
+    fn count(&self, queue: &Arc<str>, app_key: Option<&FairnessGroup>) -> usize {
+        let bucket = (queue.clone(), app_key.cloned());
         self.counts.get(&bucket).copied().unwrap_or(0)
     }
 
@@ -63,7 +64,7 @@ impl PendingLeases {
 /// A task selected for a worker.
 pub(super) struct SelectedTask {
     pub queue: Arc<str>,
-    lane: QueueLane,
+    app_key: FairnessGroup,
     pub ready: ReadyTask,
     /// The queue's ownership epoch when the limits were checked.
     pub epoch: Epoch,
@@ -75,13 +76,13 @@ impl SelectedTask {
         (self.ready.seq, self.ready.fence)
     }
 
-    fn limit_keys(&self) -> [(Arc<str>, Option<QueueLane>); 2] {
-        let lanes = [None, Some(self.lane.clone())];
-        lanes.map(|lane| (self.queue.clone(), lane))
+    fn limit_keys(&self) -> [(Arc<str>, Option<FairnessGroup>); 2] {
+        let app_keys = [None, Some(self.app_key.clone())];
+        app_keys.map(|app_key| (self.queue.clone(), app_key))
     }
 }
 
-/// The state of one matching round.
+/// The state of one round of matching waiting polls with ready tasks.
 pub(super) struct Round<'a> {
     state: &'a State,
     pub owner_state: &'a mut OwnerState,
@@ -91,7 +92,7 @@ pub(super) struct Round<'a> {
     next: NextRound,
 }
 
-/// The delay until the next round, unless something wakes the loop earlier.
+/// The delay until polls are next matched with tasks, unless something wakes the loop earlier.
 #[derive(Clone, Copy, Default)]
 pub(super) struct NextRound(Option<Duration>);
 
@@ -126,8 +127,9 @@ impl<'a> Round<'a> {
         &mut self.next
     }
 
-    /// Selects tasks for a poll. `None` means that the poll should return now and be retried,
-    /// because a watch has fired or this node owns none of its queues.
+    /// Selects tasks for a poll. `None` means that the poll should return now and be retried:
+    /// either it was only waiting for tasks to become ready and some are, or this node owns none of
+    /// its queues.
     pub fn serve(&mut self, fetch: &Fetch) -> Option<Vec<SelectedTask>> {
         let wanted = fetch.max as usize;
         let (mut chosen, mut owns_any) = (Vec::new(), false);
@@ -165,8 +167,8 @@ impl<'a> Round<'a> {
         owns_any.then_some(chosen)
     }
 
-    /// Returns whether a watch should return, which it does if more tasks are available than
-    /// watches were already woken.
+    /// Returns whether to wake a poll that is waiting for ready tasks, which is so if more tasks
+    /// are available than polls were already woken.
     fn should_wake(&mut self, queue: (&Arc<str>, &QueueIndex), fetch: &Fetch, until: Time) -> bool {
         let woken = self
             .owner_state
@@ -202,7 +204,7 @@ impl<'a> Round<'a> {
     }
 
     /// Selects up to `wanted` tasks due by `until` from one queue, and reserves them unless the
-    /// poll is a watch.
+    /// poll only checks for ready tasks.
     fn select_from_queue(
         &mut self,
         (queue, contents): (&Arc<str>, &QueueIndex),
@@ -214,7 +216,7 @@ impl<'a> Round<'a> {
             .settings
             .entry(queue.clone())
             .or_insert_with(|| settings_of(state, queue).0);
-        let (wall, steady) = self.now;
+        let (wall, monotonic) = self.now;
         if let Some(pause) = settings.active_pause(None, wall) {
             if let Some(end) = pause.until {
                 next.within(end.since(wall).std());
@@ -237,7 +239,7 @@ impl<'a> Round<'a> {
         }
         let queue_bucket = (queue.clone(), None);
         if let Some(rate) = limits.rate {
-            let (left, after) = rates.available(&queue_bucket, rate, steady);
+            let (left, after) = rates.available(&queue_bucket, rate, monotonic);
             max = max.min(left);
             if left < wanted {
                 next.within(after);
@@ -246,8 +248,8 @@ impl<'a> Round<'a> {
         if max == 0 {
             return Vec::new();
         }
-        let lane_capacity = |lane: &QueueLane, leased: usize| {
-            let (app, key) = (&lane.0, lane.1.as_deref());
+        let key_capacity = |app_key: &FairnessGroup, leased: usize| {
+            let (app, key) = (&app_key.0, app_key.1.as_deref());
             let covered = fetch.apps.is_empty() || fetch.apps.contains(app);
             if !covered || state.paused(app).is_some() || settings.active_pause(key, wall).is_some()
             {
@@ -258,12 +260,12 @@ impl<'a> Round<'a> {
             if let Some(concurrency) = limits.concurrency
                 && !bugs::on(Bug::KeyLimitIgnored)
             {
-                let taken = leased + pending.count(queue, Some(lane));
+                let taken = leased + pending.count(queue, Some(app_key));
                 left = (concurrency as usize).saturating_sub(taken);
             }
             if let Some(rate) = limits.rate {
-                let bucket = (queue.clone(), Some(lane.clone()));
-                let (allowed, after) = rates.available(&bucket, rate, steady);
+                let bucket = (queue.clone(), Some(app_key.clone()));
+                let (allowed, after) = rates.available(&bucket, rate, monotonic);
                 left = left.min(allowed);
                 if allowed == 0 {
                     next.within(after);
@@ -275,13 +277,13 @@ impl<'a> Round<'a> {
         let eligible = |ready: &ReadyTask| {
             ready.at <= until && until < ready.expires_at && !pending.contains(ready.seq)
         };
-        let (chosen, last) = contents.choose(max, after, eligible, lane_capacity);
+        let (chosen, last) = contents.choose(max, after, eligible, key_capacity);
         let (epoch, first_lease) = (state.queue_owner(queue).epoch, settings.first_lease());
-        let chosen = chosen.into_iter().map(|(lane, ready)| {
+        let chosen = chosen.into_iter().map(|(app_key, ready)| {
             let queue = queue.clone();
             SelectedTask {
                 queue,
-                lane,
+                app_key,
                 ready,
                 epoch,
                 first_lease,
@@ -295,7 +297,7 @@ impl<'a> Round<'a> {
         };
         let chosen: Vec<SelectedTask> = chosen.take_while(fits).collect();
         if fetch.max == 0 {
-            // A watch only checks availability and reserves nothing.
+            // This poll only checks whether tasks are ready, so reserve nothing.
             return chosen;
         }
         if let Some(last) = last {
@@ -303,7 +305,7 @@ impl<'a> Round<'a> {
         }
         rates.consume(&queue_bucket, chosen.len());
         for task in &chosen {
-            rates.consume(&(queue.clone(), Some(task.lane.clone())), 1);
+            rates.consume(&(queue.clone(), Some(task.app_key.clone())), 1);
             pending.add(task);
         }
         chosen

@@ -1,7 +1,7 @@
 //! Tests of the maintenance jobs on a running node whose executor drops some attempts.
 
-use super::leader::watchdog::CAUSE;
-use super::test_node::{TestNode, manual_only};
+use super::leader::lost_attempt_watchdog::CAUSE;
+use super::single_node_fixture::{TestNode, manual_only};
 use super::{Cadence, MaintenanceJob, Retention, Watch};
 use crate::model::{Span, Stage};
 

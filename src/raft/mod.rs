@@ -3,80 +3,80 @@
 //! Each submodule uses only those listed above it, which `tests/layers.rs` enforces:
 //!
 //! ```text
-//! base/        timing, job statistics, and the traits that the simulator replaces
-//! peer/        framed RPC between nodes
-//! consensus/   openraft integration: log storage, state machine, snapshots, network
-//! proposal/    batching of events into log entries, on the leader
-//! nodes/       heartbeats, liveness, leader tracking, dispatch leases
-//! disk/        free space, checkpoints, log purging, scrubbing, stall detection
-//! forward/     requests routed to the leader, a shard owner or a remote executor
-//! shards/      shard assignment and balancing
-//! leader/      triggers, schedule planning, retention, watchdog, leadership transfer
-//! members/     bootstrap, membership changes, draining, recovery
+//! common/           timing, job statistics, and the traits that the simulator replaces
+//! peer_rpc/         framed RPC between nodes
+//! consensus/        openraft integration: log storage, state machine, snapshots, network
+//! proposal/         batching of events into log entries, on the leader
+//! node_monitoring/  heartbeats, liveness, leader tracking, dispatch leases
+//! disk/             free space, checkpoints, log purging, scrubbing, stall detection
+//! forwarding/       requests routed to the leader, a shard owner or a remote executor
+//! shards/           shard assignment and balancing
+//! leader/           triggers, schedule planning, retention, watchdog, leadership transfer
+//! membership/       bootstrap, membership changes, draining, recovery
 //! ```
 //!
-//! On top of them, `cluster.rs` is the interface for higher layers, extended by `status.rs` (status
-//! and metrics) and `manual_jobs.rs` (maintenance jobs run on demand). `rpc_service.rs` handles
-//! peer requests, and `start.rs` wires the components together.
+//! On top of them, `cluster_handle.rs` is the interface for higher layers, extended by
+//! `cluster_status.rs` (status and metrics) and `on_demand_maintenance.rs` (maintenance jobs run on
+//! demand). `rpc_service.rs` handles peer requests, and `startup.rs` wires the components together.
 
-mod base;
-mod cluster;
+mod cluster_handle;
+mod cluster_status;
+mod common;
 mod consensus;
 mod disk;
-mod forward;
+mod forwarding;
 mod leader;
 #[cfg(test)]
 mod maintenance_tests;
-mod manual_jobs;
-mod members;
-mod nodes;
-mod peer;
+mod membership;
+mod node_monitoring;
+mod on_demand_maintenance;
+mod peer_rpc;
 mod proposal;
 mod rpc_service;
 mod shards;
-mod start;
-mod status;
 #[cfg(test)]
-mod test_node;
+mod single_node_fixture;
+mod startup;
 
-pub use base::blocking_runner::{BlockingRunner, TokioRunner};
-pub use base::executor_hooks::{
+pub use cluster_handle::{Cluster, WeakCluster};
+pub use cluster_status::{ClusterView, NodeView, ShardView};
+pub use common::blocking_runner::{BlockingRunner, TokioRunner};
+pub use common::checkpoint_settings::Cadence;
+pub use common::executor_hooks::{
     AttemptRejection, ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
 };
-pub use base::local_status::ScrubStats;
-pub use base::maintenance::{JobStats, MaintenanceJob};
-pub use base::rng::{random_below, seed_rng};
-pub use base::storage_policy::Cadence;
-pub use base::store_dir::{FsStoreDir, StoreDir};
-pub use base::timing::Timing;
-pub use cluster::{Cluster, WeakCluster};
-pub use consensus::cluster_history::ClusterEvent;
-pub use consensus::file_consistency::check_consistency;
-pub use consensus::types::{MemberAddresses, MembershipView, decode_membership};
+pub use common::maintenance_jobs::{JobStats, MaintenanceJob};
+pub use common::node_health::ScrubStats;
+pub use common::rng::{random_below, seed_rng};
+pub use common::store_dir::{FsStoreDir, StoreDir};
+pub use common::timing_profiles::Timing;
+pub use consensus::data_dir_consistency::check_consistency;
+pub use consensus::openraft_types::{MemberAddresses, MembershipView, decode_membership};
+pub use consensus::recent_cluster_events::ClusterEvent;
+pub use disk::corruption_scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};
 pub use disk::free_space::Watermark;
-pub use disk::scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};
-pub use forward::query::QueryHandler;
-pub use forward::remote_attempt::{CAUSE as REMOTE_ATTEMPT_CAUSE, RemoteResult};
+pub use forwarding::peer_state_query::QueryHandler;
+pub use forwarding::remote_attempt::{CAUSE as REMOTE_ATTEMPT_CAUSE, RemoteResult};
 pub use leader::consistency_check::{CheckFinding, CheckReport, FINDINGS_MAX};
+pub use leader::lost_attempt_watchdog::{CAUSE as WATCHDOG, Watch};
 pub use leader::retention::Retention;
-pub use leader::watchdog::{CAUSE as WATCHDOG, Watch};
-pub use manual_jobs::JobResult;
-pub use members::bootstrap::Origin;
-pub use members::error::{BootstrapError, WipedNode};
-pub use members::offline_backup::{BackupCoverage, backup_offline};
-pub use members::quorum_recovery::{Survivor, force_single_node, inspect_survivor};
-pub use members::restore::{RestoreSummary, restore};
-pub use nodes::heartbeat::REMOVED;
-pub use nodes::live_nodes::{LiveNode, LiveNodes};
-pub use peer::{
+pub use membership::bootstrap::Origin;
+pub use membership::error::{BootstrapError, WipedNode};
+pub use membership::offline_backup::{BackupCoverage, backup_offline};
+pub use membership::quorum_recovery::{Survivor, force_single_node, inspect_survivor};
+pub use membership::restore_backup::{RestoreSummary, restore};
+pub use node_monitoring::heartbeat::REMOVED;
+pub use node_monitoring::live_nodes::{LiveNode, LiveNodes};
+pub use on_demand_maintenance::JobResult;
+pub use peer_rpc::{
     AcceptFuture, CertificateAuthority, Connecting, Duplex, InboundConnection, IssueError,
     IssuedCertificate, Listener, Network, PeerConnection, PeerListener, PeerTls, PeerTlsError, Tcp,
     TlsFileError, TlsFiles, TransportAcceptor, add_ca_certificates, certificate_expiry,
     load_certified_key,
 };
-pub use proposal::queue::ProposalClass;
+pub use proposal::priority_queue::ProposalClass;
 pub use proposal::result::{Busy, CommittedEvent};
 #[cfg(any(test, fuzzing))]
 pub(crate) use rpc_service::fuzz_decoders;
-pub use start::{RaftOptions, RunningRaft, StartError, start};
-pub use status::{ClusterView, NodeView, ShardView};
+pub use startup::{RaftOptions, RunningRaft, StartError, start};

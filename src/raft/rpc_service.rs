@@ -5,13 +5,13 @@ use bytes::Bytes;
 use openraft::raft::AppendEntriesResponse;
 use std::sync::Arc;
 
-use super::base::executor_hooks::ExecutorHooks;
-use super::cluster::{Cluster, Components};
+use super::cluster_handle::{Cluster, Components};
+use super::common::executor_hooks::ExecutorHooks;
 use super::consensus::snapshot_receiver::SnapshotReceiver;
-use super::consensus::{divergence, wire};
-use super::members::error::WipedNode;
-use super::nodes::admission::CallerStatus;
-use super::peer::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, rpc_kind};
+use super::consensus::{log_divergence, rpc_encoding};
+use super::membership::error::WipedNode;
+use super::node_monitoring::peer_authorization::CallerStatus;
+use super::peer_rpc::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, rpc_kind};
 use super::proposal::result::to_wire;
 use crate::model::{decode, encode};
 use crate::state::ShardRelease;
@@ -133,8 +133,8 @@ impl RpcService {
         match kind {
             // Log entries or a heartbeat from the leader.
             rpc_kind::APPEND => {
-                let request = wire::read_append_request(body).map_err(to_message)?;
-                if let Err(diverged) = divergence::check(&replica.log, &request) {
+                let request = rpc_encoding::read_append_request(body).map_err(to_message)?;
+                if let Err(diverged) = log_divergence::check(&replica.log, &request) {
                     replica.ctx.fail(&diverged);
                     return Err(to_message(diverged));
                 }
@@ -144,28 +144,28 @@ impl RpcService {
                 if accepted_leader && caller == CallerStatus::Member {
                     nodes.record_leader_contact();
                 }
-                Ok(wire::append_response(&response).to_vec())
+                Ok(rpc_encoding::append_response(&response).to_vec())
             }
             rpc_kind::VOTE => {
-                let request = wire::read_vote_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_vote_request(body).map_err(to_message)?;
                 let transfer = request.leadership_transfer;
                 nodes.check_vote_hold(transfer).map_err(to_message)?;
                 let response = raft.vote(request).await.map_err(to_message)?;
-                // Check again: an append may have arrived in the meantime and extended the vote
-                // hold.
+                // Check again: an append may have arrived in the meantime and extended the time for
+                // which this node withholds votes.
                 nodes.check_vote_hold(transfer).map_err(to_message)?;
-                Ok(wire::vote_response(&response).to_vec())
+                Ok(rpc_encoding::vote_response(&response).to_vec())
             }
             rpc_kind::PRE_VOTE => {
-                let request = wire::read_vote_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_vote_request(body).map_err(to_message)?;
                 nodes.check_vote_hold(false).map_err(to_message)?;
                 Ok(
-                    wire::vote_response(&raft.pre_vote(request).await.map_err(to_message)?)
+                    rpc_encoding::vote_response(&raft.pre_vote(request).await.map_err(to_message)?)
                         .to_vec(),
                 )
             }
             rpc_kind::TRANSFER => {
-                let request = wire::read_transfer_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_transfer_request(body).map_err(to_message)?;
                 nodes.hold_votes();
                 let result = raft.handle_transfer_leader(request).await;
                 result.map_err(to_message)?.map_err(to_message)?;
@@ -206,7 +206,8 @@ impl RpcService {
                 let counts = leader.watchdog.scan_local().await;
                 encode_response(&to_wire(counts.map(|h| (h.examined, h.processed))))
             }
-            // Peers, including older releases, match the end of this text; see `nodes/profile.rs`.
+            // Peers, including older releases, match the end of this text; see
+            // `node_monitoring/timing_and_stalls.rs`.
             _ => Err(format!("request kind {kind} is unknown here")),
         }
     }
@@ -216,32 +217,32 @@ impl RpcService {
 /// re-encode to the same bytes.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz_decoders(bytes: &[u8]) {
-    use super::{forward, members, nodes, proposal};
-    if let Ok(request) = wire::read_append_request(bytes) {
-        assert_eq!(wire::append_request(&request), bytes);
+    use super::{forwarding, membership, node_monitoring, proposal};
+    if let Ok(request) = rpc_encoding::read_append_request(bytes) {
+        assert_eq!(rpc_encoding::append_request(&request), bytes);
     }
-    if let Ok(response) = wire::read_append_response(bytes) {
-        assert_eq!(wire::append_response(&response), bytes);
+    if let Ok(response) = rpc_encoding::read_append_response(bytes) {
+        assert_eq!(rpc_encoding::append_response(&response), bytes);
     }
-    if let Ok(request) = wire::read_vote_request(bytes) {
-        assert_eq!(wire::vote_request(&request), bytes);
+    if let Ok(request) = rpc_encoding::read_vote_request(bytes) {
+        assert_eq!(rpc_encoding::vote_request(&request), bytes);
     }
-    if let Ok(response) = wire::read_vote_response(bytes) {
-        assert_eq!(wire::vote_response(&response), bytes);
+    if let Ok(response) = rpc_encoding::read_vote_response(bytes) {
+        assert_eq!(rpc_encoding::vote_response(&response), bytes);
     }
-    if let Ok(request) = wire::read_transfer_request(bytes) {
-        assert_eq!(wire::transfer_request(&request), bytes);
+    if let Ok(request) = rpc_encoding::read_transfer_request(bytes) {
+        assert_eq!(rpc_encoding::transfer_request(&request), bytes);
     }
-    let _ = decode::<wire::SnapshotChunk>(bytes);
-    let _ = decode::<wire::ChunkResponse>(bytes);
-    let _ = decode::<nodes::heartbeat::Heartbeat>(bytes);
-    let _ = decode::<forward::propose::ProposeRequest>(bytes);
+    let _ = decode::<rpc_encoding::SnapshotChunk>(bytes);
+    let _ = decode::<rpc_encoding::ChunkResponse>(bytes);
+    let _ = decode::<node_monitoring::heartbeat::Heartbeat>(bytes);
+    let _ = decode::<forwarding::proposals::ProposeRequest>(bytes);
     let _ = decode::<proposal::result::ProposalResult>(bytes);
-    let _ = decode::<forward::withdraw::WithdrawRequest>(bytes);
-    let _ = decode::<forward::remote_attempt::RemoteAttemptRequest>(bytes);
-    let _ = decode::<nodes::profile::NodeProfile>(bytes);
+    let _ = decode::<forwarding::withdraw_attempt::WithdrawRequest>(bytes);
+    let _ = decode::<forwarding::remote_attempt::RemoteAttemptRequest>(bytes);
+    let _ = decode::<node_monitoring::timing_and_stalls::NodeProfile>(bytes);
     let _ = decode::<ShardRelease>(bytes);
-    let _ = decode::<forward::change_feed::FeedResponse>(bytes);
-    let _ = decode::<members::bootstrap::JoinRequest>(bytes);
-    let _ = decode::<nodes::stale_directory::HighWaterMark>(bytes);
+    let _ = decode::<forwarding::change_feed_reads::FeedResponse>(bytes);
+    let _ = decode::<membership::bootstrap::JoinRequest>(bytes);
+    let _ = decode::<node_monitoring::stale_data_dir::HighWaterMark>(bytes);
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use super::State;
 use super::records::label_index::{LabelHash, labels};
 use super::records::schedule_hash::{is_intact, schedule_hash};
-use super::table::worker_queues::WorkerQueues;
+use super::task_table::worker_queue_index::WorkerQueues;
 use crate::model::{Cause, Key, Seq, Ticket, Time};
 
-/// Small, so that a key scan needs several batches from every layer and from the store.
+/// Keys per batch. Small, so that the key scan needs several batches from memory and from the
+/// store.
 const SCAN_BATCH: usize = 2;
 
 impl State {
@@ -26,8 +27,8 @@ impl State {
         let mut unfinished = vec![Vec::new(); self.core.shards.len()];
         let mut last = None;
         let mut keys = Vec::new();
-        // Include labels that were removed in recent layers, to check that the index no longer
-        // lists their tasks.
+        // Include labels that were recently removed from tasks, to check that the index no longer
+        // lists those tasks.
         let mut labelled: BTreeMap<LabelHash, Vec<(Key, Seq)>> = BTreeMap::new();
         for (label, _) in self.table.layers().flat_map(|layer| layer.labels.keys()) {
             labelled.entry(*label).or_default();

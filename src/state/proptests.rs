@@ -2,15 +2,15 @@
 //! lost, duplicated or revived.
 //!
 //! [`log_builder::LogBuilder`] turns a random script into a log. Like the executor, it reads
-//! sequence numbers and fencing tokens from its own state. [`checker::InvariantChecker`] checks
-//! every entry as it is applied. The log is then replayed in other ways, which must give the same
-//! result.
+//! sequence numbers and fencing tokens from its own state. [`invariant_checker::InvariantChecker`]
+//! checks every entry as it is applied. The log is then replayed in other ways, which must give the
+//! same result.
 
-mod checker;
-mod coverage;
 mod disk_faults;
+mod generator_coverage;
 mod generators;
-mod lists;
+mod invariant_checker;
+mod list_queries;
 mod log_builder;
 mod schedules;
 
@@ -81,8 +81,8 @@ fn pseudo_random(seed: u64, a: u64, b: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(&(a ^ b.rotate_left(32)).to_le_bytes(), seed)
 }
 
-/// Randomly advances the prefetch horizon, by loading ahead or by checking for due tasks as a
-/// leader does.
+/// Loads a random amount of upcoming tasks into the timer queue, by prefetching or by checking for
+/// due tasks as a leader does.
 fn advance_horizon(state: &mut State, seed: u64, index: u64) {
     const REACH_MS: u64 = 300_000;
     let until = Time(
@@ -96,7 +96,7 @@ fn advance_horizon(state: &mut State, seed: u64, index: u64) {
 }
 
 /// Returns a hook that randomly evicts records from memory, starts checkpoints, finishes them some
-/// entries later, and advances the prefetch horizon.
+/// entries later, and prefetches upcoming tasks.
 fn random_evictions(seed: u64) -> impl FnMut(&mut State, u64) {
     let mut in_flight: Option<Checkpoint> = None;
     move |state, index| {
@@ -133,7 +133,8 @@ fn steps() -> impl Strategy<Value = Vec<ScriptStep>> {
 proptest! {
     #![proptest_config(crate::test_config::cases(72))]
 
-    /// I-7, I-10, I-13, I-14, I-15, I-18, I-19 and the counts, at every entry.
+    /// Runs the invariant checker, which also verifies the task counts, after every entry of a
+    /// random log (invariants I-7, I-10, I-13, I-14, I-15, I-18 and I-19).
     #[test]
     fn invariants_hold_after_every_entry(steps in steps()) {
         let mut writer = LogBuilder::new();
@@ -169,8 +170,8 @@ proptest! {
 
         let mut late = restored(&bytes);
         prop_assert_eq!(late.hash(), reference.hash());
-        // The state hash does not cover the archive, and comparing snapshots would miss an omission
-        // in both.
+        // Compare archived histories directly. The state hash does not cover them, and comparing
+        // two snapshots would not notice if both omitted one.
         for key in generators::keys() {
             let (actual, expected) = (late.histories(&key), reference.histories(&key));
             prop_assert_eq!(actual.unwrap(), expected.unwrap(), "I-5: the history of {}", key);
@@ -225,7 +226,7 @@ fn scripts_cover_all_stages_events_and_outcomes() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();
-    let mut seen = coverage::Coverage::default();
+    let mut seen = generator_coverage::Coverage::default();
     for _ in 0..120 {
         let steps = steps().new_tree(&mut runner).unwrap().current();
         let mut writer = LogBuilder::new();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::model::Key;
 use crate::state::apply::State;
-use crate::state::read::{ListScan, TaskFilter, TaskListPage};
+use crate::state::queries::{ListScan, TaskFilter, TaskListPage};
 use crate::state::store::StoreFault;
 
 /// A shared handle to the state. One thread applies entries, and readers take the lock between
@@ -23,7 +23,7 @@ struct Inner {
     released: Condvar,
 }
 
-/// Maximum time that a long scan yields to other threads between two slices.
+/// Maximum time that a long scan yields the lock to other threads between two of its steps.
 const MAX_YIELD: Duration = Duration::from_millis(5);
 
 impl SharedState {
@@ -46,7 +46,7 @@ impl SharedState {
         self.with(f)
     }
 
-    /// Lists one page of tasks after a key, releasing the lock between slices.
+    /// Lists one page of tasks after a key, releasing the lock between batches.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -57,20 +57,20 @@ impl SharedState {
         limit: usize,
     ) -> Result<TaskListPage, StoreFault> {
         let mut listing = ListScan::new(filter, after, limit);
-        self.in_slices(|state| state.list_slice(&mut listing))?;
+        self.run_in_steps(|state| state.list_step(&mut listing))?;
         Ok(listing.into_page())
     }
 
-    /// Calls `slice` until it returns `true`, yielding the lock to waiting threads between calls.
+    /// Calls `step` until it returns `true`, yielding the lock to waiting threads between calls.
     ///
     /// # Errors
-    /// The first error that `slice` returns.
-    pub fn in_slices<E>(
+    /// The first error that `step` returns.
+    pub fn run_in_steps<E>(
         &self,
-        mut slice: impl FnMut(&mut State) -> Result<bool, E>,
+        mut step: impl FnMut(&mut State) -> Result<bool, E>,
     ) -> Result<(), E> {
         let mut state = self.lock();
-        while !slice(&mut state)? {
+        while !step(&mut state)? {
             let has_waiters = |_: &mut State| self.0.waiting.load(Ordering::Relaxed) > 0;
             let wait = self
                 .0

@@ -3,34 +3,34 @@
 //! [`Fixture`] holds one node's state and a manual clock. It checks all invariants after every
 //! entry, so a test asserts only the behaviour that it is about.
 
-mod apps;
-mod archive;
-mod attempts;
+mod activity_in_time_window;
+mod app_pauses;
+mod archived_history;
+mod attempt_results;
 mod calendars;
 mod cancel;
-mod change;
+mod checkpoint_helpers;
 mod clock_rewind;
-mod complete;
+mod complete_task;
 mod consistency_check;
-mod groups;
-mod leases;
+mod consumer_partitions;
 mod limits_and_extremes;
-mod memos;
-mod ownership;
-mod pending_runs;
+mod metadata_entries;
+mod post_restore_pause;
 mod queries;
-mod replace;
-mod restore;
+mod resubmit_and_replace;
 mod retention;
 mod retry;
 mod run_now;
 pub(crate) mod schedules;
-mod shard_sets;
+mod shard_ownership;
 mod submit;
-mod sync_checkpoints;
-mod time_window;
-mod timeline;
+mod task_groups;
+mod tasks_by_time;
 mod trigger;
+mod update_task;
+mod withdraw_pending_runs;
+mod worker_leases;
 
 use std::sync::Arc;
 

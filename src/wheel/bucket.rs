@@ -12,7 +12,7 @@ const CHUNK_LEN: usize = if cfg!(test) { 32 } else { 256 };
 /// Maximum number of pooled chunks (1 MiB). Chunks beyond that are freed after a burst.
 const MAX_POOLED_CHUNKS: usize = 256;
 
-/// A pool of empty chunks, so that a cascade does not allocate.
+/// A pool of empty chunks, so that moving entries to a lower wheel level does not allocate.
 #[derive(Default)]
 pub(super) struct ChunkPool(Vec<Vec<Slot>>);
 
@@ -88,8 +88,8 @@ impl WheelBucket {
             .chain([self.tail.as_slice()])
     }
 
-    /// Empties the bucket chunk by chunk, returning each to `pool` after `visit` has seen it. A
-    /// cascade therefore does not double the memory use.
+    /// Empties the bucket chunk by chunk, returning each to `pool` after `visit` has seen it.
+    /// Moving the entries to other buckets therefore does not double the memory use.
     pub fn drain(&mut self, pool: &mut ChunkPool, mut visit: impl FnMut(&[Slot], &mut ChunkPool)) {
         for chunk in std::mem::take(&mut self.full) {
             visit(&chunk, pool);

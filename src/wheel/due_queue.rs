@@ -19,7 +19,7 @@ use super::bucket::{ChunkPool, WheelBucket};
 const MAX_OVERDUE_PREALLOC: usize = 4096;
 
 /// Maximum length of a chunk that is sorted in one step, which takes a fraction of a millisecond.
-/// Tests use smaller limits here and below, so that small inputs cover every path.
+/// Small in tests, so that small inputs cover every path.
 pub(super) const SORT_MAX: usize = if cfg!(test) { 16 } else { 8192 };
 
 /// Maximum number of key ranges into which a longer chunk is split.
@@ -120,10 +120,12 @@ impl SortedRun {
 
 /// Entries that are due but have not been returned yet.
 pub(super) struct DueQueue {
-    /// Overdue inserts since the last expiry, unsorted. `overdue_min` is their earliest tick.
+    /// Entries that were already due when they were inserted, since the last expiry. Unsorted.
     overdue: Vec<Slot>,
+    /// The earliest due tick in `overdue`.
     overdue_min: u64,
-    /// Each run was at least twice as long as the next when it was added.
+    /// Sorted sequences of due entries. Each was at least twice as long as the next when it was
+    /// added.
     runs: Vec<SortedRun>,
 }
 
@@ -164,7 +166,8 @@ impl DueQueue {
         if burst.chunks().flatten().is_sorted() {
             self.push(SortedRun::new(burst.take_chunks(), false));
         } else if burst.len() > SORT_MAX {
-            // A bucket this large is only passed on whole if all its entries have the same tick.
+            // The wheel passes on a bucket this large only if all its entries have the same tick,
+            // so splitting by key alone keeps them in order.
             self.push(SortedRun::new(
                 split_by_key_range(&burst.take_chunks()),
                 true,

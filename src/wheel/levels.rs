@@ -20,8 +20,8 @@ const BITS_PER_LEVEL: u32 = 6;
 const BUCKETS_PER_LEVEL: usize = 1 << BITS_PER_LEVEL;
 const LEVELS: usize = u64::BITS.div_ceil(BITS_PER_LEVEL) as usize;
 
-/// Maximum size of a fully due bucket that is passed on and sorted in one piece. Larger ones are
-/// cascaded first, so that no single step sorts millions of entries.
+/// Maximum size of a fully due bucket that is sorted in one piece. Larger ones are first
+/// redistributed to lower levels, so that no single step sorts millions of entries.
 const MAX_UNCASCADED_LEN: usize = SORT_MAX / 2;
 
 #[derive(Clone, Copy)]
@@ -44,7 +44,8 @@ impl BucketId {
         self.level * BUCKETS_PER_LEVEL + self.digit
     }
 
-    /// Returns the first and last tick that this bucket covers, relative to `edge`.
+    /// Returns the first and last tick that this bucket covers when the levels have advanced to the
+    /// tick `edge`.
     fn tick_range(self, edge: u64) -> (u64, u64) {
         let shift = self.level as u32 * BITS_PER_LEVEL;
         let above = edge.checked_shr(shift + BITS_PER_LEVEL).unwrap_or(0);
@@ -54,7 +55,8 @@ impl BucketId {
     }
 }
 
-/// The wheel's buckets for all entries that are due after `edge`.
+/// The wheel's buckets. They hold all entries that are due after `edge`, the tick up to which the
+/// levels have advanced.
 pub(super) struct Levels {
     edge: u64,
     occupied_levels: u16,
@@ -80,7 +82,8 @@ impl Levels {
         self.edge
     }
 
-    /// Inserts an entry, which must be due after the edge.
+    /// Inserts an entry, which must be due after `edge`, the tick up to which the levels have
+    /// advanced.
     pub fn insert(&mut self, slot: Slot) {
         debug_assert!(
             slot.due > self.edge,
@@ -101,9 +104,9 @@ impl Levels {
         self.earliest().map(|id| self.buckets[id.index()].min_due())
     }
 
-    /// Advances the edge towards `until`, as far as the next due entries, and moves them into
-    /// `newly_due`. They are unsorted, but earlier than all remaining entries. Returns false if
-    /// nothing is due by `until`.
+    /// Advances to the next due entries, but not beyond `until`, and moves them into `newly_due`.
+    /// They are unsorted, but earlier than all remaining entries. Returns false if nothing is due
+    /// by `until`.
     pub fn advance(&mut self, until: u64, newly_due: &mut WheelBucket) -> bool {
         debug_assert!(newly_due.is_empty());
         let Some(id) = self.earliest() else {
@@ -130,8 +133,8 @@ impl Levels {
         true
     }
 
-    /// Redistributes a bucket's entries to lower levels. Entries due at the edge go into
-    /// `newly_due`.
+    /// Redistributes a bucket's entries to lower levels. Entries that are due at the current tick
+    /// go into `newly_due`.
     fn cascade(&mut self, bucket: &mut WheelBucket, newly_due: &mut WheelBucket) {
         let mut pool = std::mem::take(&mut self.pool);
         bucket.drain(&mut pool, |chunk, pool| {

@@ -122,19 +122,19 @@ impl Wheel {
         self.cancelled_count = 0;
     }
 
-    /// Returns the exact earliest due tick, which is before the hand if that entry was inserted
-    /// overdue. Cheap regardless of the number of entries.
+    /// Returns the exact earliest due tick, which is before the current tick if that entry was
+    /// inserted overdue. Cheap regardless of the number of entries.
     pub fn next_due(&self) -> Option<u64> {
-        // The due queue holds entries due by the edge, and the levels hold later ones.
+        // Every entry in the due queue is earlier than every entry in the levels.
         self.due_queue.min_due().or_else(|| self.levels.min_due())
     }
 
-    /// Advances the hand towards `until`, and appends up to `max` entries that are due by then to
-    /// `out`, in `(due, key)` order.
+    /// Advances the current tick towards `until`, and appends up to `max` entries that are due by
+    /// then to `out`, in `(due, key)` order.
     ///
-    /// Returns whether more entries are due. If so, the hand stops just before the next one, and
-    /// the caller should call again with the same `until`. An `until` before the hand is treated as
-    /// the hand.
+    /// Returns whether more entries are due. If so, the current tick stops just before the next
+    /// one, and the caller should call again with the same `until`. An `until` in the past is
+    /// treated as the current tick.
     pub fn expire(&mut self, until: u64, max: usize, out: &mut Vec<Slot>) -> bool {
         let until = until.max(self.hand);
         let before = out.len();

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
+use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::ports::free_port;
-use crate::support::process::{Process, SpawnGuarded};
 use crate::support::{skip, wait_for};
 
 /// A server process, which is stopped on drop.
@@ -66,7 +66,7 @@ impl Server {
         kill_process(pid, Signal::STOP).unwrap();
     }
 
-    /// `kill -9`.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.stop_with(Signal::KILL);
     }
@@ -249,7 +249,7 @@ pub fn postgres_with(extra_args: &'static [&str]) -> Option<Server> {
             .args(extra_args);
         command
     });
-    // SIGKILL would leak shared memory.
+    // Stop PostgreSQL with SIGQUIT, because SIGKILL would leak its shared memory.
     server.stop_signal = Signal::QUIT;
     Some(server)
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::external_servers::{self, Server};
-use super::status::{bridge, count};
+use super::status_helpers::{bridge, count};
 use crate::support::cluster::Cluster;
 use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
@@ -203,7 +203,8 @@ fn committed(broker: &Server) -> BTreeMap<i32, i64> {
     offsets.collect()
 }
 
-/// `cargo test --release --features sled,kafka --test bridges -- --ignored hundred`
+/// Soak test. Run it with `cargo test --release --features sled,kafka --test bridges -- --ignored
+/// hundred`.
 #[test]
 #[ignore = "soak"]
 fn soak_a_hundred_thousand_records_while_nodes_and_broker_are_killed() {

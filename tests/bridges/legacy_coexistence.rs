@@ -1,9 +1,12 @@
 //! Runs horolog alongside the legacy platform on the same Kafka topics, and checks that each task
 //! is delivered once.
 //!
-//! The fake legacy services do only what the real ones are known to do. The gateway accepts
-//! submits, the watcher holds distant tasks until they are nearly due, and the producer holds those
-//! until they are due. The consumer checks Redis for a claim before it delivers.
+//! The fake legacy services do only what the real ones are known to do:
+//!
+//! * The gateway accepts submits.
+//! * The watcher holds far-future tasks until they are nearly due.
+//! * The producer holds nearly due tasks until they are due.
+//! * The consumer delivers a task, unless a stage code in Redis shows that horolog has claimed it.
 
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::message::Message as _;
@@ -16,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use super::external_servers::{self, Server};
 use super::kafka::{Producer, config, consume, create_topics, produce};
 use super::redis::connect;
-use super::status::bridge;
+use super::status_helpers::bridge;
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
 use crate::support::{now_ms, sleep_for, wait_for};
@@ -101,7 +104,8 @@ impl LegacyPlatform {
         self.serve(EXECUTOR, |record| {
             let Some((key, record)) = record else { return };
             let stage = format!("task:{}:{key}", record["appId"].as_str().unwrap());
-            // The sink may lag, but the first value that it writes must be a claim.
+            // horolog's Redis sink may lag, so wait for the task's stage code. A positive code
+            // tells the legacy consumer not to deliver the task.
             let known = wait_for(&stage, || redis.get::<_, Option<i64>>(&stage).unwrap());
             self.consumed.lock().unwrap().insert(key.clone());
             if known > 0 {
@@ -165,8 +169,8 @@ fn run_side_by_side(tasks: u64) {
     wait_for("the bridge to read", || {
         (bridge(&mut client, "old")?["places"].as_object()?.len() == 9).then_some(())
     });
-    // Wait until horolog writes claims. Before that, the legacy consumer would deliver its tasks
-    // too.
+    // Wait until horolog marks its tasks as claimed in Redis. Before that, the legacy consumer
+    // would deliver them too.
     let first = json!({
         "appId": "shop", "uuid": "first", "expireTime": now_ms() + 3_600_000, "url": receiver.url,
     });

@@ -10,14 +10,14 @@ mod external_servers;
 mod kafka;
 #[cfg(all(feature = "kafka", feature = "redis"))]
 mod legacy_coexistence;
-#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
-mod outage;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(feature = "s3")]
 mod s3_backups;
+#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
+mod sink_outages;
 #[cfg(feature = "sql")]
 mod sql;
-mod status;
+mod status_helpers;
 #[path = "../support/mod.rs"]
 mod support;

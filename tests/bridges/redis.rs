@@ -4,7 +4,7 @@ use redis::{Commands as _, Connection};
 use serde_json::{Value, json};
 
 use super::external_servers::{self, Server};
-use super::status::{bridge, count, wait_healthy};
+use super::status_helpers::{bridge, count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::receiver::Receiver;
 use crate::support::tasks::{APP, task};
@@ -168,7 +168,8 @@ fn exchanges_messages_with_legacy_cron_nodes() {
         (rejected == ["nonsense", "shop.unknown"]).then_some(())
     });
 
-    // In the other direction, a legacy node receives its message at the due time.
+    // horolog can also send to Redis: at the due time, the task pushes a message onto a legacy
+    // node's list.
     let mut task = task("handed", now_ms() + 500, "");
     let message = json!({ "taskId": "shop.report", "targetNode": "node-2" });
     task["target"] = json!({ "invoke": "node_2.send", "params": message });
@@ -221,7 +222,8 @@ fn bridges_wait_for_feature_level() {
     });
 }
 
-/// Tests lists, streams and stages on Redis Cluster, where keys are spread over servers.
+/// Tests the list, stream and task-stage bridges on Redis Cluster, where keys are spread over
+/// servers.
 #[test]
 fn works_with_redis_cluster() {
     const EACH: u64 = 50;

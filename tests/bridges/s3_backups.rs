@@ -1,4 +1,4 @@
-//! Backups in an object store, against moto's S3 server.
+//! Tests of backups in an object store, against moto (a mock S3 server).
 
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
@@ -6,14 +6,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::{Command, Output, Stdio};
 
 use super::external_servers::{self, Server};
+use crate::support::child_process::SpawnGuarded;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::{Node, binary};
-use crate::support::process::SpawnGuarded;
 use crate::support::tasks::{metric, read, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
 
-/// Larger than one part of a multipart upload.
+/// A size in bytes that needs more than one part of a multipart upload.
 const LARGE: usize = 18 << 20;
 const PAYLOAD: usize = 900_000;
 
@@ -182,7 +182,7 @@ fn retention_in_a_shared_bucket_deletes_only_its_own_backups() {
         return;
     };
     let mut nodes = [Node::single(&[]), Node::single(&[])];
-    // Named as earlier versions did, without the cluster.
+    // These backups have the file names of earlier versions, which did not include the cluster.
     let legacy = [1, 2].map(|day| format!("2020-01-0{day}T00-00-00.000Z.backup"));
     for (node, name) in nodes.iter().zip(&legacy) {
         let target = format!("s3://backups/shared/{name}");

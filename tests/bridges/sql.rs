@@ -6,7 +6,7 @@ use sqlx::{AnyConnection, AssertSqlSafe, Connection as _, Row as _};
 use std::collections::BTreeMap;
 
 use super::external_servers;
-use super::status::{count, wait_healthy};
+use super::status_helpers::{count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
 use crate::support::ports::closed_url;

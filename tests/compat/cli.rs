@@ -1,13 +1,14 @@
-//! Commands, flags and arguments, as the binary's help shows them.
+//! Checks that the commands, flags and arguments in the binary's help are compatible with the
+//! release.
 //!
-//! Released names that the help no longer lists are probed, because they may be hidden aliases. Every
-//! invocation ends in `-h`, so no command ever runs.
+//! Released names that the help no longer lists are tried out, because they may be hidden aliases.
+//! Every invocation ends in `-h`, so no command ever runs.
 
 use clap::builder::PossibleValue;
 use clap::{Arg, ArgAction, Command};
 
+use crate::breaking_changes::{Item, REQUIRED, assert_compatible, breaking_changes};
 use crate::support::node::binary;
-use crate::surface::{Item, REQUIRED, assert_compatible, breaking_changes};
 
 /// Appends `-h` to the arguments, and returns the help or the usage error.
 type Help<'a> = &'a dyn Fn(&[&str]) -> Result<String, String>;
@@ -46,7 +47,8 @@ fn probe_argument(help: Help<'_>, path: &[&str], (name, old): (&str, &Item), com
     let probe = |argument: &str| help(&[path, &[argument]].concat());
     let is_flag = name.starts_with('-');
     if is_flag && !command.children.contains_key(name) {
-        // A missing or superfluous value yields an error with the canonical name of the flag.
+        // Misuse the flag on purpose: the error for a missing or superfluous value reveals the
+        // flag's canonical name.
         let misuse = if old.has("switch") {
             format!("{name}=x")
         } else {
@@ -77,7 +79,7 @@ fn probe_argument(help: Help<'_>, path: &[&str], (name, old): (&str, &Item), com
     }
 }
 
-/// The arguments of a command, and the names of its subcommands.
+/// Parses a help text into the command's arguments and the names of its subcommands.
 fn parse_help(text: &str) -> (Item, Vec<String>) {
     let usage = text
         .lines()
@@ -162,7 +164,7 @@ fn help_entries(text: &str) -> Vec<(&str, String)> {
 #[test]
 fn command_line_is_compatible() {
     let help = |args: &[&str]| {
-        // Twice, in case a flag takes the first as its value.
+        // Pass `-h` twice, in case a flag takes the first one as its value.
         let output = binary()
             .args(args)
             .args(["-h", "-h"])

@@ -3,12 +3,12 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod breaking_changes;
 mod cli;
 mod metrics;
 mod openapi;
 mod rust_api;
 mod settings;
-mod surface;
 
 use std::path::Path;
 

@@ -1,13 +1,14 @@
-//! Names, types and labels of metrics.
+//! Checks that the names, types and labels of metrics are compatible with the release.
 
 use serde_json::json;
 use std::net::TcpListener;
 
+use crate::breaking_changes::{Item, assert_compatible, breaking_changes, is_built};
 use crate::support::node::binary;
-use crate::surface::{Item, assert_compatible, breaking_changes, is_built};
 
 const SPANS: &str = "horolog_spans";
-/// Has a sample only for the maintenance jobs that have run, so its label values depend on timing.
+/// This metric has a sample only for the maintenance jobs that have run, so its label values depend
+/// on timing.
 const JOB_AGE: &str = "horolog_lifecycle_last_age_seconds";
 
 fn describe(exposition: &str) -> Item {

@@ -1,9 +1,9 @@
-//! Operations and schemas of the OpenAPI document.
+//! Checks that the operations and schemas of the OpenAPI document are compatible with the release.
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use crate::surface::{Item, REQUIRED, assert_compatible, assert_none, breaking_changes};
+use crate::breaking_changes::{Item, REQUIRED, assert_compatible, assert_none, breaking_changes};
 
 const CONSTRAINTS: [&str; 10] = [
     "minimum",
@@ -22,7 +22,7 @@ fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }
 
-/// The elements of an array, or a single value.
+/// Returns the elements of an array. A single value is treated as a one-element array.
 fn elements(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
@@ -87,7 +87,8 @@ impl Schemas<'_> {
     }
 
     fn describe_operation(&self, operation: &Value, item: &mut Item) {
-        // Generated clients name their methods and classes after these.
+        // The operation id and tags are part of the interface: generated clients name their methods
+        // and classes after them.
         item.add(format!("id={}", text(&operation["operationId"])));
         for tag in elements(&operation["tags"]) {
             item.add(format!("tag={}", text(tag)));
@@ -121,7 +122,8 @@ impl Schemas<'_> {
     }
 
     fn describe(&self, schema: &Value, item: &mut Item) {
-        // Including the type behind a reference lets a free-form object become a named one.
+        // Record the JSON type behind a `$ref` too, so that replacing an inline object with a named
+        // schema is not a breaking change.
         item.attributes
             .extend(elements(&self.resolve(schema)["type"]).iter().map(text));
         if let Some(name) = reference(schema) {
@@ -160,7 +162,8 @@ impl Schemas<'_> {
             .iter()
             .chain(elements(&schema["anyOf"]))
         {
-            // Tagged variants are items of their own, so that adding one requires nothing of old requests.
+            // Record each tagged variant as a separate item, so that the required fields of a new
+            // variant do not count as new requirements on old requests.
             match elements(&variant["required"]).first() {
                 Some(tag) => self.describe(variant, item.child(&format!("variant {}", text(tag)))),
                 None => self.describe(variant, item),
@@ -181,7 +184,8 @@ fn document_is_compatible() {
     assert_compatible("openapi", |_| describe(&document));
 }
 
-/// These fields were documented in 7edfc26 and are missing from the baseline.
+/// The due time and target of a task patch were documented in release 7edfc26 but are missing from
+/// the main baseline, so they have a baseline file of their own.
 #[test]
 fn task_patch_documents_due_time_and_target() {
     let expected = Item::parse(include_str!("baseline/openapi-patch.txt"));
@@ -199,7 +203,8 @@ fn detects_breaking_changes_only() {
         "paths": { "t": { "post": { "operationId": "make", "requestBody": content("In"), "responses": { "200": content("Out") } } } },
         "components": { "schemas": { "In": object, "Out": object } },
     });
-    // Null removes the value at the path.
+    // Applies `edits` to the old document and returns the breaking changes. A null edit removes the
+    // value at its path.
     let changes = |edits: &[(&str, Value)]| {
         let mut new = old.clone();
         for (path, value) in edits {

@@ -1,14 +1,14 @@
-//! Settings with their types and defaults.
+//! Checks that the settings, their types and their defaults are compatible with the release.
 //!
-//! The binary cannot print its settings, so they come from the library that it is built from. A real node then
-//! starts with every released default spelled out.
+//! The binary cannot print its settings, so they come from the library that it is built from. A
+//! real node then starts with every released default spelled out.
 
 use horolog::node::settings::Settings;
 use horolog::node::settings::keys::KEYS;
 use horolog::node::settings::load::Sources;
 use serde_json::Value;
 
-use crate::surface::{Item, assert_compatible, breaking_changes, is_built};
+use crate::breaking_changes::{Item, assert_compatible, breaking_changes, is_built};
 
 fn load_file(text: &str) -> Option<Settings> {
     let file = Some(("test.toml".to_owned(), text.to_owned()));
@@ -53,8 +53,8 @@ fn describe(released: &Item) -> Item {
     root
 }
 
-/// Adds each released setting that is no longer listed, if both the file and the environment still accept it
-/// and its released default changes nothing.
+/// Adds the released settings that have become aliases: they are no longer listed, but both the
+/// file and the environment still accept them, and setting their released default changes nothing.
 fn add_aliases(root: &mut Item, released: &Item) {
     for (path, old) in &released.children {
         if root.children.contains_key(path) {
@@ -78,7 +78,8 @@ fn add_aliases(root: &mut Item, released: &Item) {
     }
 }
 
-/// Bridges are tables with fields of their own. Each fixture is loaded and recorded with its defaults filled in.
+/// Records the fields of each kind of bridge, by loading a sample configuration with its defaults
+/// filled in.
 fn describe_bridges(root: &mut Item) {
     for line in include_str!("bridges.toml")
         .lines()

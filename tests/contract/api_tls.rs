@@ -94,7 +94,8 @@ fn serves_https_and_reloads_certificate() {
     let other = cli(&["cluster", "status", "--server", &other], &[]);
     assert!(other.stderr.contains("uses TLS"), "{other:?}");
 
-    // The node delivers to itself, as a receiver whose CA only this node trusts.
+    // The node delivers a webhook to its own HTTPS port, which acts as a receiver with a private
+    // CA.
     assert!(node.logs().contains("HTTPS_PROXY is set but ignored"));
     let own = format!("{url}/livez");
     let submit = [
@@ -121,7 +122,8 @@ fn serves_https_and_reloads_certificate() {
         node.logs().contains("api.tls.key: ").then_some(())
     });
     assert_ne!(server_cert(&node), first);
-    // The first SIGHUP also reloaded the CAs for receivers.
+    // The first SIGHUP also reloaded the CA certificates that the node trusts for webhook
+    // receivers.
     assert!(
         node.logs()
             .contains("reloaded the CA certificates for https receivers")

@@ -119,7 +119,8 @@ fn completed_task_is_not_delivered() {
         (&ended["stage"], &ended["attempt"]),
         (&json!("done"), &json!(0))
     );
-    // The same holds for a task that is already due and only held by a pause.
+    // A task that is already due, but held back by a pause, can also be completed before any
+    // delivery.
     node.post("/v1/apps/d-early/pause", &json!({})).expect(200);
     node.submit(&task("d-early", "due", &url));
     done("d-early", "due", &json!({ "ok": true })).expect(200);
@@ -132,7 +133,7 @@ fn completed_task_is_not_delivered() {
 #[test]
 fn reported_failure_depends_on_stage() {
     let node = shared();
-    // A scheduled task becomes dead immediately.
+    // Reporting a failure makes a scheduled task dead immediately.
     node.submit(&with(
         task("d-fail", "early", closed_url()),
         json!({ "delay": "1h" }),
@@ -150,7 +151,7 @@ fn reported_failure_depends_on_stage() {
     );
     done("d-fail", "early", &json!({ "ok": false })).expect(200);
     done("d-fail", "early", &json!({})).problem(409);
-    // An accepted task is retried according to its policy.
+    // Reporting a failure for an accepted (202) task retries it according to its policy.
     let extra = json!({ "retry": { "attempts": 2, "backoff": { "fixed": "10m" } } });
     accepted("d-fail", "later", extra);
     let retried = done("d-fail", "later", &json!({ "ok": false, "error": "broke" }))
@@ -160,7 +161,7 @@ fn reported_failure_depends_on_stage() {
         (&retried["stage"], &retried["error"]),
         (&json!("retrying"), &json!("broke"))
     );
-    // A retrying task becomes dead.
+    // Reporting a failure makes a retrying task dead.
     let dead = done("d-fail", "later", &json!({ "ok": false }))
         .expect(200)
         .json();
@@ -190,7 +191,8 @@ fn rejects_conflicting_completion_of_finished_task() {
 fn v1_rejects_completion_of_unknown_task() {
     done("d-unknown", "a", &json!({})).problem(404);
     done("d-unknown", "a", &json!({ "ok": false })).problem(404);
-    // The rejected requests left no early-completion marker.
+    // The rejected completions were not remembered: a task submitted later under that id is
+    // unaffected.
     let created = shared().submit(&with(
         task("d-unknown", "a", closed_url()),
         json!({ "delay": "1h" }),

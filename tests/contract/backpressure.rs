@@ -163,7 +163,8 @@ fn tasks_held_by_a_breaker_run_when_the_target_recovers() {
         node.submit(&once(id));
         node.wait_stage("ill", id, "dead");
     }
-    // More tasks than probes: the others are held until the breaker closes.
+    // Submit more tasks than the circuit breaker lets through as probes. The others wait until it
+    // closes.
     let held = ["e", "f", "g", "h", "i", "j"];
     batch(&node, &held.map(once));
     let explanation = held
@@ -226,7 +227,8 @@ fn batch(node: &Node, tasks: &[Value]) -> Vec<Value> {
 /// interleaved with the backlog instead of waiting behind it.
 #[test]
 fn applications_share_target_fairly() {
-    // Concurrent calls can overtake a preempted one without bound, so use a single slot.
+    // Allow one delivery at a time. Concurrent deliveries could arrive in any order, and this test
+    // checks the order.
     const SLOTS: usize = 1;
     const CALM: usize = 20;
     let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", &SLOTS.to_string())]);

@@ -100,7 +100,7 @@ fn records_skipped_occurrence_with_calendar_name() {
     let skipped = wait_for("a skipped occurrence", || fires("c.freeze").pop());
     let fields = ["outcome", "reason", "calendar"].map(|field| &skipped[field]);
     assert_eq!(fields, ["skipped", "calendar", "c-freeze"]);
-    // After the freeze is removed, later occurrences run and none is lost.
+    // Once the calendar no longer excludes any time, later occurrences run and none is lost.
     put("c-freeze", &json!({ "note": "over" })).expect(200);
     wait_for("a run", || {
         let fires = fires("c.freeze");

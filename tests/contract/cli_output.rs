@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 
 use super::task_helpers::{task, with};
+use crate::support::child_process::SpawnGuarded;
 use crate::support::http::{Client, send};
 use crate::support::node::{binary, shared};
 use crate::support::ports::closed_url;
-use crate::support::process::SpawnGuarded;
 use crate::support::receiver::{Reply, receiver};
 use crate::support::wait_for;
 
@@ -43,8 +43,9 @@ fn receiver_prints_requests_and_exits_on_closed_pipe() {
     send(at, "GET", "/", &[], b"").expect(503);
     assert!(line().ends_with("Z  GET /  responded 503"));
     drop(out);
-    // A process that another test is spawning holds a copy of the read end until it calls exec,
-    // so the first write may still succeed. The receiver may also exit before it responds.
+    // Keep sending until the receiver exits. Its first write to the closed pipe may still succeed,
+    // because a process that another test is spawning holds a copy of the read end until exec. The
+    // receiver may also exit before it responds.
     let status = wait_for("the receiver to exit", || {
         let _ = Client::new(at).get("/");
         child.try_wait().unwrap()

@@ -10,10 +10,10 @@ use std::sync::mpsc::{Receiver, channel};
 use tempfile::NamedTempFile;
 
 use super::task_helpers::{task, with};
+use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::http::{HttpResponse, send};
 use crate::support::node::{binary, cli};
 use crate::support::ports::{closed_url, free_ports};
-use crate::support::process::{Process, SpawnGuarded};
 use crate::support::{deadline, wait_for};
 
 pub struct DevCluster {
@@ -125,7 +125,7 @@ fn is_gone(pid: Pid) -> bool {
             .is_some_and(|(_, rest)| rest.starts_with('Z'))
 }
 
-/// Reserves the ports of one `dev`: APIs, peers and the receiver.
+/// Reserves the API, peer and receiver ports for one `horolog dev` cluster.
 pub fn port() -> u16 {
     free_ports(151)
 }
@@ -214,7 +214,7 @@ fn killed_node_stays_down_by_default() {
         log.contains("node 1 exited; use --restart to restart nodes automatically")
             .then_some(())
     });
-    // `--restart` starts the new process before it prints that line.
+    // With `--restart`, a new node process would already be running by now.
     assert!(dev.nodes().is_empty());
     assert!(TcpStream::connect(dev.address(1)).is_err());
 }

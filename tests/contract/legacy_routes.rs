@@ -146,7 +146,8 @@ fn done_before_submit_creates_completed_task() {
             (&json!("done"), &json!(0))
         );
     }
-    // The same applies to a legacy submit. An unmarked task is still delivered.
+    // A completion that arrives first also applies to a task from the legacy `/submit`. A task
+    // without such a completion is still delivered.
     data(&node.post("/api/task/done", &json!({ "appId": "o-born", "uuid": "c" })));
     data(&node.post(
         "/submit",

@@ -13,7 +13,8 @@ use crate::support::node::Node;
 use crate::support::ports::closed_url;
 use crate::support::{now_ms, wait_for};
 
-/// Replaced by a reserved address after mutation, so that no mutant names another host.
+/// Placeholder for the webhook URL. It is replaced by a reserved address only after a request has
+/// been mutated, so that fuzzing cannot produce the name of another host.
 const TARGET: &str = "@target";
 const THREADS: u64 = 8;
 /// Allowed growth of resident memory, for accepted tasks and memory that the allocator retains.

@@ -104,7 +104,7 @@ fn response_explains_day_fields() {
     );
     let either = patch("days.five", json!({ "day_rule": "either" }));
     assert_eq!(either["day_rule"], "either");
-    // An unrelated patch keeps the day rule.
+    // A patch of other fields leaves `day_rule` unchanged.
     let labelled = patch("days.five", json!({ "labels": { "a": "b" } }));
     assert_eq!(
         (&labelled["version"], &labelled["day_rule"]),

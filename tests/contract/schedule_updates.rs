@@ -187,7 +187,8 @@ fn bulk_actions_filter_by_label_and_group() {
         "{rejected}"
     );
 
-    // The same through the CLI, where matching all schedules must be explicit.
+    // Repeat the bulk actions through the CLI, where `schedule bulk delete` without a filter is a
+    // usage error.
     let cli = |args: &[&str]| shared().cli(&[&["schedule", "bulk"], args].concat());
     let resumed = cli(&["resume", "--group=bulk", "--label=team=a"]);
     assert!(

@@ -1,5 +1,5 @@
-//! Credential headers are bound to their origin: moving a task or schedule to another origin drops
-//! them.
+//! Credential headers are bound to the origin of the target URL: changing the URL of a task or
+//! schedule to another origin drops them.
 
 use serde_json::{Value, json};
 

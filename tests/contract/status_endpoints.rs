@@ -140,7 +140,7 @@ fn cluster_status_shows_single_node() {
     }
 }
 
-/// An unfinished task holds back its shard's committed position until the task finishes.
+/// In `/v1/cluster`, a shard's `committed` position does not advance past an unfinished task.
 #[test]
 fn unfinished_task_holds_back_committed_position() {
     let node = Node::single(&[]);
@@ -182,7 +182,7 @@ fn unfinished_task_holds_back_committed_position() {
 struct Family {
     kind: String,
     has_help: bool,
-    /// (name, labels, value)
+    /// The name, labels and value of each sample.
     samples: Vec<(String, BTreeMap<String, String>, f64)>,
 }
 

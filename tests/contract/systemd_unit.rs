@@ -8,10 +8,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::http::{HttpResponse, connect, read};
 use crate::support::node::{cli, program};
 use crate::support::ports::free_address;
-use crate::support::process::{Process, SpawnGuarded};
 use crate::support::wait_for;
 
 const UNIT: &str = include_str!("../../deploy/horolog.service");

@@ -86,7 +86,8 @@ fn removing_a_token_ends_its_streams_and_polls_on_every_node() {
     let admin = Caller::admin(&cluster.nodes[0]);
     let token = admin.create_token("ci", "manage", &[]);
     let session = token.create_session();
-    // A lease that a revoked poll kept would outlast the test.
+    // Use long leases, so that a task wrongly leased to the revoked poll stays leased until the
+    // test ends.
     admin
         .send("PUT /v1/queues/mail", &json!({ "lease": "10m" }))
         .expect(200);
@@ -179,7 +180,7 @@ fn removing_a_token_aborts_its_backup_download() {
     let node = Node::single(&SETTINGS);
     let admin = Caller::admin(&node);
     let token = admin.create_token("backup", "operate", &[]);
-    // More incompressible data than the socket buffers hold.
+    // Store more incompressible data than the socket buffers hold.
     let hashes = (0..14_000_u32).map(|n| blake3::hash(&n.to_le_bytes()).to_string());
     let payload: String = hashes.collect();
     for id in 0..16 {

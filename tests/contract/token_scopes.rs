@@ -8,17 +8,19 @@ use super::token_client::{Caller, SETTINGS, queue_task};
 use crate::support::node::Node;
 use crate::support::wait_for;
 
-/// How a route treats a `manage` token for `shop` that addresses objects of `bank`.
+/// How a route responds when a `manage` token that is scoped to the application `shop` addresses
+/// objects of the application `bank`.
 enum Decision {
     /// Allowed: scopes do not restrict reads.
     Read,
-    /// 401: closed to all cluster tokens.
+    /// 401: the route is for nodes only, and rejects all API tokens.
     Internal,
     /// 403: needs the role `operate`, which cannot be scoped.
     Operator,
     /// 403 for this body: the object belongs to another application, or to none.
     Denied(Value),
-    /// 200 for this body, with foreign objects left out; the response contains this text.
+    /// 200 for this request body, with other applications' objects left out. The response must
+    /// contain this text.
     Filtered(Value, &'static str),
 }
 
@@ -72,7 +74,8 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("POST /v1/tasks", Denied(own(chain.clone()))),
         ("POST /v1/tasks", Denied(own(nested.clone()))),
         ("POST /v1/tasks/batch", Filtered(own(nested.clone()), r#""status":403"#)),
-        // Groups are looked up in the task's own application.
+        // `part_of` is resolved in the task's own application, so it cannot name a task group of
+        // `bank`.
         ("POST /v1/tasks/batch", Filtered(own(json!({ "part_of": "bank.x" })), "waits for others")),
         ("DELETE /v1/tasks/{app}/{id}", none()),
         ("PATCH /v1/tasks/{app}/{id}", Denied(json!({ "delay": "2h" }))),
@@ -283,7 +286,7 @@ fn application_with_dots_owns_its_schedules() {
         .problem(403);
     acme.send("POST /v1/schedules", &schedule("com.acmeinc.x"))
         .problem(403);
-    // For everyone else the first dot still ends the group.
+    // For other tokens, the schedule's group is still the part of its id before the first dot.
     for (caller, id) in [(&com, "com.acme.nightly"), (&admin, "com.acme.weekly")] {
         assert_eq!(
             caller

@@ -479,7 +479,8 @@ fn slow_target_does_not_block_others() {
     slow.wait("/slow", 2);
     node.submit(&task("c-slow", "fast", &receiver().url("/fast")));
     node.wait_stage("c-slow", "fast", "done");
-    // Explanations name a cause only for an attempt that began more than 20 ms late.
+    // The `explain` route names a cause of delay only for an attempt that began more than 20 ms
+    // late.
     sleep_until(now_ms() + 100);
     assert_eq!(slow.seen("/slow").len(), 2);
     slow.open("/slow");

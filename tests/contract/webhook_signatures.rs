@@ -100,7 +100,7 @@ fn rotates_signing_key() {
     let both = deliver(node, app, "both", json!(1));
     assert!(is_signed_by(&both, &old_secret) && is_signed_by(&both, &new_secret));
 
-    // Posting the secret of a retiring key reactivates that key.
+    // Posting the secret of a key that is being phased out reactivates that key.
     let again = json!({ "secret": old_secret, "retire": "1h" });
     let again = node.post("/v1/apps/g-turn/keys", &again).expect(200).json();
     assert_eq!(

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::clients::backup::{self, Backup};
 use crate::clients::{Env, Phase, ROLES, Request, Response};
-use crate::recording::NdjsonWriter;
+use crate::history_recorder::NdjsonWriter;
 use crate::rng::Rng;
 use crate::support::http::Client;
 use crate::support::node::{Node, binary};
@@ -19,7 +19,7 @@ use crate::support::{deadline, now_us};
 use crate::test_cluster::TestCluster;
 use crate::workload::{WorkloadClient, WorkloadState};
 
-/// The first process number of these clients in the history.
+/// The Jepsen process id under which the first of these clients appears in the history.
 const FIRST_PROCESS: u64 = 800;
 
 struct Control {

@@ -10,7 +10,8 @@ use crate::fault::{self, FAULTS, FaultKind};
 use crate::options::{Options, RANDOM};
 use crate::rng::Rng;
 
-/// Percentage of faults that overlap with a second fault, once every fault has occurred once.
+/// Percentage of faults that overlap with a second fault. Overlaps begin only after every kind of
+/// fault has occurred once.
 const OVERLAP_PERCENT: u64 = 35;
 /// Fault families that may overlap with one of `SECONDARY_FAMILIES`. The two do not interfere with
 /// each other, and the primary fault lasts longer.
@@ -24,7 +25,7 @@ const PRIMARY_FAMILIES: [&str; 7] = [
     "overload",
 ];
 const SECONDARY_FAMILIES: [&str; 2] = ["kill", "pause"];
-/// Minimum run length for the `steady` Raft timing and for slow faults.
+/// Only runs at least this long use slow faults or the `steady` (default) Raft timing.
 const LONG_RUN_MIN_SECONDS: u64 = 60;
 
 /// Range of the pause before each fault, in milliseconds.
@@ -52,7 +53,7 @@ pub struct Plan {
     /// the exported log lacks its beginning.
     pub purges: bool,
     pub steps: Vec<FaultStep>,
-    /// Seeds of the workload, the proxies and the sink.
+    /// RNG seeds of the workload, the proxies and the webhook sink.
     pub seeds: [u64; 3],
 }
 

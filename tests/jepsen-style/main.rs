@@ -27,17 +27,17 @@ mod client_driver;
 mod clients;
 mod fault;
 mod fault_plan;
-mod loop_disk;
-mod netns_network;
+mod history_recorder;
+mod host_stall_monitor;
+mod loop_device_disk;
+mod network_namespaces;
 mod options;
-mod recording;
-mod recovery;
+mod recovery_check;
 mod report;
 mod rng;
-mod run_ledger;
+mod run_totals;
 mod runner;
 mod seeded_bug_trials;
-mod stall_monitor;
 mod tcp_proxy;
 mod test_cluster;
 mod verdict;
@@ -71,12 +71,12 @@ fn run_seed(options: Options) -> Result<(), String> {
     let plan = Plan::new(options);
     println!(
         "--- {}: just jepsen {}",
-        run_ledger::tested_build(),
+        run_totals::tested_build(),
         plan.options.to_args()
     );
     let run = || runner::run(&plan);
     let outcome = catch_unwind(AssertUnwindSafe(run)).map_err(|_| {
-        run_ledger::append_aborted(&plan);
+        run_totals::append_aborted(&plan);
         format!("seed {} aborted", plan.options.seed)
     })?;
     for verdict in &outcome.verdicts {
@@ -154,7 +154,7 @@ fn survives_snapshots_and_packet_loss() {
 fn sums() {
     print!(
         "{}",
-        run_ledger::LedgerTotals::from_rows(&run_ledger::rows()).to_markdown()
+        run_totals::LedgerTotals::from_rows(&run_totals::rows()).to_markdown()
     );
 }
 

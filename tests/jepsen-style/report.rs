@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use std::fs;
 
 use crate::fault_plan::Plan;
-use crate::recording;
-use crate::run_ledger;
+use crate::history_recorder;
+use crate::run_totals;
 use crate::runner::RunOutcome;
 
 const WIDTH: f64 = 1_200.0;
@@ -18,7 +18,7 @@ const PLOT_HEIGHT: f64 = 260.0;
 /// second late are always plotted.
 const POINTS_MAX: usize = 6_000;
 
-/// Writes `verdicts.json` and `report.html`, and appends the run to the ledger.
+/// Writes `verdicts.json` and `report.html`, and appends a summary of the run to `ledger.ndjson`.
 pub fn write(outcome: &RunOutcome, plan: &Plan, skipped: &BTreeMap<String, String>) {
     let (dir, fault_counts) = (&outcome.dir, &outcome.fault_counts);
     let verdicts: Vec<Value> = outcome
@@ -31,16 +31,17 @@ pub fn write(outcome: &RunOutcome, plan: &Plan, skipped: &BTreeMap<String, Strin
             })
         })
         .collect();
-    let history = recording::read(&dir.join("history.ndjson"));
-    let sink = recording::read(&dir.join("sink.ndjson"));
-    let faults = recording::read(&dir.join("faults.ndjson"));
+    let history = history_recorder::read(&dir.join("history.ndjson"));
+    let sink = history_recorder::read(&dir.join("sink.ndjson"));
+    let faults = history_recorder::read(&dir.join("faults.ndjson"));
     let all = json!({
         "seed": plan.options.seed, "ok": outcome.is_ok(), "repeat": outcome.repro_command,
         "verdicts": verdicts, "happened": fault_counts, "skipped": skipped,
         "operations": count_operations(&history), "deliveries": sink.len(),
     });
     fs::write(dir.join("verdicts.json"), format!("{all:#}\n")).unwrap();
-    // Runs with a seeded bug say nothing about the product, so they stay out of the ledger.
+    // Runs with a seeded bug say nothing about the product, so they are left out of the totals over
+    // all runs.
     if plan.options.bug.is_none() {
         append_to_ledger(outcome, plan, &history, skipped);
     }
@@ -104,7 +105,7 @@ td,th{border:1px solid #ccc;padding:2px 8px;text-align:left;vertical-align:top}p
 white-space:pre-wrap}.ok{background:#cfc}.bad{background:#fbb}svg{display:block;background:#fafafa}\
 text{font-size:10px}</style>";
 
-/// Appends a summary of the run to the ledger of all runs.
+/// Appends a summary of the run to `ledger.ndjson`, the list of all runs.
 fn append_to_ledger(
     outcome: &RunOutcome,
     plan: &Plan,
@@ -117,9 +118,9 @@ fn append_to_ledger(
     let failed = outcome.verdicts.iter().filter(|v| !v.ok);
     let violations: Vec<&str> = failed.map(|v| v.name).collect();
     let skipped: Vec<&String> = skipped.keys().collect();
-    run_ledger::append(&json!({
+    run_totals::append(&json!({
         "seed": plan.options.seed, "options": plan.options.to_args(), "ok": outcome.is_ok(),
-        "commit": run_ledger::tested_build(), "checkout": run_ledger::checkout(), "began_us": t(history.first()),
+        "commit": run_totals::tested_build(), "checkout": run_totals::checkout(), "began_us": t(history.first()),
         "seconds": (t(history.last()) - t(history.first())) / 1_000_000,
         "checked": checked, "undecided": undecided, "violations": violations,
         "faults": outcome.fault_counts, "skipped": skipped, "operations": count_operations(history),

@@ -15,14 +15,14 @@ use crate::client_driver::ClientDriver;
 use crate::clients::Phase;
 use crate::fault::{ActiveFault, FaultError, FaultKind, NETNS};
 use crate::fault_plan::Plan;
-use crate::loop_disk::LoopDisk;
-use crate::netns_network::NetnsNetwork;
+use crate::history_recorder::{self, FaultLog, History};
+use crate::host_stall_monitor::StallMonitor;
+use crate::loop_device_disk::LoopDisk;
+use crate::network_namespaces::NetnsNetwork;
 use crate::options::Options;
-use crate::recording::{self, FaultLog, History};
-use crate::recovery;
+use crate::recovery_check;
 use crate::report;
 use crate::rng::Rng;
-use crate::stall_monitor::StallMonitor;
 use crate::support::node::binary;
 use crate::support::{now_ms, now_us, schedule_workload, skip};
 use crate::tcp_proxy::Proxies;
@@ -37,7 +37,7 @@ const OPERATIONS: [&str; 12] = [
     "submit", "cancel", "change", "run", "complete", "read", "list", "bulk", "schedule", "pause",
     "resume", "shards",
 ];
-/// Process number of the client that runs after the workload has stopped.
+/// Jepsen process id of the client that runs after the workload has stopped.
 const FINAL_PROCESS: u64 = 900;
 
 /// The result of a run.
@@ -45,7 +45,7 @@ pub struct RunOutcome {
     pub dir: PathBuf,
     pub verdicts: Vec<Verdict>,
     pub repro_command: String,
-    /// How often each fault was injected, for the ledger.
+    /// How often each fault was injected, for the totals over all runs.
     pub fault_counts: BTreeMap<String, u64>,
 }
 
@@ -106,7 +106,7 @@ pub fn run(plan: &Plan) -> RunOutcome {
     let mut results = inject_faults(&mut cluster, plan, &faults);
     let _ = cluster.wait(|_| {
         shared.history.flush();
-        let history = recording::read(&dir.join("history.ndjson"));
+        let history = history_recorder::read(&dir.join("history.ndjson"));
         let leased = shared.grants.load(Ordering::Relaxed) >= MIN_SUCCESSES;
         (leased && rare_operations(&history).next().is_none()).then_some(())
     });
@@ -120,7 +120,8 @@ pub fn run(plan: &Plan) -> RunOutcome {
         Rng::new(0),
         Default::default(),
     );
-    let mut verdicts = recovery::heal(&mut cluster, |cluster| quiesce(cluster, &mut final_client));
+    let mut verdicts =
+        recovery_check::heal(&mut cluster, |cluster| quiesce(cluster, &mut final_client));
     clients.finish(&cluster);
     verdicts.push(final_reads(&mut cluster, &shared, &mut final_client));
     verdicts.push(save_schedules(&mut cluster, &mut final_client, &dir));
@@ -129,7 +130,7 @@ pub fn run(plan: &Plan) -> RunOutcome {
     verdicts.push(check_coverage(
         &cluster,
         &results,
-        &recording::read(&dir.join("history.ndjson")),
+        &history_recorder::read(&dir.join("history.ndjson")),
     ));
     verdicts.push(check_no_crashes(&cluster));
     verdicts.push(stop_and_export(&mut cluster, &dir));
@@ -166,7 +167,7 @@ fn create_run_dir(options: &Options) -> PathBuf {
         Some(bug) => format!("{bug}-{seed}"),
         None => seed.to_string(),
     };
-    let dir = recording::runs_dir().join(name);
+    let dir = history_recorder::runs_dir().join(name);
     if dir.exists() {
         // A killed run may have left its disks mounted.
         for entry in fs::read_dir(&dir).unwrap().flatten() {
@@ -364,12 +365,12 @@ fn final_reads(
         ids.extend(cluster.wait(|_| {
             let id = shared.unique_id("f");
             client
-                .submit_at(*node, *endpoint, recovery::APP, &id)
+                .submit_at(*node, *endpoint, recovery_check::APP, &id)
                 .is_ok()
                 .then_some(id)
         }));
     }
-    let mut verdict = recovery::check_serves(cluster, &ids);
+    let mut verdict = recovery_check::check_serves(cluster, &ids);
     for (node, endpoint) in &endpoints {
         let listed = cluster.wait(|_| {
             workload::list_all(client, (*node, *endpoint), None, "&limit=1000").then_some(())
@@ -413,7 +414,7 @@ fn check_coverage(cluster: &TestCluster, results: &FaultResults, history: &[Valu
     violations.extend(rare_operations(history).map(|(f, count)| {
         format!("only {count} successful {f} operations: too few to be conclusive")
     }));
-    let records = recording::read(&cluster.root.join("clients.ndjson"));
+    let records = history_recorder::read(&cluster.root.join("clients.ndjson"));
     for kind in ["grant", "feed", "restore"] {
         if !records.iter().any(|record| record["type"] == kind) {
             violations.push(format!("no {kind} was recorded"));

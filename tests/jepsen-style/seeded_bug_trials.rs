@@ -47,7 +47,7 @@ const STATE_MACHINE: Detector = Tests("state::tests");
 const REPLICAS: Detector = Tests("state::proptests::replicas_agree_despite_different_evictions");
 const SNAPSHOT: Detector = Tests("state::proptests::snapshot_plus_log_tail_equals_replay");
 const STORE: Detector = Tests("state::proptests::reopened_store_plus_log_tail_equals_replay");
-const LISTS: Detector = Tests("state::proptests::lists");
+const LISTS: Detector = Tests("state::proptests::list_queries");
 const SIMULATED: Detector = Simulator(5, 20);
 const RESTARTS: Detector = Scenario("hundred_restarts");
 const NO_FAULTS: Detector = Harness(15, "none");
@@ -86,12 +86,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CatchUpAll
         | Bug::PauseIgnored => &[Tests("state::tests::schedules"), SIMULATED],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
-        Bug::DeniedWithLease => &[Tests("raft::nodes::lease"), PARTITIONS],
+        Bug::DeniedWithLease => &[Tests("raft::node_monitoring::dispatch_lease"), PARTITIONS],
         Bug::MoreMoves => &[Tests("raft::shards::balance")],
-        Bug::PausedAppCalled => &[Tests("executor::core"), SIMULATED],
+        Bug::PausedAppCalled => &[Tests("executor::locked_state"), SIMULATED],
         Bug::BreakerNeverOpens => &[Tests("executor::flow_control::circuit_breaker")],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
-        // No task is purged during a harness run.
+        // Only unit tests can catch this bug, because no task is purged during a harness run.
         Bug::RetireDropsPending => &[STATE_MACHINE],
         Bug::LeaseGrantedTwice => &[RESTARTS, Harness(15, "restart")],
         Bug::KeyLimitIgnored
@@ -103,16 +103,16 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::MissingLogAccepted => &[Scenario("node_without_its_log")],
         Bug::StallIgnored => &[Scenario("full_disk_on"), Harness(0, "full-disk")],
         Bug::StaleRead => &[PARTITIONS],
-        Bug::BlindRepeat => &[Tests("raft::forward::propose"), PARTITIONS],
+        Bug::BlindRepeat => &[Tests("raft::forwarding::proposals"), PARTITIONS],
         Bug::StampGoesBack => &[Tests("raft::proposal::proposer"), CLOCKS],
         Bug::BulkOneTooMany => &[NO_FAULTS],
         Bug::ReplayFires => &[KILLS],
-        Bug::LeaseIgnored => &[Tests("executor::core"), PARTITIONS],
-        Bug::EarlyDispatch => &[Tests("executor::core"), NO_FAULTS],
-        Bug::BegunWithdrawn => &[Tests("executor::core::attempts"), NO_FAULTS],
-        Bug::RestoredForAll => &[Tests("executor::core::attempts"), NO_FAULTS],
+        Bug::LeaseIgnored => &[Tests("executor::locked_state"), PARTITIONS],
+        Bug::EarlyDispatch => &[Tests("executor::locked_state"), NO_FAULTS],
+        Bug::BegunWithdrawn => &[Tests("executor::locked_state::attempt_phases"), NO_FAULTS],
+        Bug::RestoredForAll => &[Tests("executor::locked_state::attempt_phases"), NO_FAULTS],
         Bug::OutcomeDropped => &[Tests("node::outcome_proposer"), PARTITIONS],
-        Bug::ClockBelieved => &[Tests("node::clock"), CLOCKS],
+        Bug::ClockBelieved => &[Tests("node::system_clock"), CLOCKS],
     }
 }
 
@@ -183,7 +183,7 @@ pub fn print_table(selection: &str) {
 /// How a seeded bug was caught: one row of the table.
 struct Detection {
     by: String,
-    /// The number of seeds or test cases that were needed.
+    /// The number of seeds or test cases that ran until the bug was caught.
     after: String,
     message: String,
 }

@@ -208,7 +208,7 @@ async fn wait_until_open(shared: &ProxyState, link: Link) {
     if is_blocked(modes.borrow_and_update().get(&link)) {
         shared.count_hit();
     }
-    // The sender lives as long as `shared`.
+    // Waiting cannot fail, because the channel's sender lives as long as `shared`.
     let _ = modes.wait_for(|modes| !is_blocked(modes.get(&link))).await;
 }
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use crate::fault::{DISK_FAMILIES, FaultError};
 use crate::fault_plan::Plan;
-use crate::loop_disk::LoopDisk;
-use crate::netns_network::NetnsNetwork;
+use crate::loop_device_disk::LoopDisk;
+use crate::network_namespaces::NetnsNetwork;
 use crate::rng::Rng;
 use crate::support::http::{Client, HttpResponse, TOKEN};
 use crate::support::node::Node;
@@ -29,7 +29,7 @@ const LOG_FILTER_VAR: &str = "JEPSEN_LOG";
 const DISK_MIB: (u64, u64) = (512, 64);
 /// Timeout of the harness's own requests to a node.
 const REQUEST_TIMEOUT: Duration = seconds(2);
-/// The process number of a fault's operations in the history.
+/// The Jepsen process id under which operations sent by a fault appear in the history.
 const FAULT_PROCESS: u64 = 901;
 /// Waits longer than this throttle the workload, so that the cluster can recover on an overloaded
 /// machine.
@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The id and proxied HTTP address of each node, for clients. Updated when the membership changes.
 pub type Endpoints = Arc<RwLock<Vec<(u64, SocketAddr)>>>;
 
-/// The nodes of a run, with their network, disks and sink.
+/// The nodes of a run, with their network, disks and webhook sink.
 pub struct TestCluster {
     pub nodes: Vec<Node>,
     pub proxies: Proxies,
@@ -223,7 +223,8 @@ impl TestCluster {
         self.peers[&id]
     }
 
-    /// A client for a fault that needs operations of its own in the history.
+    /// Returns a client with which a fault can send its own operations and record them in the
+    /// history.
     pub fn fault_client(&self, rng: &mut Rng) -> WorkloadClient {
         let workload = self.workload.upgrade().expect("the workload is running");
         WorkloadClient::new(workload, FAULT_PROCESS, rng.fork(), Arc::default())

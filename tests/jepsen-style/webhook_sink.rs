@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
-use crate::recording::DeliveryLog;
+use crate::history_recorder::DeliveryLog;
 use crate::rng::Rng;
 use crate::support::now_us;
 

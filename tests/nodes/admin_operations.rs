@@ -3,12 +3,12 @@
 //!
 //! Each test prints its measurements: `cargo test --test nodes admin_operations:: -- --nocapture`.
 
+use crate::support::background_load::{Load, SMALL};
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
-use crate::support::load::{Load, SMALL};
 use crate::support::node::{Node, binary};
 use crate::support::receiver::{Receiver, Reply};
-use crate::support::redelivery::assert_redeliveries_explained;
+use crate::support::redelivery_checks::assert_redeliveries_explained;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{submit_all, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ fn replaces_every_node_under_load() {
             .collect();
         cluster.node(new).args = vec!["--cluster".into(), list.join(",")];
         cluster.node(new).start();
-        // Node 2 is killed as the leader before it is replaced.
+        // Make node 2 the leader and kill it, to test replacing a dead leader.
         if old == 2 {
             cluster.operate(3, &["lead", "2"]);
             cluster.node(2).kill();
@@ -87,7 +87,8 @@ fn removal_requires_remaining_quorum() {
     let at = |cluster: &Cluster, id: u64| cluster.nodes.iter().position(|n| n.id == id).unwrap();
 
     let through = at(&cluster, leader);
-    // The leader would grant the removal until it has noticed the loss.
+    // Wait until the leader has noticed that a node is down. Before that, it would allow the
+    // removal.
     wait_for("the shards of the lost node to move", || {
         cluster.view(leader)["shards"]["owned"][down.to_string()]
             .is_null()
@@ -207,7 +208,7 @@ fn recovers_from_failed_leadership_transfer() {
     let leader = cluster.wait_ready();
     let to = leader % 3 + 1;
     cluster.node(to).freeze();
-    // The frozen node's last heartbeat is recent, so the transfer is attempted.
+    // The paused node's last heartbeat is recent, so the leader still attempts the transfer to it.
     let through = cluster.nodes.iter().find(|n| n.id == leader).unwrap();
     let error = run_cluster_command(through, &["lead", &to.to_string()]).unwrap_err();
     println!("{error}");
@@ -227,7 +228,8 @@ fn recovers_from_single_survivor_and_regrows() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let url = &receiver.url;
-    // Half of the tasks complete before the loss. A pause holds the others until after it.
+    // Half of the tasks complete before the quorum is lost. A pause holds the others until
+    // afterwards.
     let tasks: Vec<Value> = (0..TASKS)
         .map(|n| task(&format!("t-{n:03}"), now_ms(), url))
         .collect();

@@ -1,16 +1,16 @@
 //! Backing up a running cluster and restoring the backup as a new cluster.
 
-mod files;
-mod offline;
-mod resume;
+mod file_handling;
+mod from_stopped_node;
+mod resume_after_restore;
 
+use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
-use crate::support::load::StopOnDrop;
 use crate::support::node::{Node, binary};
 use crate::support::receiver::Receiver;
-use crate::support::run_history::{create, definition};
+use crate::support::replica_consistency::assert_same_state;
+use crate::support::schedule_helpers::{create, definition};
 use crate::support::tasks::{
     APP, list, metric, read, stages_of, submit_spread, submit_until_acked, task,
 };
@@ -24,7 +24,8 @@ use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use tempfile::tempdir;
 
-/// A backup at feature level 7; `src/state/format_tests.rs` lists its contents.
+/// Path of a checked-in backup from feature level 7; `src/state/snapshot_format_tests.rs` lists its
+/// contents.
 const GOLDEN: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/src/state/fixtures/backup-1.bin"

@@ -2,7 +2,7 @@
 //! failures, or reports that the events have expired.
 
 use crate::support::cluster::Cluster;
-use crate::support::feed::{FeedStream, is_bookmark, sequence};
+use crate::support::feed_client::{FeedStream, is_bookmark, sequence};
 use crate::support::http::Client;
 use crate::support::node::{Node, binary};
 use crate::support::ports::closed_url;
@@ -18,7 +18,8 @@ fn cluster(nodes: u64) -> Cluster {
     Cluster::new(nodes).set("HOROLOG_FEED_KEEP", "1d")
 }
 
-/// Reads a node's feed from position `from` to its current end, without bookmarks.
+/// Reads a node's feed from position `from` to its current end, omitting bookmarks (events that
+/// only report the position).
 fn read_feed(node: SocketAddr, from: &str) -> Vec<Value> {
     let path = format!("/v1/feed?follow=false&from={from}");
     let events = FeedStream::open(node, &path, "").unwrap();
@@ -70,7 +71,7 @@ fn cut_off_reader(count: u64, cuts: u64) {
                 events.filter(|events| events.status != 503)
             });
             assert_eq!(events.status, 200, "{}", events.headers);
-            // Disconnect after a varying number of events. After the last cut, read to the end.
+            // Disconnect after a varying number of events. On the last connection, read to the end.
             for event in events.take(if cut < cuts {
                 1 + 7 * cut as usize % 90
             } else {
@@ -190,7 +191,8 @@ fn new_node_fetches_old_events_and_eviction_is_reported() {
         (response.status == 410).then_some(())
     });
     let path = "/v1/feed?from=0";
-    // Pending feed writes on either node would move `oldest`. A checkpoint flushes them.
+    // Flush pending feed writes on both nodes with a checkpoint, so that the feed's `oldest`
+    // position stops moving.
     for mut client in cluster.clients() {
         client.query("/v1/stats").expect(200);
         wait_for("a checkpoint", || {

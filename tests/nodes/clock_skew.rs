@@ -2,9 +2,9 @@
 //! under libfaketime, which leaves the monotonic clock unaffected.
 
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::fake_clock::{faketime, set_fake_clock};
 use crate::support::receiver::Receiver;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{self, APP, submit_spread, task};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
@@ -115,7 +115,7 @@ fn single_node_schedules_resume_after_clock_correction() {
     });
     println!("it fired again within {} ms", now_ms() - corrected_at);
     assert!(receiver.delivery_counts().values().all(|times| *times == 1));
-    // The audit excludes the last few seconds.
+    // Wait for the schedule audit to reach the corrected time; it excludes the last few seconds.
     let audit = wait_for("an audit at the corrected time", || {
         let audit = client.get("/v1/audit").unwrap().json();
         (audit["expected"].as_u64() >= Some(2)).then_some(audit)
@@ -174,7 +174,8 @@ fn leader_clock_jump(offset: &str) {
     wait_for("a clock that agrees again", || {
         (skew_ms(&cluster, new, old).abs() < 500).then_some(())
     });
-    // The corrected node may be elected right now, while it still uses its previous time.
+    // Kill the leader now, so that the node whose clock was just corrected may be elected while it
+    // still uses its skewed time.
     cluster.node(new).kill();
     wait_for("a new leader after the kill", || {
         cluster.agreed_leader().filter(|leader| *leader != new)

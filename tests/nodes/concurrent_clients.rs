@@ -3,7 +3,7 @@
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::receiver::Receiver;
-use crate::support::redelivery::assert_redeliveries_explained;
+use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::tasks::{self, APP, event_kinds, task};
 use crate::support::{now_ms, sleep_until, wait_for};
 use serde_json::json;
@@ -30,7 +30,7 @@ fn concurrent_duplicate_submits_create_one_task() {
         let submits: Vec<_> = submits.collect();
         submits.into_iter().map(|s| s.join().unwrap()).collect()
     });
-    // An election can swallow the one 201.
+    // At most one submit gets 201. There may be none, if an election loses that response.
     let created = statuses.iter().filter(|status| **status == 201).count();
     assert!(created <= 1, "I-3: {statuses:?}");
     let events = event_kinds(&mut cluster.client(1), "same");
@@ -99,7 +99,8 @@ fn cancel_races(count: u64, threads: u64) {
     assert_eq!(cancelled + late, count as usize, "{statuses:?}");
 
     let mut client = cluster.client(1);
-    // Both outcomes are covered however the races went.
+    // Also test one cancel that must succeed and one that must be too late, in case the races
+    // produced only one of these outcomes.
     tasks::submit_until_acked(
         &mut client,
         &task("far", now_ms() + 3_600_000, &receiver.url),

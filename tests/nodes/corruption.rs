@@ -3,9 +3,9 @@
 //! how to recover, and exits. The other nodes are unaffected.
 
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::node::{Node, binary};
 use crate::support::ports::closed_url;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{read, submit_all, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
 use redb::{Database, TableDefinition};
@@ -162,7 +162,8 @@ fn follower(cluster: &Cluster) -> u64 {
     cluster.wait_ready() % 3 + 1
 }
 
-/// The scrub completes its passes on a healthy cluster under load and reports no findings.
+/// The scrub (background integrity check) completes its passes on a healthy cluster under load and
+/// finds nothing.
 #[test]
 fn scrub_of_healthy_cluster_finds_nothing() {
     let mut cluster = cluster();
@@ -323,7 +324,8 @@ fn detects_stale_block() {
                 hit = Some(stale);
                 break;
             }
-            // This page is free now. Restore the file, because opening it has written to it.
+            // Nothing was detected, so this block is no longer in use. Restore the file, because
+            // opening it has written to it.
             fs::write(&path, &later).unwrap();
         }
         println!("{name}: detected after trying {tried} changed blocks");
@@ -337,7 +339,8 @@ fn detects_stale_block() {
     assert_others_healthy(&cluster, victim, "without");
 }
 
-/// The node serves from memory, so only the scrub can notice a bit flip on disk.
+/// The node serves from memory, so only the scrub (background integrity check) can notice a bit
+/// flip on disk.
 #[test]
 fn scrub_detects_bit_rot_in_store() {
     let mut cluster = cluster();
@@ -444,7 +447,8 @@ fn replay_from_zero_and_from_checkpoint_agree() {
         cluster.node(node).start();
         cluster.wait_ready();
     }
-    // A kill may lose the last round from this node's log, but not the round before its checkpoint.
+    // Compare only the first two rounds of writes: a kill may lose the last round from this node's
+    // log, but not the round before its checkpoint.
     assert_ne!(hashes[0], hashes[1], "each round has a different state");
     assert_same_state(&cluster);
 }

@@ -87,7 +87,7 @@ fn verify(node: &Node) -> CliOutput {
     cli(&["log", "verify", node.dir.to_str().unwrap()], &[])
 }
 
-/// Starts a node and waits until it is ready, or returns its output if it refuses.
+/// Starts a node and waits until it is ready, or returns its output if it refuses to start.
 fn try_start(node: &mut Node) -> Result<(), String> {
     let before = node.logs().len();
     node.start();
@@ -102,7 +102,7 @@ fn try_start(node: &mut Node) -> Result<(), String> {
     Err(node.logs().split_off(before))
 }
 
-/// A stopped single node, with copies of its directory from two starts.
+/// A stopped single node, with an older and a current copy of its data directory.
 struct Fixture {
     node: Node,
     old: PathBuf,
@@ -173,8 +173,10 @@ impl Fixture {
         saved
     }
 
-    /// Whether the node starts. Asserts that it then has every task, that a refusal has advice and
-    /// survives a restart, and that `log verify` agrees.
+    /// Returns whether the node starts, and asserts that:
+    /// * a node that starts has every task;
+    /// * a node that refuses to start prints advice, and refuses again on the next start;
+    /// * `log verify` agrees.
     fn starts(&mut self) -> bool {
         let node = &mut self.node;
         let verified = verify(node);
@@ -230,7 +232,8 @@ fn soak_every_subset_of_damaged_files_is_refused_or_harmless() {
         let all = [&log, WITNESS, HIGH_WATER, STORE, IDENTITY];
         for damage in [Delete, Empty, Truncate, Revert] {
             for subset in 1..32 {
-                // These leave a valid directory, new or older. Only peers can notice that.
+                // Skip deleting or reverting everything: that leaves a valid empty or older
+                // directory, which only peers could notice.
                 if matches!(
                     (damage, subset),
                     (Delete, 0b11111) | (Revert, 0b01111 | 0b11111)
@@ -291,7 +294,8 @@ fn interrupted_first_start_is_resumed() {
 #[test]
 fn first_node_can_crash_before_it_replicates_the_membership() {
     let mut cluster = Cluster::new(2).fast();
-    // Node 2 answers node 1, but cannot join yet: its list has an unused address for node 1.
+    // Node 2 responds to node 1, but cannot join yet, because its peer list has a wrong address for
+    // node 1.
     let unused = Node::new(cluster.root(), 1);
     let second = cluster.node(2);
     let list = format!("1={},2={}", unused.peer, second.peer);
@@ -405,7 +409,7 @@ fn convert_keeps_stale_logs_detectable() {
         .code
     };
     assert_eq!(convert(), Some(0));
-    // As if the conversion had been interrupted before it removed the old log.
+    // Simulate a log conversion that was interrupted before it removed the old log.
     copy(&fixture.current.join("log.append"), &dir.join("log.append"));
     assert!(fixture.starts());
     assert_eq!(convert(), Some(0));
@@ -457,7 +461,8 @@ fn revert_follower(cluster: &mut Cluster) -> (u64, u64) {
     node.resume();
     submit(cluster.node(leader), "acknowledged");
     copy(&old, &cluster.node(follower).crash());
-    // A write that was in progress during the copy may have reached only these files.
+    // Remove the high-water-mark files: a write that was in progress during the copy may have
+    // reached only them.
     for name in [WITNESS, HIGH_WATER] {
         remove(&cluster.node(follower).dir.join(name));
     }
@@ -494,7 +499,8 @@ fn node_with_entries_that_the_cluster_lost_stops_with_advice() {
     assert_has(cluster.node(1), "lost-19");
     cluster.node(1).kill();
     copy(&snapshot, &cluster.node(3).crash());
-    // A write that was in progress during the copy may have reached only these files.
+    // Remove the high-water-mark files: a write that was in progress during the copy may have
+    // reached only them.
     for name in [WITNESS, HIGH_WATER] {
         remove(&cluster.node(3).dir.join(name));
     }
@@ -511,7 +517,7 @@ fn node_with_entries_that_the_cluster_lost_stops_with_advice() {
 
 #[test]
 fn leader_repairs_a_follower_whose_log_went_back_undetected() {
-    // At this level peers do not compare log positions.
+    // At feature level 2, peers do not compare log positions, so the rollback goes unnoticed.
     let mut cluster = Cluster::new(2)
         .set("HOROLOG_CLUSTER_FEATURE_LEVEL", 2)
         .start();

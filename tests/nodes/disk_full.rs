@@ -261,7 +261,7 @@ fn starts_on_full_disk_without_data_loss() {
     assert!(!node.logs().contains("cannot go on"), "{}", node.logs());
 }
 
-/// A threshold of 100% simulates the full disk, because no disk is entirely free.
+/// A free-space threshold of 100% simulates the full disk, because no disk is entirely free.
 #[test]
 fn leader_with_full_disk_transfers_leadership() {
     let mut cluster = Cluster::new(3);
@@ -269,7 +269,8 @@ fn leader_with_full_disk_transfers_leadership() {
     cluster.node(1).env.push(full.clone());
     let mut cluster = cluster.start();
     let mut client = cluster.client(1);
-    // Even after a manual transfer to the full node, submits must not stay blocked.
+    // Even after leadership is manually transferred to the node with the full disk, submits must
+    // not stay blocked.
     client
         .post("/v1/cluster/lead", &json!({ "node": 1 }))
         .unwrap();

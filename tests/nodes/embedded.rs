@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::process::Command;
 
 const PROGRAM: &str = "EMBEDDED_PROGRAM";
-/// The node with the handlers.
+/// Id of the embedded node, which is the only one with task handlers.
 const EMBEDDED: u64 = 3;
 
 /// Entry point of the host program. Does nothing unless `PROGRAM` is set.

@@ -3,12 +3,12 @@
 //!
 //! Each test prints its measurements: `cargo test --test nodes failover:: -- --nocapture`.
 
+use crate::support::background_load::{FULL, Load, LoadSize, SMALL, StopOnDrop};
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
-use crate::support::load::{FULL, Load, LoadSize, SMALL, StopOnDrop};
 use crate::support::receiver::Receiver;
-use crate::support::redelivery::assert_redeliveries_explained;
+use crate::support::redelivery_checks::assert_redeliveries_explained;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{self, repeated, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, seconds, sleep_for, wait_for, wait_for_count};
 use std::collections::BTreeSet;

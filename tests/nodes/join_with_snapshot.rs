@@ -4,13 +4,13 @@
 //! For the large run: `FAR_TASKS=1000000 FAR_RATE=1000 cargo test --release --test nodes
 //! join_with_snapshot:: -- --ignored`.
 
+use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
-use crate::support::load::StopOnDrop;
 use crate::support::node::Node;
 use crate::support::receiver::Receiver;
-use crate::support::redelivery::assert_redeliveries_explained;
+use crate::support::redelivery_checks::assert_redeliveries_explained;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{is_purged, submit_all, submit_until_acked, task, wait_stages};
 use crate::support::{deadline, now_ms, sleep_until, wait_for};
 use horolog::model::Time;
@@ -187,7 +187,8 @@ fn grow_to_three(count: u64, rate: u64) {
         wait_for("a purged log", || is_purged(&mut first).then_some(()));
         let started = now_ms();
         join_and_pause(&mut cluster, 2, 1);
-        // More tasks than can be pending are delivered while the new node is stalled.
+        // Deliveries continue while the new node is stalled: wait for more than could have been
+        // pending already.
         receiver.wait_tasks(receiver.count() + 3 * rate as usize);
         assert_learner(&mut first, 2);
         // After a crash the snapshot transfer starts over.
@@ -206,7 +207,7 @@ fn grow_to_three(count: u64, rate: u64) {
         });
         join_and_pause(&mut cluster, 3, 2);
         assert_learner(&mut first, 3);
-        // The pending promotion survives a change of leader.
+        // The learner is still promoted to voter if the leader changes in the meantime.
         let leader = cluster.client(2).get("/v1/cluster").unwrap().json()["leader"].as_u64();
         cluster.operate(1, &["lead", &(3 - leader.unwrap()).to_string()]);
         assert_learner(&mut first, 3);

@@ -3,7 +3,7 @@
 //!
 //! The child is this test binary, restarted with an environment variable that names the directory.
 
-use crate::support::process::{Process, SpawnGuarded};
+use crate::support::child_process::{Process, SpawnGuarded};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -40,7 +40,7 @@ fn vote(index: u64) -> Bytes {
     Bytes::from(index.to_le_bytes().to_vec())
 }
 
-/// The last index of each kind that the child saw acknowledged.
+/// The log indexes of the last append, vote and purge that the child process saw acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Acknowledged {
     entry: Option<u64>,

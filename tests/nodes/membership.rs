@@ -2,11 +2,11 @@
 //! snapshot, address changes and rolling upgrades.
 
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::node::{Node, binary};
 use crate::support::ports::{closed_url, free_address};
 use crate::support::receiver::Receiver;
-use crate::support::redelivery::assert_redeliveries_explained;
+use crate::support::redelivery_checks::assert_redeliveries_explained;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{is_purged, submit_spread, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use horolog::model::Level;
@@ -233,7 +233,8 @@ fn paused_follower_does_not_block_log_purge() {
         let report = report.unwrap().json();
         let index = report["index"].as_u64().unwrap();
         assert!(index >= (round + 1) * ROUND, "{report}");
-        // At most twice `raft.kept_entries`, plus the entries after the checkpoint.
+        // The log shrinks to at most twice `raft.kept_entries`, plus the entries after the
+        // checkpoint.
         wait_for("a purge of the log", || {
             let entries = entries(&mut client)?;
             (entries <= 2 * KEPT + 20).then_some(())
@@ -252,7 +253,8 @@ fn paused_follower_does_not_block_log_purge() {
     assert!(!logs.contains("panicked"), "{logs}");
     assert_same_state(&cluster);
 
-    // Leader jobs are forwarded to the leader. Other jobs run on the node that gets the request.
+    // Maintenance jobs that only the leader can run are forwarded to it. Other jobs run on the node
+    // that gets the request.
     let leader = cluster.wait_ready();
     for id in 1..=3 {
         for (job, expected_node) in [("watchdog", leader), ("retire", leader), ("load", id)] {

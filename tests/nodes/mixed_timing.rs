@@ -25,7 +25,8 @@ fn start(leader: u64) -> Cluster {
             .post("/v1/cluster/lead", &json!({ "node": leader }));
         (moved.ok()?.json()["shards"]["owned"].as_object()?.len() == 3).then_some(())
     });
-    // Outlasts the leases of earlier leaders, and the vote hold after the transfer.
+    // Wait until the leases of earlier leaders have expired, and nodes no longer withhold votes
+    // because of the transfer.
     sleep_for(Timing::Steady.owner_lease() * 3 / 2);
     cluster
 }
@@ -54,7 +55,8 @@ fn fast_followers_wait_for_the_read_lease_of_a_steady_leader() {
             .as_u64()
             .filter(|id| *id != STEADY)
     });
-    // A lower bound: a slow machine cannot violate it.
+    // The paused leader must not be replaced before its lease ends. This is a lower bound, so a
+    // slow machine cannot violate it.
     let elapsed_ms = u128::from(now_ms() - renewed_ms);
     assert!(
         elapsed_ms >= Timing::Steady.owner_lease().as_millis(),
@@ -102,7 +104,8 @@ fn steady_owner_stops_when_the_lease_of_a_fast_leader_ends() {
     });
     cluster.node(2).pause();
     cluster.node(3).pause();
-    // By now a fast leader on the other side of a partition would have moved the shards.
+    // Wait until a leader with the `fast` timing, on the other side of a partition, would have
+    // moved this node's shards.
     sleep_for(Timing::Fast.owner_lease() * 2);
     let before = calls();
     receiver.open("/gate");

@@ -8,9 +8,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
 use crate::support::http::{Client, HttpResponse};
-use crate::support::load::StopOnDrop;
 use crate::support::node::{Node, binary, without_settings};
 use crate::support::ports::closed_url;
 use crate::support::receiver::{Receiver, Reply};
@@ -218,7 +218,7 @@ fn logs_peer_loss_and_return_once() {
             .contains(&text)
             .then_some(())
     });
-    // Many reconnection attempts fail meanwhile.
+    // Let many reconnection attempts fail. The lost peer must still be logged only once.
     sleep_for(seconds(4));
     let meanwhile = cluster.node(leader).logs().split_off(before.len());
     assert_eq!(meanwhile.matches(&text).count(), 1, "{meanwhile}");

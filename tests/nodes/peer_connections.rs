@@ -2,10 +2,10 @@
 //! mixed protocol versions.
 
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::node::{Node, without_settings};
 use crate::support::ports::free_address;
 use crate::support::receiver::Receiver;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{submit_spread, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use horolog::model::Level;

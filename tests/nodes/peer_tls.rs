@@ -2,9 +2,9 @@
 //! rotation of the cluster secret.
 
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::node::{Node, binary};
 use crate::support::receiver::Receiver;
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{metric, submit_spread, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use rustix::process::Signal;

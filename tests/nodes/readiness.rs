@@ -37,7 +37,7 @@ fn not_ready_and_leaderless_without_quorum() {
     let (second, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     assert_eq!(metric(&mut cluster.client(second), "horolog_has_leader"), 1);
 
-    // A leader without followers.
+    // A leader without followers is not ready.
     cluster.node(second).kill();
     cluster.node(third).kill();
     let killed = now_ms();
@@ -58,7 +58,7 @@ fn not_ready_and_leaderless_without_quorum() {
     let leader = cluster.wait_ready();
     let follower = pair.into_iter().find(|id| *id != leader).unwrap();
 
-    // A follower without a leader.
+    // A follower without a leader is not ready.
     cluster.node(leader).kill();
     wait_for("the isolated follower to become unready", || {
         unready_reason(cluster.node(follower))
@@ -144,8 +144,8 @@ fn rejects_stale_copy_of_directory() {
     cluster.node(id).start();
     cluster.wait_ready();
 
-    // The log records the node's boot counter, so the stale copy is detected even after all peers
-    // have restarted.
+    // The log records how often each node has started, so the stale copy is detected even after all
+    // peers have restarted.
     for _ in 0..2 {
         cluster.node(id).kill();
         cluster.node(id).start();

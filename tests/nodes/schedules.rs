@@ -8,8 +8,8 @@ use crate::support::http::Client;
 use crate::support::node::binary;
 use crate::support::ports::closed_url;
 use crate::support::receiver::{ANY_TASK, Receiver, Reply};
-use crate::support::run_history::planned_runs;
-use crate::support::run_history::{
+use crate::support::schedule_helpers::planned_runs;
+use crate::support::schedule_helpers::{
     RunEntry, assert_repeats_explained, counts, create, definition, ok, wait_clean_audit,
 };
 use crate::support::{now_ms, seconds, sleep_for, wait_for};
@@ -365,5 +365,5 @@ fn no_occurrence_lost_or_duplicated_across_outages() {
     // the log.
     receiver.assert_timely_and_ordered();
     assert_repeats_explained(client, &receiver);
-    crate::support::consistency::assert_same_state(&cluster);
+    crate::support::replica_consistency::assert_same_state(&cluster);
 }

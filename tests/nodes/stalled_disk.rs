@@ -2,9 +2,9 @@
 //! recovery.
 
 use crate::disk_full::LoopDisk;
+use crate::support::child_process::SpawnGuarded as _;
 use crate::support::cluster::Cluster;
 use crate::support::node::binary;
-use crate::support::process::SpawnGuarded as _;
 use crate::support::receiver::Receiver;
 use crate::support::tasks::{APP, submit, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
@@ -151,8 +151,9 @@ fn soak_every_fault_engine_and_role() {
     }
 }
 
-/// Fills the disk of nodes 1 and 2 until the victim leads and owns everything, and then disables the
-/// victim. The other two can still write to their preallocated logs, so they must take over.
+/// Fills the shared disk of nodes 1 and 2 until node 3 is the leader and owns all shards, and then
+/// disables node 3. The other two can still write to their preallocated logs, so they must take
+/// over.
 fn full_nodes_take_over(hang: bool) {
     let Some((shared, own)) = LoopDisk::create(128).zip(LoopDisk::create(64)) else {
         return;

@@ -10,7 +10,7 @@ use std::sync::{Arc, mpsc};
 use tracing::{Dispatch, Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-/// Panics once, at the first event of a module.
+/// A `tracing` subscriber that panics once, at the first log event from the given module.
 struct PanicIn(&'static str, AtomicBool);
 
 impl<S: Subscriber> Layer<S> for PanicIn {
@@ -51,7 +51,8 @@ fn embedded_node_reports_panic_and_stops_participating() {
         let started = runtime.block_on(Node::start(config, handler));
         let expected = format!("{task} panicked: injected");
         assert_eq!(faults.recv_timeout(deadline()), Ok(expected), "{module}");
-        // An early panic also fails the start.
+        // If the task panics early enough, `Node::start` itself fails and there is no node to
+        // check.
         if let Ok(node) = started {
             wait_for("Raft to stop", || {
                 node.cluster()

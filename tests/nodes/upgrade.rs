@@ -4,15 +4,17 @@
 //! `just upgrade` starts from the released version, `just upgrade REVISION` builds and starts from
 //! that revision, and `just upgrade PATH` starts from a binary.
 
+use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
-use crate::support::load::StopOnDrop;
 use crate::support::node::binary;
 use crate::support::ports::closed_url;
 use crate::support::receiver::Receiver;
-use crate::support::redelivery::assert_redeliveries_explained;
-use crate::support::run_history::{counts, create, definition, ok, planned_runs, wait_clean_audit};
+use crate::support::redelivery_checks::assert_redeliveries_explained;
+use crate::support::replica_consistency::assert_same_state;
+use crate::support::schedule_helpers::{
+    counts, create, definition, ok, planned_runs, wait_clean_audit,
+};
 use crate::support::tasks::{list, metric, submit, task, wait_all_done};
 use crate::support::{deadline, now_ms, seconds, sleep_for, sleep_until, wait_for};
 use serde_json::{Value, json};
@@ -206,7 +208,7 @@ fn restart_from_snapshot(cluster: &mut Cluster, id: u64) {
     wait_for("a snapshot to be installed", || {
         if node.logs().contains("took in a snapshot") {
             return Some(());
-        } // The wording of older releases.
+        } // Older releases log a snapshot installation with this text.
         node.logs().contains("installed a snapshot").then_some(())
     });
 }
@@ -221,7 +223,8 @@ fn assert_new_features_gated(cluster: &Cluster) {
     assert_eq!(response["type"], "/problems/feature-level", "{response}");
 }
 
-/// Old and new nodes serve each other's polls, and a cancel frees its slot on all of them.
+/// Asserts that old and new nodes serve each other's worker polls, and that cancelling a leased
+/// task frees its concurrency slot at once on all of them.
 fn leases_follow_level_7(cluster: &Cluster) {
     for (n, node) in cluster.nodes.iter().cycle().take(12).enumerate() {
         let queue = format!("jobs-{n}");

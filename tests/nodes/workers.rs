@@ -4,10 +4,10 @@
 //! Short run: `cargo test --test nodes workers::`. With 200,000 tasks and additional Python
 //! workers: `cargo test --release --test nodes workers:: -- --ignored --nocapture`.
 
+use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::http::Client;
-use crate::support::process::{Process, SpawnGuarded};
+use crate::support::replica_consistency::assert_same_state;
 use crate::support::tasks::{APP, list, submit_spread, wait_all_done};
 use crate::support::{now_ms, now_us, seconds, sleep_for, wait_for};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ struct LeaseRecord {
     fence: u64,
     from_us: u64,
     to_us: u64,
-    /// Whether settling this lease completed the task.
+    /// Whether the worker's outcome report for this lease completed the task.
     settled: bool,
 }
 
@@ -151,7 +151,8 @@ fn spawn_python_worker(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
 /// The parameters of a test run.
 struct Scenario {
     tasks: u64,
-    /// Number of distinct keys. A crashed worker's leases block their keys until they expire.
+    /// Number of distinct concurrency keys. A crashed worker's leases block their keys until they
+    /// expire.
     keys: u64,
     workers: u64,
     /// Number of additional Python workers.

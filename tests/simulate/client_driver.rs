@@ -128,13 +128,14 @@ fn dispatch(machine: &Machine, request: Request, mut reply: oneshot::Sender<Resp
     });
 }
 
-/// Replaces the route's handler, which reads on a thread that no seed controls.
+/// Downloads a backup directly. The HTTP route's handler is not used, because it reads on a
+/// separate thread, which would break determinism.
 async fn read_backup(cluster: WeakCluster) -> Option<Vec<u8>> {
     let mut backup = cluster.upgrade()?.backup("simulated").await.ok()?;
     let mut bytes = Vec::new();
     while let Some(chunk) = backup.next_chunk().ok()? {
         bytes.extend(chunk);
-        #[allow(clippy::disallowed_methods)] // The state changes during the download.
+        #[allow(clippy::disallowed_methods)] // Lets the state change during the download.
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     Some(bytes)

@@ -106,7 +106,7 @@ struct DirEntries {
 }
 
 impl SimFolder {
-    /// See [`DirEntries::armed`].
+    /// Makes a newly created store lose power after `operations` disk operations.
     pub fn arm(&self, operations: u64) {
         lock(&self.0).armed = Some(operations);
     }
@@ -282,12 +282,14 @@ impl LogArchive {
     }
 }
 
-/// Returns whether the removal of `rows` is a purge rather than a truncation.
-fn is_purge(rows: &Range<u64>, swept: u64) -> bool {
-    rows.end <= swept
+/// Returns whether removing the log records `rows` purges the start of the log, rather than
+/// truncating its end.
+fn is_purge(rows: &Range<u64>, purged_until: u64) -> bool {
+    rows.end <= purged_until
 }
 
-/// Classifies a frame by its most significant operation, as one of `STEPS`.
+/// Classifies a log write by its most significant operation: `truncate`, `purge`, `append` or
+/// `vote`.
 fn step_name(frame: &Frame) -> Result<&'static str, LogFault> {
     let swept = LogHead::decode(&frame.head)?.swept;
     let steps = frame.ops.iter().map(|op| match op {
@@ -302,7 +304,7 @@ fn step_name(frame: &Frame) -> Result<&'static str, LogFault> {
 pub struct RecordingEngine {
     pub engine: AppendEngine,
     pub archive: Arc<LogArchive>,
-    /// Called with the name of each step before it is written.
+    /// Called before each log write with its kind, such as `append` or `vote`.
     pub on_step: Box<dyn Fn(&'static str) + Send + Sync>,
 }
 

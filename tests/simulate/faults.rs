@@ -11,7 +11,7 @@ use crate::network::SimNetwork;
 /// Faults, each with its start and its duration in microseconds.
 pub type FaultScript = Vec<(u64, u64, Fault)>;
 
-/// How long a node misses writes before another one loses files.
+/// In the lost-files fault, how long one node misses writes before another node loses its files.
 const LAG_US: u64 = 1_000_000;
 
 /// A simulated fault. Nodes are given by id, links as `(from, to)`, and times in microseconds.
@@ -37,7 +37,7 @@ pub enum Fault {
     DiskStall(u64),
     /// The node's disks fail with this error after this many more bytes.
     DiskError(u64, u64, ErrorKind),
-    /// Cuts the node's power at a crash point.
+    /// Cuts the node's power at a given disk operation.
     Crash(u64, CrashPoint),
     /// Requests a leadership transfer to this node.
     TransferLeadership(u64),
@@ -162,9 +162,10 @@ impl Fault {
         (fault, duration_us)
     }
 
-    /// Returns a script with this fault and any others that make it dangerous. Before a node loses
-    /// files, a second node misses some writes. The third, which then has their only other copy,
-    /// stays down for `duration_us`.
+    /// Returns a script with this fault and any others that make it dangerous.
+    ///
+    /// Before a node loses files, a second node misses some writes. The third node, which then has
+    /// the only other copy of those writes, stays down for `duration_us`.
     pub fn script(self, at_us: u64, duration_us: u64) -> FaultScript {
         let Fault::LoseFiles(node, _) = self else {
             return vec![(at_us, duration_us, self)];

@@ -4,9 +4,9 @@
 //! by one millisecond. Killing the process drops the runtime, which cancels all its tasks at their
 //! current await points.
 
-mod log;
-mod request;
-mod storage;
+mod api_requests;
+mod log_writer;
+mod storage_faults;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -32,8 +32,8 @@ use crate::disk::{Disks, LogArchive, Termination};
 use crate::network::SimNetwork;
 use crate::webhook_sink::Sink;
 
-pub use request::{ApiResponse, exchange, exchange_bytes};
-pub use storage::LostFiles;
+pub use api_requests::{ApiResponse, exchange, exchange_bytes};
+pub use storage_faults::LostFiles;
 
 /// The wall-clock time at which every run starts, in microseconds since the Unix epoch.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;
@@ -68,7 +68,8 @@ pub struct SimContext {
     pub ignore_fsync: bool,
 }
 
-/// A point at which the power fails: after `operations` disk operations in `step`.
+/// A point at which the power fails: after `operations` disk operations of `step`, which is a
+/// durable write such as an append or a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashPoint {
     pub step: &'static str,
@@ -88,9 +89,10 @@ pub struct MachineState {
     disk_full: AtomicBool,
     rng: Mutex<SplitMix64>,
     armed: Mutex<Option<CrashPoint>>,
-    /// The step in which the last crash point fired.
+    /// The kind of durable write (see `STEPS`) during which the last injected power failure
+    /// occurred.
     crashed_step: Mutex<Option<&'static str>>,
-    /// How often each step has started.
+    /// How often each kind of durable write (see `STEPS`) has started.
     pub steps: Mutex<std::collections::BTreeMap<&'static str, u64>>,
 }
 
@@ -117,12 +119,14 @@ impl MachineState {
         Duration::from_micros(stalled + latency)
     }
 
-    /// Returns and clears the step in which a crash point fired.
+    /// Returns and clears the kind of durable write during which an injected power failure
+    /// occurred.
     pub fn take_crashed_step(&self) -> Option<&'static str> {
         lock(&self.crashed_step).take()
     }
 
-    /// Counts the start of `step`, and arms the disks if the crash point is in this step.
+    /// Counts the start of the durable write `step`. If a power failure is planned for it, sets the
+    /// disks to fail.
     fn begin_step(&self, step: &'static str, disks: &Disks) {
         *lock(&self.steps).entry(step).or_default() += 1;
         let mut armed = lock(&self.armed);
@@ -137,7 +141,7 @@ impl MachineState {
     }
 }
 
-/// The steps that make data durable, in which a crash point can be set.
+/// The kinds of durable write during which a power failure can be injected.
 pub const STEPS: [&str; 6] = [
     "append",
     "vote",
@@ -183,7 +187,8 @@ pub struct ProcessHandles {
 pub struct Process {
     runtime: Runtime,
     origin: Instant,
-    /// The true time at the runtime's origin, plus the time that the machine has been suspended.
+    /// The true simulated time at which the runtime started, plus the time that the machine has
+    /// since been suspended.
     origin_us: u64,
     pub handles: Arc<ProcessHandles>,
     pub disks: Arc<Disks>,
@@ -196,7 +201,7 @@ pub struct Machine {
     pub archive: Arc<LogArchive>,
     /// The disks, while no process is running.
     disks: Option<Disks>,
-    intact: Option<storage::IntactCopy>,
+    intact: Option<storage_faults::IntactCopy>,
     pub process: Option<Process>,
     /// The end of the current pause, and whether the machine is suspended (`true`) or only the
     /// process is stopped (`false`).
@@ -335,8 +340,8 @@ impl Machine {
         self.process.as_ref()?.handles.router.get()
     }
 
-    /// Pauses the process until `lease_end_us`. If `suspended`, the runtime's timers stop too, as
-    /// in a system suspend; the node's wall and monotonic clocks keep running.
+    /// Pauses the process until `until_us`. If `suspended`, the runtime's timers stop too, as in a
+    /// system suspend; the node's wall and monotonic clocks keep running.
     pub fn pause_until(&mut self, until_us: u64, suspended: bool) {
         self.paused = Some((until_us, suspended));
     }
@@ -346,7 +351,7 @@ impl Machine {
         self.shared.offset_us.store(us, Ordering::Relaxed);
     }
 
-    /// Prevents blocking operations from completing before `lease_end_us`.
+    /// Prevents blocking operations from completing before `until_us`.
     pub fn stall(&self, until_us: u64) {
         self.shared
             .stalled_until_us
@@ -423,13 +428,14 @@ async fn run_node(
     };
     identity.store(&dir)?;
     let clock = clock(&shared);
-    let log = log::open_log(&shared, &archive, &disks)?;
+    let log = log_writer::open_log(&shared, &archive, &disks)?;
     let keep = Keep {
         age: Span::hours(24),
         bytes: 1 << 30,
     };
     let feed = Feed::open(&dir.join("feed"), keep)?;
-    // Ends the writer thread, whose timing no seed controls. Checkpoints still write the files.
+    // Stop the change feed's writer thread, whose timing is not deterministic. Checkpoints still
+    // write the feed's files.
     feed.close();
     let list = (1..=context.nodes).map(|id| (id, id.to_string()));
     let fault = handles.fault.clone();

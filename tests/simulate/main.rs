@@ -3,13 +3,13 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `world.rs` | one run: ticks, clients and faults, then recovery, then the checkers of the fault harness |
+//! | `simulation.rs` | one run: ticks, clients and faults, then recovery, then the checkers of the fault harness |
 //! | `machine.rs` | a simulated machine: clocks, disks, and a node's process with its own runtime |
 //! | `network.rs`, `disk.rs`, `webhook_sink.rs` | the simulated network, storage and receivers |
 //! | `workload.rs`, `faults.rs` | generators of client operations and of faults |
 //! | `client_driver.rs` | runs workers, feed consumers and backups |
-//! | `restore.rs` | restores those backups |
-//! | `scenarios.rs`, `time_bounds.rs` | tests with scripted faults |
+//! | `backup_restore.rs` | restores those backups |
+//! | `scripted_fault_tests.rs`, `delivery_delay_tests.rs` | tests with scripted faults |
 //!
 //! `just simulate --seeds 500 --seconds 60` starts a long run, and `just simulate --seed 7 --words`
 //! replays one seed with a trace. docs/testing.md says what is simulated and what is not.
@@ -19,12 +19,14 @@
 //! machine, torn writes) would need as much code on top of turmoil.
 #![cfg(tokio_unstable)]
 
+mod backup_restore;
 #[path = "../jepsen-style/check/mod.rs"]
 #[allow(dead_code)] // Some items are used only by the fault harness.
 mod check;
 mod client_driver;
 #[path = "../jepsen-style/clients/mod.rs"]
 mod clients;
+mod delivery_delay_tests;
 mod disk;
 mod faults;
 mod machine;
@@ -32,15 +34,13 @@ mod network;
 #[path = "../support/op_result.rs"]
 mod op_result;
 mod options;
-mod restore;
-mod run_plan;
-mod scenarios;
+mod plan_and_outcome;
 #[path = "../support/schedule_workload.rs"]
 mod schedule_workload;
-mod time_bounds;
+mod scripted_fault_tests;
+mod simulation;
 mod webhook_sink;
 mod workload;
-mod world;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -49,13 +49,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use faults::Fault;
 use machine::{CrashPoint, EPOCH_US, MAX_CLOCK_LAG_US, STEPS};
 use options::Options;
-use run_plan::{Plan, RunOutcome, RunStats};
-use world::run;
+use plan_and_outcome::{Plan, RunOutcome, RunStats};
+use simulation::run;
 
 /// Seeds of the default test run, few enough for an unoptimised build.
 const DEFAULT_SEEDS: [u64; 2] = [2, 3];
 const DEFAULT_SECONDS: u64 = 8;
-/// Number of disk operations per step at which the exhaustive crash test cuts the power.
+/// The exhaustive crash test cuts the power at up to this many disk operations into each kind of
+/// durable write.
 const OPERATIONS_MAX: u64 = 16;
 
 /// Runs `plans` on `jobs` threads, and passes each outcome to `each` in order of completion.
@@ -214,7 +215,8 @@ fn crash_plan(step: &'static str, operations: u64) -> Plan {
         .compacting()
 }
 
-/// Cuts the power at each disk operation of each step that makes data durable.
+/// Cuts the power at each disk operation of each kind of durable write, such as an append or a
+/// checkpoint.
 #[test]
 #[ignore = "takes minutes; see `just crash-points`"]
 fn the_power_goes_at_every_point() {

@@ -72,9 +72,11 @@ struct NetworkState {
     pipes: BTreeMap<u64, Pipe>,
     listeners: BTreeMap<u64, AcceptQueue>,
     links: BTreeMap<(u64, u64), LinkState>,
-    /// Counters for the trace: writes, bytes written, and corrupted writes.
+    /// Number of writes, for the trace.
     writes: u64,
+    /// Number of bytes written, for the trace.
     bytes: u64,
+    /// Number of corrupted writes, for the trace.
     corrupted: u64,
 }
 
@@ -341,8 +343,9 @@ impl Drop for SimStream {
                 state.pipes.remove(&id);
                 continue;
             }
-            // A power loss must stay invisible, and a kill has already reset the connection. Peers
-            // must not depend on the order in which a runtime drops its tasks.
+            // Do not signal end-of-file: a power loss must stay invisible to the peer, and a kill
+            // has already reset the connection. Otherwise peers would depend on the order in which
+            // a runtime drops its tasks.
             if pipe.silent || pipe.broken {
                 continue;
             }

@@ -65,7 +65,7 @@ pub fn healthy_task(due_ms: u64) -> Value {
     basic_task("calm", &due_ms.to_string(), due_ms, "ok")
 }
 
-/// A task that must be delivered while a disk is full.
+/// Builds a task that must be delivered while a disk is full.
 pub fn probe(due_ms: u64) -> Value {
     basic_task(
         crate::check::full_disk::APP,
@@ -75,9 +75,9 @@ pub fn probe(due_ms: u64) -> Value {
     )
 }
 
-/// Submits that fill more than one replication message. A follower whose writes block still applies
-/// the first such message from memory, and stalls only behind it. The large submits conflict with
-/// the first one, so they do not enlarge the state.
+/// Builds large submits that stall a follower whose disk writes block. It still applies one
+/// replication message from memory, so they fill more than one. They conflict with the first
+/// submit, so they do not enlarge the state.
 pub fn ballast() -> [Operation; 4] {
     [0, 400_000, 400_000, 400_000].map(|bytes| {
         let mut task = basic_task("ballast", "ballast", crate::machine::EPOCH_US / 1_000, "ok");

@@ -203,7 +203,8 @@ pub fn read(stream: &mut impl Read) -> Option<HttpResponse> {
 }
 
 fn open(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
-    // On loopback only a full backlog delays a connection; elsewhere a partition does.
+    // On loopback, only a full listen backlog delays a connection, so allow the full timeout.
+    // Elsewhere a partition may be the cause, so use the connect timeout.
     let connect_timeout = if address.ip().is_loopback() {
         timeout
     } else {

@@ -7,19 +7,19 @@
 #![allow(dead_code)] // Each test binary uses only some of the helpers.
 #![allow(clippy::disallowed_methods)] // Black-box tests run on the system clock.
 
+pub mod background_load;
+pub mod child_process;
 pub mod cluster;
-pub mod consistency;
 pub mod fake_clock;
-pub mod feed;
+pub mod feed_client;
 pub mod http;
-pub mod load;
 pub mod node;
 pub mod op_result;
 pub mod ports;
-pub mod process;
 pub mod receiver;
-pub mod redelivery;
-pub mod run_history;
+pub mod redelivery_checks;
+pub mod replica_consistency;
+pub mod schedule_helpers;
 pub mod schedule_workload;
 pub mod tasks;
 mod timeout;

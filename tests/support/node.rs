@@ -10,9 +10,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tempfile::TempDir;
 
+use super::child_process::{Process, SpawnGuarded};
 use super::http::{self, Client, HttpResponse};
 use super::ports::free_address;
-use super::process::{Process, SpawnGuarded};
 use super::wait_for;
 
 /// Environment variable that overrides the binary under test, for example with a fixed copy or a
@@ -97,7 +97,7 @@ pub struct Node {
     pub net: Option<PathBuf>,
     log: PathBuf,
     child: Option<Process>,
-    /// The IP that the API binds, if not that of `http`.
+    /// The IP address that the API binds, if it differs from the one in `http`.
     listen: Option<IpAddr>,
     /// The directory of a node that belongs to no `Cluster`.
     root: Option<TempDir>,
@@ -134,7 +134,7 @@ impl Node {
         let mut node = Node::new(root.path(), 1);
         node.root = Some(root);
         node.listen = Some(ip.parse().unwrap());
-        // The shared node is never dropped: this stops it when the tests exit.
+        // The shared node is never dropped, so make it exit when the test process closes its stdin.
         node.args.push("--stop-with-stdin".into());
         node.env.extend(
             settings

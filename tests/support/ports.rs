@@ -9,7 +9,7 @@ use std::sync::{LazyLock, Mutex};
 use tokio::net::TcpSocket;
 
 const PORTS: Range<u16> = 10_000..32_000;
-/// Large enough for the ports of `horolog dev`.
+/// Number of ports in each block that a process claims; enough for one `horolog dev` cluster.
 const BLOCK: u16 = 200;
 
 /// A URL on a reserved port that nothing listens on.
@@ -52,7 +52,8 @@ fn claim_block() -> Range<u16> {
     claimed.expect("all port blocks are in use")
 }
 
-/// Binds without listening: a child that another thread forks would keep a listener until its exec.
+/// Returns whether `port` can be bound. It does not listen, because a child that another thread
+/// forks would keep the listener open until its exec.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

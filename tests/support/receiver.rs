@@ -110,7 +110,8 @@ impl Receiver {
         Receiver::at("127.0.0.1:0")
     }
 
-    /// Responds after 100 ms, so that a fault under load finds attempts in flight.
+    /// Starts a receiver that responds after 100 ms, so that a fault under load finds attempts in
+    /// flight.
     pub fn slow() -> Receiver {
         let receiver = Receiver::start();
         receiver.script(
@@ -149,7 +150,8 @@ impl Receiver {
             .insert(id.into(), replies);
     }
 
-    /// Scripts a path by request number, from 0, and returns its URL. Overrides the tasks' scripts.
+    /// Sets the replies for a path as a function of the request number, from 0, and returns the
+    /// path's URL. Overrides replies set per task.
     pub fn on(&self, path: &str, script: impl Fn(usize) -> Reply + Send + 'static) -> String {
         let mut routes = self.shared.routes.lock().unwrap();
         routes.entry(path.into()).or_default().script = Some(Box::new(script));
@@ -251,8 +253,9 @@ impl Receiver {
         }
     }
 
-    /// Asserts that a node began no superseded attempt after it was frozen. One that was already
-    /// being sent may arrive after its successor: that is what the fencing token is for.
+    /// Asserts that a node started no outdated attempt after it was frozen at `frozen_ms`. An
+    /// attempt that was already being sent may still arrive after its replacement; the fencing
+    /// token lets the receiver detect that.
     #[track_caller]
     pub fn assert_fenced(&self, node: u64, frozen_ms: u64) {
         for arrival in self.stale().iter().filter(|arrival| arrival.node == node) {
@@ -321,7 +324,8 @@ async fn serve(mut stream: BufReader<TcpStream>, shared: Arc<Shared>) -> Option<
 }
 
 impl Shared {
-    /// Records a request; returns its reply and the gate of its path.
+    /// Records a request. Returns its reply, and the token that releases the path's [`Reply::Gate`]
+    /// replies.
     fn record(&self, arrival: Arrival) -> (Reply, CancellationToken) {
         let mut arrivals = self.arrivals.lock().unwrap();
         let scripts = self.scripts.lock().unwrap();

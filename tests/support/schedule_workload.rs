@@ -6,7 +6,7 @@
 
 use serde_json::{Value, json};
 
-/// The application of all runs.
+/// The schedule group, which is also the application of the tasks that the schedules create.
 pub const GROUP: &str = "cron";
 /// Number of schedule ids. Ids are reused, so deleted schedules are created again.
 pub const COUNT: u64 = 6;
@@ -26,7 +26,7 @@ pub struct ScheduleRequest {
     pub body: Option<Value>,
 }
 
-/// Returns a random number below its argument.
+/// A source of randomness: returns a random number below its argument.
 type RandomBelow<'a> = &'a mut dyn FnMut(u64) -> u64;
 
 pub fn ids() -> impl Iterator<Item = String> {
@@ -63,7 +63,7 @@ pub fn create(
     request("create", id, Some(definition(below, id, url, now_ms)))
 }
 
-/// Builds a request that sets a calendar freeze of a few seconds, starting soon.
+/// Builds a request that makes the calendar exclude a period of a few seconds, starting soon.
 pub fn freeze(below: RandomBelow<'_>, now_ms: u64) -> ScheduleRequest {
     let from = now_ms + below(2_000);
     let freeze = json!({ "from": from, "to": from + 1_000 + below(4_000) });

@@ -14,7 +14,8 @@ pub fn task(id: &str, due_ms: u64, url: &str) -> Value {
     json!({ "app": APP, "id": id, "due_at": due_ms, "target": { "http": { "url": url } } })
 }
 
-/// Submits new tasks as one batch. Resends those that an election rejected or left unknown.
+/// Submits new tasks as one batch. Resends those that were rejected, or had an unknown outcome,
+/// because of an election.
 #[track_caller]
 pub fn submit_all(client: &mut Client, tasks: &[Value]) {
     let mut may_exist = false;

@@ -5,31 +5,33 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::request_body::JsonOrDefault;
-use crate::api::base::task_request::PauseRequest;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
+use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::request_body::JsonOrDefault;
+use crate::api::wire_format::task_request::PauseRequest;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::model::{Event, Key, Outcome, PauseApp, Paused, ResumeApp, Time};
 use crate::raft::ProposalClass;
 
-/// An application.
+/// An application and whether its deliveries are paused.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = App)]
 pub struct AppView {
     pub app: String,
     pub paused: bool,
-    /// When the application was paused. Like `by`, `reason` and `index`, only present while it is
-    /// paused.
+    /// When the application was paused. Only present while it is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub since: Option<Time>,
+    /// The principal that paused the application. Only present while it is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// The reason given for the pause. Only present while the application is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The log index of the pause. Only present while the application is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
 }

@@ -7,10 +7,10 @@ use axum::response::Response;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::request::Api;
-use crate::api::request::propose::unexpected_outcome;
+use crate::api::request::propose_events::unexpected_outcome;
 use crate::api::request::read_state::stalled;
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::model::Clock;
 use crate::state::BackupEncoder;
 
@@ -39,7 +39,8 @@ pub async fn backup(State(api): State<Arc<Api>>) -> ApiResult {
     response.body(body).map_err(|_| unexpected_outcome())
 }
 
-/// Adds the alternative to errors that a cluster without a majority returns.
+/// If the error suggests that the cluster has no majority, appends advice to back up a stopped node
+/// with `horolog backup save --dir`.
 fn suggest_offline(mut problem: Problem) -> Problem {
     if matches!(
         problem.kind,
@@ -53,7 +54,8 @@ fn suggest_offline(mut problem: Problem) -> Problem {
     problem
 }
 
-/// Reads the next chunk. An error aborts the connection, leaving the file without its trailer.
+/// Reads the next chunk of the backup. An error aborts the connection, so the download lacks the
+/// trailer that marks a backup as complete.
 async fn next_chunk(
     mut backup: BackupEncoder,
     clock: Arc<dyn Clock>,

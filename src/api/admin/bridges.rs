@@ -9,20 +9,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::{Json, JsonOrDefault};
-use crate::api::base::task_request::PauseRequest;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, write_memo};
+use crate::api::request::propose_events::{json, write_memo};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::request_body::{Json, JsonOrDefault};
+use crate::api::wire_format::task_request::PauseRequest;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::feed::FeedPosition;
 use crate::model::{Boot, NodeId, Time};
 use crate::raft::Cluster;
 use crate::state::Memo;
 
 /// Name prefix of the metadata entries that hold bridge statuses.
-const MEMO_PREFIX: &str = "bridge.";
+const STATUS_ENTRY_PREFIX: &str = "bridge.";
 /// Maximum compare-and-swap attempts for a status update. After that, the caller has to retry.
 const MAX_CAS_ATTEMPTS: usize = 5;
 
@@ -139,7 +139,7 @@ pub async fn resume(State(api): State<Arc<Api>>, Path(name): Path<String>) -> Ap
         .await
 }
 
-/// Seeks a bridge to another position.
+/// Moves a bridge's read position, to replay or skip records.
 #[utoipa::path(post, path = "/v1/bridges/{name}/from", operation_id = "move_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge", body = BridgeStatus)))]
 pub async fn seek(
@@ -184,7 +184,7 @@ impl BridgeStatus {
     }
 }
 
-/// Deletes the status and offsets of a bridge that has been removed from the settings.
+/// Deletes the status and offsets of a bridge that is no longer configured.
 #[utoipa::path(delete, path = "/v1/bridges/{name}", operation_id = "forget_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge before deletion", body = BridgeStatus)))]
 pub async fn delete(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
@@ -206,7 +206,7 @@ fn bridge_not_found(name: &str) -> Problem {
 /// Returns the name and status of every bridge, from this node's local state.
 pub fn all_statuses(cluster: &Cluster) -> Vec<(String, BridgeStatus)> {
     let status = |(name, memo): (&Arc<str>, &Memo)| {
-        let name = name.strip_prefix(MEMO_PREFIX)?;
+        let name = name.strip_prefix(STATUS_ENTRY_PREFIX)?;
         Some((name.to_owned(), serde_json::from_str(&memo.text).ok()?))
     };
     cluster
@@ -214,12 +214,12 @@ pub fn all_statuses(cluster: &Cluster) -> Vec<(String, BridgeStatus)> {
         .read(|state| state.memos().filter_map(status).collect())
 }
 
-/// Returns a bridge's status version and status from this node's local state, or `None` if it never
-/// ran.
+/// Reads a bridge's status from this node's local state, with the version needed for
+/// `write_status`. Returns `None` if the bridge never ran.
 pub fn read_status(cluster: &Cluster, name: &str) -> Option<(u64, BridgeStatus)> {
     let memo = cluster
         .state()
-        .read(|state| state.memo(&format!("{MEMO_PREFIX}{name}")).cloned())?;
+        .read(|state| state.memo(&format!("{STATUS_ENTRY_PREFIX}{name}")).cloned())?;
     Some((memo.version, serde_json::from_str(&memo.text).ok()?))
 }
 
@@ -235,7 +235,13 @@ pub async fn write_status(
     status: Option<&BridgeStatus>,
 ) -> Result<u64, Problem> {
     let text = status.map(|status| serde_json::to_string(status).unwrap_or_default());
-    write_memo(cluster, format!("{MEMO_PREFIX}{name}"), version, text).await
+    write_memo(
+        cluster,
+        format!("{STATUS_ENTRY_PREFIX}{name}"),
+        version,
+        text,
+    )
+    .await
 }
 
 impl Api {

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::ApiResult;
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::ApiResult;
 use crate::model::{NodeId, Time};
 use crate::raft::{Cluster, NodeView, ShardView};
 
@@ -39,12 +39,12 @@ pub struct NodeDto {
     pub load: f64,
     /// How long the oldest attempt waiting for a target has been due, in milliseconds.
     pub queue_age_ms: u64,
-    /// Whether the node is draining, so that it should own no shards: it was drained, is shutting
-    /// down, is or recently was stalled, or has clock skew.
+    /// Whether the node should own no shards, because it was drained, is shutting down, has clock
+    /// skew, or is (or recently was) unable to append or apply the log.
     pub resigns: bool,
     /// Why the node cannot append or apply the log; null if it can.
     pub stalled: Option<String>,
-    /// The node's `raft.timing`; null if it has not reported it.
+    /// The node's `raft.timing` setting; null if the node has not reported it.
     pub timing: Option<Cow<'static, str>>,
     pub last_applied: u64,
     pub checkpoint: u64,
@@ -52,7 +52,7 @@ pub struct NodeDto {
     pub version: String,
     /// The highest feature level that the node supports, capped by its `cluster.feature_level`.
     pub feature_level: u16,
-    /// The node's configured labels, matched by label `placement`.
+    /// The node's configured labels. A task's `placement` can select nodes by these labels.
     pub labels: BTreeMap<String, String>,
     /// The handlers registered by the program that embeds this node, available to `invoke` targets.
     pub handlers: BTreeSet<String>,
@@ -94,8 +94,7 @@ pub struct ShardsDto {
     pub progress: Vec<ShardProgressDto>,
 }
 
-/// The unfinished tasks of one shard. `committed` is a lower bound: it may lag by a few
-/// neighbouring log positions, but is never ahead.
+/// How far the tasks of one shard have been processed.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardProgress)]
 pub struct ShardProgressDto {
@@ -104,7 +103,8 @@ pub struct ShardProgressDto {
     pub epoch: u64,
     /// The number of tasks that are not done, dead or cancelled.
     pub open: u64,
-    /// Every task of this shard submitted at or below this log index has finished.
+    /// Every task of this shard submitted at or below this log index has finished. This is a lower
+    /// bound: it may lag by a few log positions, but is never ahead.
     pub committed: u64,
 }
 

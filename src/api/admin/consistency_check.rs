@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::ApiResult;
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::ApiResult;
 use crate::model::NodeId;
 use crate::raft::{CheckFinding, CheckReport};
 

@@ -6,9 +6,9 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use crate::api::base::problem::{ApiResult, Kind, Problem};
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 
 /// The response of a node that is ready.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -4,13 +4,13 @@
 pub(crate) mod app_pause;
 pub(crate) mod backup;
 pub mod bridges;
+pub(crate) mod browser_sessions;
 pub(crate) mod cluster_status;
 pub(crate) mod consistency_check;
 pub(crate) mod health;
-pub(crate) mod maintenance;
+pub(crate) mod maintenance_jobs;
 pub(crate) mod membership;
-pub mod metrics;
-pub(crate) mod sessions;
+pub mod metric_collectors;
 pub(crate) mod shard_sets;
 pub(crate) mod signing_keys;
 pub(crate) mod target_status;

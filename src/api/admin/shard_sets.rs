@@ -1,19 +1,22 @@
-//! Routes for named shard sets. A shard set is a view that partitions all tasks, so that several
-//! consumers can divide them up.
+//! Routes for named shard sets. A shard set splits all tasks into partitions ("shards") so that
+//! several external consumers can divide them up.
+//!
+//! A *fill* starts a round that covers the tasks due soon. Each *pop* then hands the next shard of
+//! that round, with its tasks, to one consumer.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::request_body::{Json, JsonOrDefault};
-use crate::api::base::task_response::TaskView;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
+use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
 use crate::api::tasks::list::{from_cursor, to_cursor};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::request_body::{Json, JsonOrDefault};
+use crate::api::wire_format::task_response::TaskView;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::model::limits::{SHARD_FILL_WINDOW, SHARD_SET_TOTAL_MAX, SPAN_MAX};
 use crate::model::{
     By, Fill, FillSets, Key, MakeSet, Outcome, PopShard, Refusal, Shard, ShardSet, Span, Task, Time,
@@ -21,16 +24,18 @@ use crate::model::{
 use crate::raft::ProposalClass;
 use crate::state::TaskFilter;
 
-/// Maximum number of task list pages scanned for one pop. When it is reached, the response ends
-/// early with a cursor.
+/// Maximum number of task list pages scanned to collect one shard's tasks. At this limit, the
+/// response ends early with a cursor.
 const PAGES_MAX: usize = 32;
 
-/// The current state of a shard set.
+/// The current state of a shard set: a named partitioning of all tasks, which external consumers
+/// use to divide them up.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardSet)]
 pub struct SetView {
     pub name: String,
-    /// The number of shards that tasks are partitioned into, starting with the next fill.
+    /// The number of shards that tasks are partitioned into. A change takes effect with the next
+    /// fill (round of handing shards to consumers).
     pub total: u16,
     pub fill: Option<FillView>,
     /// The shard of the task given by the `app` and `id` parameters.
@@ -38,21 +43,21 @@ pub struct SetView {
     pub shard: Option<u16>,
 }
 
-/// The most recent fill of a shard set.
+/// The most recent fill of a shard set: a round in which each shard is handed to one consumer.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardFill)]
 pub struct FillView {
-    /// The log index of the fill.
+    /// The log index at which this round started.
     pub index: u64,
-    /// The number of shards in this fill.
+    /// The number of shards in this round.
     pub total: u16,
-    /// The fill includes tasks that are due up to this time.
+    /// The round covers tasks that are due up to this time.
     pub until: Time,
-    /// The next shard to pop; equal to `total` once all have been popped.
+    /// The next shard to hand to a consumer; equal to `total` once all have been handed out.
     pub next: u16,
 }
 
-/// All shard sets, starting with `default`.
+/// All shard sets, starting with the built-in set `default`.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardSets)]
 pub struct SetsView {
@@ -68,7 +73,7 @@ pub struct NewSet {
     total: u16,
 }
 
-/// Options for filling a shard set.
+/// Options for a fill, which starts a new round of handing a set's shards to consumers.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct NewFill {
@@ -76,13 +81,13 @@ pub struct NewFill {
     window: Option<Span>,
 }
 
-/// A popped shard and its tasks.
+/// A shard (task partition) that was handed to a consumer, and its tasks.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = PoppedShard)]
 pub struct PoppedView {
     pub set: String,
     pub total: u16,
-    /// The shard number; null if all shards of this fill have been popped.
+    /// The shard number; null if every shard has already been handed out in this round.
     pub shard: Option<u16>,
     pub tasks: Vec<TaskView>,
     /// If the shard has more tasks, pass this as `cursor` together with `shard`.
@@ -106,7 +111,7 @@ impl From<&ShardSet> for SetView {
     }
 }
 
-/// The result of popping a shard.
+/// The shard (task partition) handed to a consumer, with its tasks.
 pub struct PopResult {
     pub index: u64,
     pub fill: Fill,
@@ -115,10 +120,10 @@ pub struct PopResult {
     pub next: Option<Key>,
 }
 
-/// The parameters of a pop request.
+/// A consumer's request to take one shard (task partition) of a set and list its tasks.
 pub struct PopRequest {
     pub name: String,
-    /// `None` selects the next shard that has not been popped.
+    /// The shard to read. `None` takes the next one that no consumer has taken in this round.
     pub shard: Option<u16>,
     pub limit: usize,
     pub after: Option<Key>,
@@ -162,7 +167,8 @@ impl Api {
         }
     }
 
-    /// Fills the named shard set, or all of them. Returns the log index of the fill.
+    /// Starts a new round of handing shards to consumers, for the named set or for all sets.
+    /// Returns the log index of the event.
     pub(crate) async fn fill_sets(
         &self,
         name: Option<&str>,
@@ -187,7 +193,8 @@ impl Api {
         }
     }
 
-    /// Pops a shard and lists its currently unfinished tasks that are due within the fill's window.
+    /// Hands a shard to a consumer, and lists the shard's unfinished tasks that are due within the
+    /// current round's time window.
     pub(crate) async fn pop_shard(
         &self,
         request: PopRequest,
@@ -298,9 +305,10 @@ pub async fn get(
     }))
 }
 
-/// Creates a shard set, or changes its number of shards starting with the next fill.
+/// Creates a shard set, or changes its number of shards. A change takes effect with the next fill
+/// (round of handing shards to consumers).
 ///
-/// The size of `default` is fixed, because that set assigns tasks to nodes.
+/// The size of the set `default` is fixed, because that set assigns tasks to nodes.
 #[utoipa::path(put, path = "/v1/shards/{name}", operation_id = "make", tag = "shards", responses(
     (status = 200, description = "The shard set", body = SetView),
     (status = 409, description = "The set is `default`, or the limit on shard sets has been reached"),
@@ -330,7 +338,8 @@ pub async fn remove(
     Ok(with_index_header(index, json(&SetView::from(&set))))
 }
 
-/// Fills a shard set with upcoming tasks, so that each of its shards can be popped again.
+/// Fills a shard set: starts a new round that covers the tasks due soon, in which each shard can be
+/// handed to a consumer again.
 #[utoipa::path(post, path = "/v1/shards/{name}/fill", operation_id = "fill_shard_set", tag = "shards",
     request_body = Option<NewFill>, responses(
     (status = 200, description = "The shard set", body = SetView),
@@ -347,7 +356,8 @@ pub async fn fill(
     Ok(with_index_header(index, json(&SetView::from(&set))))
 }
 
-/// Pops the next shard of the most recent fill, or reads a given shard, and returns its tasks.
+/// Hands the caller the next shard that no consumer has taken in the current round, or reads a
+/// given shard, and returns its tasks.
 #[utoipa::path(post, path = "/v1/shards/{name}/pop", operation_id = "pop_shard_set", tag = "shards", params(
     ("shard" = Option<u16>, Query, description = "Return this shard, even if it has already been popped"),
     ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query),

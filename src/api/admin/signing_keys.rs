@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::lenient::OpenEnum;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::JsonOrDefault;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, write_memo};
+use crate::api::request::propose_events::{json, write_memo};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::lenient::OpenEnum;
+use crate::api::wire_format::request_body::JsonOrDefault;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::executor::signing::{KEYS_MAX, Key, Secret, memo_of, parse_keys, serialize_keys};
 use crate::model::{self, Span, Time};
 

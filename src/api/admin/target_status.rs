@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::ApiResult;
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::ApiResult;
 use crate::executor::{BreakerState, TargetView};
 use crate::model::{NodeId, Span};
 
-/// A target that this node is delivering to, or recently delivered to.
+/// The status of a delivery target that this node is sending to, or recently sent to.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Target)]
 pub struct TargetStatusDto {
-    /// `scheme://host:port`, or `handler:bean.method`
+    /// The target's name: `scheme://host:port` for HTTP, or `handler:bean.method` for a handler.
     pub target: String,
     /// The circuit breaker state. `closed`: normal operation. `open`: the target failed too often,
     /// so due attempts wait. `half_open`: a few probe deliveries are allowed.
@@ -27,9 +27,9 @@ pub struct TargetStatusDto {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub tried_again_in: Option<Span>,
-    /// The number of deliveries that finished within the circuit breaker's window; `failed` counts
-    /// the failures among them.
+    /// The number of deliveries that finished within the circuit breaker's window.
     pub calls: u32,
+    /// The number of deliveries that failed within the circuit breaker's window.
     pub failed: u32,
     /// The target's current concurrency limit.
     pub places: usize,

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::lenient::OpenEnum;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::Json;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::permissions::{Role, Token, token_memo_name};
-use crate::api::request::propose::{json, write_memo};
+use crate::api::request::propose_events::{json, write_memo};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::lenient::OpenEnum;
+use crate::api::wire_format::request_body::Json;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::model::{Key, Time};
 use crate::raft::Busy;
 
@@ -157,7 +157,8 @@ pub async fn create(
     let text = serde_json::to_string(&about).unwrap_or_default();
     let memo = token_memo_name(&token);
     let version = write_memo(cluster, memo.clone(), 0, Some(text)).await?;
-    // Scopes are looked up by name, so only one of several concurrent requests may hand out its secret.
+    // Permissions are looked up by token name, so the name must be unique. If concurrent requests
+    // created the same name, only the oldest token survives.
     cluster.barrier().await.map_err(|_| Busy::Unknown)?;
     let named = api.tokens_named(&about.name)?;
     if named.first().is_some_and(|(oldest, ..)| *oldest != memo) {

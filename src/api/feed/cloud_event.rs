@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::lenient::FieldReader;
-use crate::api::base::task_response::TaskView;
 use crate::api::tasks::history::{EventView, event_view};
+use crate::api::wire_format::lenient::FieldReader;
+use crate::api::wire_format::task_response::TaskView;
 use crate::feed::FeedPosition;
 use crate::model::{News, Spec, Task, Time};
 use crate::raft::Cluster;
@@ -18,7 +18,7 @@ pub fn cluster_id(cluster: &Cluster) -> String {
     format!("{:032x}", cluster.id())
 }
 
-/// A change feed event or a bookmark, as a CloudEvent.
+/// A change feed event, or a bookmark that only reports the feed position, in CloudEvents format.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct FeedEvent {
     #[schema(example = "1.0")]
@@ -53,7 +53,8 @@ pub struct FeedData {
     /// The full task, if requested with `payload=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskView>,
-    /// In a reset event, the oldest position that can still be read.
+    /// The oldest feed position that can still be read. Only set in a reset event, which reports
+    /// that the requested position was deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest: Option<String>,
 }
@@ -91,7 +92,7 @@ pub struct TaskState {
     pub labels: BTreeMap<String, String>,
 }
 
-/// A change to a schedule or an application.
+/// The payload of a feed event about a change to a schedule or an application.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct NoticeData {
     /// The schedule's version.

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 pub use self::cloud_event::FeedEvent;
 use self::stream::{FeedStream, StreamFormat};
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
 use crate::api::tasks::list::TaskFilterDto;
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::url_params::Params;
 use crate::feed::{FeedGone, FeedPosition};
 use crate::model::{News, Spec};
 use crate::raft::Cluster;

@@ -62,7 +62,8 @@ impl FeedStream {
         }
     }
 
-    /// Starts after position `from`, and sends an initial bookmark.
+    /// Starts after position `from`, and sends a bookmark event that reports this position to the
+    /// client.
     pub fn start_after(&mut self, from: FeedPosition) {
         self.after = from;
         self.write(
@@ -71,7 +72,8 @@ impl FeedStream {
         );
     }
 
-    /// Sends a reset event and continues from the end of the feed.
+    /// Tells the client that its position is no longer available (a reset event), and continues
+    /// from the end of the feed.
     pub fn reset(&mut self, gone: FeedGone) {
         self.after = gone.now;
         let reset = FeedEvent::reset(&self.cluster_id, gone.now, gone.oldest);
@@ -104,7 +106,9 @@ impl FeedStream {
             let before = self.after;
             match self.cluster.follow(before).await {
                 Ok(page) => {
-                    // A page from another node may extend past the removal of the reader's token.
+                    // These events may come from a node that is ahead of this one. Apply the log up
+                    // to them first, so that a revocation of the reader's token is noticed before
+                    // they are sent.
                     if let Some((last, _)) = page.events.last() {
                         self.cluster.folded(last.index()).await;
                     }
@@ -135,7 +139,8 @@ impl FeedStream {
         Some(std::mem::take(&mut self.buffer).into())
     }
 
-    /// Waits for new events if the stream has caught up, and writes a bookmark when one is due.
+    /// Waits for new events if the stream has caught up, and periodically writes a bookmark event
+    /// with the current position.
     async fn wait(&mut self, before: FeedPosition) {
         let idle = self.clock.steady().saturating_sub(self.last_sent);
         let remaining = BOOKMARK_INTERVAL.saturating_sub(idle);

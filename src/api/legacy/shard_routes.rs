@@ -1,4 +1,5 @@
-//! The legacy routes for shard sets.
+//! The legacy routes for shard sets, which split tasks into partitions ("shards") for external
+//! consumers.
 
 use axum::extract::{Request, State};
 use serde::Deserialize;
@@ -8,12 +9,12 @@ use utoipa::ToSchema;
 
 use super::task_routes::{Envelope, Json};
 use crate::api::admin::shard_sets::PopRequest;
-use crate::api::base::problem::ApiResult;
-use crate::api::base::request_body::read_json_bytes;
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::tasks::list::to_cursor;
+use crate::api::wire_format::error_response::ApiResult;
+use crate::api::wire_format::request_body::read_json_bytes;
+use crate::api::wire_format::url_params::Params;
 use crate::model::{ShardSet, Task};
 
 /// A shard set to create or resize.
@@ -27,7 +28,8 @@ pub struct LegacyShardSet {
     total: u16,
 }
 
-/// The shard set to fill; all sets if `id` is omitted.
+/// Selects the shard set in which to start a new round of handing shards to consumers; all sets if
+/// `id` is omitted.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = OldFill)]
@@ -48,7 +50,8 @@ pub async fn create(
     Ok(api.success_envelope(index, data))
 }
 
-/// Fills one shard set, or all of them, making upcoming tasks available to pop.
+/// Fills one shard set, or all of them: starts a new round in which consumers can take each shard's
+/// upcoming tasks.
 #[utoipa::path(post, path = "/shard/fill", operation_id = "old_fill_shards", tag = "old paths", request_body = LegacyFillRequest,
     responses((status = 200, body = Envelope)))]
 pub async fn fill(
@@ -65,8 +68,8 @@ pub async fn fill(
     Ok(api.success_envelope(index, Vec::new()))
 }
 
-/// Returns the tasks of one shard: the given shard, or else the next one that has not been popped
-/// since the last fill.
+/// Returns the tasks of one shard: the given shard, or else the next one that no consumer has taken
+/// in the current round.
 #[utoipa::path(get, path = "/shard/pop", operation_id = "old_pop_shard", tag = "old paths", params(
     ("id" = Option<String>, Query, description = "The shard set; `default` if omitted"),
     ("shard" = Option<u16>, Query, description = "Return this shard, even if it has already been popped"),

@@ -6,14 +6,15 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use crate::api::base::openapi_schemas::AnyJson;
-use crate::api::base::problem::Problem;
-use crate::api::base::task_request::parse_due_time;
-use crate::api::base::task_target::parse_body;
 use crate::api::request::legacy_settings::Compat;
+use crate::api::wire_format::error_response::Problem;
+use crate::api::wire_format::openapi_schemas::AnyJson;
+use crate::api::wire_format::task_request::parse_due_time;
+use crate::api::wire_format::task_target::parse_body;
 use crate::model::{Backoff, Body, Handled, Http, Key, Retry, Span, Spec, Target, Time, When};
 
-/// The method name of a bridge target's handler, which is invoked as `<target>.send`.
+/// The handler method that forwards a task to an external system through a bridge. It is invoked as
+/// `<target>.send`.
 pub const SEND_METHOD: &str = "send";
 
 /// A task in the legacy format. `url` may be omitted when referring to an existing task.
@@ -240,7 +241,8 @@ mod tests {
             .parse(legacy.to_string().as_bytes())
             .unwrap();
         let new = to_v1_submission(&Compat::default(), &legacy).unwrap();
-        let new: crate::api::base::task_request::Submission = serde_json::from_value(new).unwrap();
+        let new: crate::api::wire_format::task_request::Submission =
+            serde_json::from_value(new).unwrap();
         assert_eq!(new.split().unwrap(), task.split().unwrap());
         let minimal = json!({ "appId": "shop", "url": "http://a" });
         let new = to_v1_submission(&Compat::default(), &minimal).unwrap();

@@ -8,13 +8,13 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 
 use super::task_format::{LegacyTask, LegacyTaskKey, delegate_to_legacy_service};
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::read_json_bytes;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::legacy_settings::CompatStatus;
-use crate::api::request::propose::{PreparedSubmit, TaskWrite, json, with_index_header};
-use crate::api::request::submitter::Submitter;
+use crate::api::request::propose_events::{PreparedSubmit, TaskWrite, json, with_index_header};
+use crate::api::request::submitter_identity::Submitter;
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::request_body::read_json_bytes;
 use crate::model::{Complete, Key, Run, Task};
 use crate::raft::ProposalClass;
 
@@ -161,8 +161,8 @@ impl Api {
         Ok((key, written))
     }
 
-    /// Runs a task now, submitting it first if it is given in full. It is not an error if that
-    /// submit has already started the task.
+    /// Runs a task now. If the request holds a full task definition, submits the task first; it is
+    /// not an error if the task then starts by itself.
     async fn execute_legacy(
         &self,
         task: LegacyTask,

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::api::base::problem::Problem;
 use crate::api::request::Api;
+use crate::api::wire_format::error_response::Problem;
 use crate::model::{Fence, Seq, Stage, Task, Ticket, Time};
 
 /// Identifies a lease. Formatted as `<task seq>.<fencing token>.<start time>`.
@@ -48,7 +48,7 @@ impl FromStr for LeaseId {
     }
 }
 
-/// The `lost` value for a malformed lease ID.
+/// The reason reported in a response's `lost` field when the lease ID is malformed.
 pub const INVALID_LEASE: &str = "this was never a lease";
 
 /// Returns why the lease with this fencing token is lost, or `None` if it is still held.
@@ -84,7 +84,9 @@ impl Api {
         };
         let found: Vec<Option<Task>> = read()?;
         let is_behind = |(lease, task): (&Option<LeaseId>, &Option<Task>)| {
-            // An attempt is triggered first and leased later, under the same fencing token.
+            // The fencing token alone does not show whether this node has applied the lease: an
+            // attempt is triggered first and leased later, under the same token. So compare the
+            // stage too.
             let local = task
                 .as_ref()
                 .map(|task| (task.fence, task.stage != Stage::Triggered));

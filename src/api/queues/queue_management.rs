@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::lenient::OpenEnum;
-use crate::api::base::lenient::lenient;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::{Json, JsonOrDefault};
-use crate::api::base::url_params::Path;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, write_memo};
+use crate::api::request::propose_events::{json, write_memo};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::lenient::OpenEnum;
+use crate::api::wire_format::lenient::lenient;
+use crate::api::wire_format::request_body::{Json, JsonOrDefault};
+use crate::api::wire_format::url_params::Path;
 use crate::model::limits::REASON_BYTES_MAX;
 use crate::model::{Key, Level, Target, Time, check_queue};
 use crate::queue::{OwnedQueueStatus, QueuePause, QueueSettings, memo_of, settings_of};
@@ -33,7 +33,7 @@ pub enum BlockedBy {
     Pause,
     Concurrency,
     Rate,
-    /// Every key with ready tasks is paused or at its limit.
+    /// Every fairness key (such as a tenant) that has ready tasks is paused or at its limit.
     Keys,
     /// No worker is polling the queue.
     Worker,
@@ -44,12 +44,13 @@ pub enum BlockedBy {
 #[schema(as = Queue)]
 pub struct QueueView {
     pub queue: String,
-    /// The number of tasks that are ready to be leased; `leased` counts those that workers hold.
+    /// The number of tasks that are ready to be leased.
     pub ready: usize,
+    /// The number of tasks that workers currently hold.
     pub leased: usize,
     /// When the oldest ready task became ready.
     pub oldest_at: Option<Time>,
-    /// The number of keys with ready or leased tasks.
+    /// The number of fairness keys (such as tenants) with ready or leased tasks.
     pub keys: usize,
     /// The number of workers waiting in a long poll.
     pub waiting_workers: u32,
@@ -69,7 +70,7 @@ pub struct Queues {
 #[serde(deny_unknown_fields, default)]
 #[schema(as = HoldRequest)]
 pub struct QueuePauseRequest {
-    /// Apply to this key only.
+    /// Pause or resume only the tasks with this fairness key.
     key: Option<String>,
     /// Resume automatically at this time.
     until: Option<Time>,
@@ -282,7 +283,7 @@ impl Api {
             let contents = state.queue(&work.queue)?;
             let (settings, _) = settings_of(state, &work.queue);
             let lane = (key.app.clone(), work.key.as_deref().map(Arc::from));
-            let (ready, _) = contents.lane_counts(&lane);
+            let (ready, _) = contents.fairness_group_counts(&lane);
             let key_limit = settings.key_limits(work.key.as_deref()).waiting;
             let is_full =
                 |limit: Option<u64>, ready: usize| limit.is_some_and(|n| ready as u64 >= n);
@@ -323,7 +324,7 @@ fn queue_view(
         ready,
         leased: contents.map_or(0, QueueIndex::slots_used),
         oldest_at: contents.and_then(|contents| contents.next_due(None)),
-        keys: contents.map_or(0, |contents| contents.lanes().count()),
+        keys: contents.map_or(0, |contents| contents.fairness_groups().count()),
         waiting_workers: stats.map_or(0, |stats| stats.waiting),
         held_by: held_by
             .and_then(|contents| blocked_by(state, contents, (&settings, stats), now))
@@ -348,7 +349,9 @@ fn blocked_by(
     if stats.is_some_and(|stats| stats.rate_limited) {
         return Some(BlockedBy::Rate);
     }
-    let mut lanes = contents.lanes().filter(|(_, ready, _)| *ready > 0);
+    let mut lanes = contents
+        .fairness_groups()
+        .filter(|(_, ready, _)| *ready > 0);
     let all_blocked = lanes.all(|((app, key), _, leased)| {
         let key = key.as_deref();
         state.paused(app).is_some()

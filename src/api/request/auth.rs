@@ -13,10 +13,10 @@ use std::sync::{Arc, Once};
 
 use super::credential::Credential;
 use super::permissions::{Token, token_memo_name};
-use super::revocation::{Grant, Source};
 use super::settings::ApiSettings;
+use super::token_revocation::{Grant, Source};
 use super::{Api, cross_site};
-use crate::api::base::problem::{Kind, Problem};
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{By, Time};
 
 /// The authenticated caller, such as `token`, `cluster`, `metrics` or `loopback`. Recorded in
@@ -56,8 +56,10 @@ fn route_access(path: &str) -> RouteAccess {
     }
 }
 
-/// Identifies the caller and checks its role. The grant is `None` if there is no credential to revoke. Both
-/// results are also added to the request's extensions.
+/// Identifies the caller and checks its role.
+///
+/// Also returns a [`Grant`], which detects if the credential becomes invalid during the request, or
+/// `None` if there is no credential. Both results are added to the request's extensions.
 pub fn authenticate(
     api: &Arc<Api>,
     request: &mut Request,
@@ -103,7 +105,8 @@ pub fn authenticate(
     Ok((principal, grant))
 }
 
-/// Replaces a session in the `Authorization` header with its token, and returns when the session expires.
+/// If the `Authorization` header holds a browser session, replaces it with the underlying token and
+/// returns the session's expiry.
 fn open_session(api: &Api, headers: &mut HeaderMap) -> Result<Option<Time>, Problem> {
     let Some(session) = bearer(headers).and_then(|offered| api.decode_session(offered)) else {
         return Ok(None);
@@ -181,7 +184,8 @@ fn check_origin(
     match name {
         // Health checks may use any host name, and reveal nothing.
         _ if access == RouteAccess::Open => Ok(()),
-        // Internal routes never count as read-only, because `GET /shard/pop` pops a shard.
+        // Internal routes never count as read-only, because `GET /shard/pop` changes state despite
+        // being a GET.
         LOOPBACK => cross_site::check_anonymous(
             request,
             &settings.hosts,
@@ -264,7 +268,7 @@ mod tests {
         let none = settings(None, None);
         assert_eq!(principal_for(&none, "/v1/tasks", None), Ok("loopback"));
         assert_eq!(principal_for(&none, "/execute", None), Ok("loopback"));
-        // A token alone also guards the internal paths.
+        // With only the client token configured, internal routes require that token too.
         assert_eq!(
             principal_for(&settings(Some("t"), None), "/execute", None),
             Err(401)

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Uri, header};
 use std::net::IpAddr;
 
-use crate::api::base::problem::{Kind, Problem};
+use crate::api::wire_format::error_response::{Kind, Problem};
 
 /// Domain suffixes that cannot be registered publicly.
 const PRIVATE_SUFFIXES: [&str; 3] = [".localhost", ".internal", ".localdomain"];

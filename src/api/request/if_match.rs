@@ -6,7 +6,7 @@
 use axum::http::{HeaderMap, header};
 
 use super::Api;
-use crate::api::base::problem::Problem;
+use crate::api::wire_format::error_response::Problem;
 use crate::model::{IfMatch, Key, Seq, Task};
 
 /// A version that never matches any task or schedule.

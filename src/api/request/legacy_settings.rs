@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::base::problem::Problem;
-use crate::api::base::request_body::parse;
+use crate::api::wire_format::error_response::Problem;
+use crate::api::wire_format::request_body::parse;
 use crate::model::Stage;
 
 /// The fields of the legacy routes that can be renamed.
@@ -48,7 +48,7 @@ pub struct Compat {
     pub status: CompatStatus,
     /// Field name overrides, such as `appId = "app_id"`.
     pub fields: BTreeMap<String, String>,
-    /// The numbers of the three legacy stages.
+    /// The numeric codes that legacy responses use for their three task stages.
     pub stages: LegacyStages,
     /// Applications whose legacy tasks are delivered by another system, each mapped to the target
     /// that receives its tasks when they are due.
@@ -66,7 +66,7 @@ pub enum CompatStatus {
     Always200,
 }
 
-/// The numbers of the legacy stages.
+/// The numeric codes that legacy responses use for task stages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LegacyStages {
@@ -100,8 +100,8 @@ impl Compat {
                 .find(|(_, configured)| **configured == name);
             let canonical = match canonical {
                 Some((canonical, _)) => canonical,
-                // This field was renamed. Accepting both names could silently drop one of the
-                // values.
+                // The settings give this field another name, so reject its default name. Accepting
+                // both could silently drop one of the values.
                 None if self.fields.contains_key(&name) => {
                     return Err(Problem::invalid(format!("unknown field `{name}`")));
                 }

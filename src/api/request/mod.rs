@@ -8,13 +8,13 @@ pub(crate) mod cross_site;
 pub(crate) mod if_match;
 pub(crate) mod legacy_settings;
 pub(crate) mod permissions;
-pub(crate) mod propose;
+pub(crate) mod propose_events;
 pub(crate) mod query_validation;
 pub(crate) mod read_state;
-pub(crate) mod revocation;
 pub(crate) mod session_crypto;
 pub(crate) mod settings;
-pub(crate) mod submitter;
+pub(crate) mod submitter_identity;
+pub(crate) mod token_revocation;
 
 use prometheus_client::registry::Registry;
 use std::sync::{Arc, OnceLock};
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::access_log::AccessLog;
 use self::settings::ApiSettings;
-use crate::api::base::problem::{Kind, Problem};
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::executor::TargetView;
 use crate::executor::signing::Keyring;
 use crate::model::{Clock, Http};

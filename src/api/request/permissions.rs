@@ -1,4 +1,5 @@
-//! Authorisation of cluster tokens, by role and optionally by application.
+//! Authorisation of API tokens that are stored in the cluster, by role and optionally by
+//! application.
 //!
 //! Each token is a metadata entry named after the hash of its secret. Every event from a request
 //! carries its principal, so permissions are checked centrally when the event is proposed, and no
@@ -10,12 +11,12 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::Api;
-use crate::api::base::problem::{Kind, Problem};
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{By, Event, Replace, Spec, Time, split_schedule_id};
 use crate::state::Memo;
 
 /// Name prefix of the metadata entries that hold tokens.
-pub const MEMOS: &str = "token.";
+pub const TOKEN_ENTRY_PREFIX: &str = "token.";
 /// Prefix of the principal of a request authenticated with a cluster token.
 const PRINCIPAL_PREFIX: &str = "token:";
 /// Route prefixes that the `manage` role may write to. All other writes require `operate`.
@@ -67,7 +68,8 @@ impl Token {
     /// Checks that the token's role permits this method and route.
     pub fn check_role(&self, method: &Method, path: &str) -> Result<(), Problem> {
         let needed = match *method {
-            // A backup contains the credentials stored in tasks.
+            // Backups need the highest role even to read, because they contain the credentials
+            // stored in tasks.
             _ if path.starts_with("/v1/tokens") || path == "/v1/backup" => Role::Operate,
             _ if path == "/v1/sessions" => Role::Read,
             Method::GET | Method::HEAD => Role::Read,
@@ -111,7 +113,10 @@ impl Token {
 
 /// Returns the name of the metadata entry for the token with this secret.
 pub fn token_memo_name(secret: &str) -> String {
-    format!("{MEMOS}{}", blake3::hash(secret.as_bytes()).to_hex())
+    format!(
+        "{TOKEN_ENTRY_PREFIX}{}",
+        blake3::hash(secret.as_bytes()).to_hex()
+    )
 }
 
 impl Api {
@@ -125,7 +130,7 @@ impl Api {
     /// Returns every token with the name and version of its metadata entry.
     pub(crate) fn tokens(&self) -> Result<Vec<(String, u64, Token)>, Problem> {
         let read = |(name, memo): (&Arc<str>, &Memo)| {
-            let is_token = name.starts_with(MEMOS);
+            let is_token = name.starts_with(TOKEN_ENTRY_PREFIX);
             let token = is_token.then(|| serde_json::from_str(&memo.text).ok())??;
             Some((name.to_string(), memo.version, token))
         };
@@ -133,7 +138,8 @@ impl Api {
         Ok(state.read(|state| state.memos().filter_map(read).collect()))
     }
 
-    /// The tokens with a name, oldest first. Concurrent creations can briefly leave several; the oldest wins.
+    /// Returns the tokens called `name`, oldest first. Concurrent creations can briefly leave
+    /// several; the oldest wins.
     pub(crate) fn tokens_named(&self, name: &str) -> Result<Vec<(String, u64, Token)>, Problem> {
         let mut tokens = self.tokens()?;
         tokens.retain(|(.., token)| token.name == name);

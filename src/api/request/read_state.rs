@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::Api;
-use crate::api::base::problem::{Kind, Problem};
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{Key, Refusal, Schedule, Task};
 use crate::raft::{Busy, Cluster};
 
@@ -43,7 +43,7 @@ impl Api {
     }
 }
 
-/// The response to a request that needs this node to apply the log while it cannot.
+/// Builds the error returned when this node cannot apply the log, and so cannot serve the request.
 pub(crate) fn stalled(cluster: &Cluster) -> Problem {
     let reason = cluster.stall_of(cluster.node());
     let reason = reason.as_deref().unwrap_or("it is recovering");

@@ -10,8 +10,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::Api;
-use super::propose::write_memo;
-use crate::api::base::problem::{Kind, Problem};
+use super::propose_events::write_memo;
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{MEMOS_HIDDEN, Span, Time};
 
 /// Prefix of every session string.

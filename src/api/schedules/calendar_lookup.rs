@@ -1,11 +1,12 @@
-//! Resolves the calendars that a schedule refers to and applies them to its plan.
+//! Looks up the calendars (holidays, freezes) that a schedule refers to, and applies them to its
+//! timing rules (`Plan`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::stored_plan::parse_plan;
-use crate::api::base::problem::Problem;
+use super::stored_timing::parse_plan;
 use crate::api::request::Api;
+use crate::api::wire_format::error_response::Problem;
 use crate::calendar::{Calendar, Plan, Then, calendar_of, current};
 use crate::model::limits::NEXT_DAY_RUNS_MAX;
 use crate::model::{Definition, Schedule, Span, Time};
@@ -44,7 +45,8 @@ impl CalendarSet {
         found
     }
 
-    /// Applies a plan's calendars to it.
+    /// Returns the plan with the calendars that it names attached, so that it honours their
+    /// excluded times.
     pub fn apply(&self, plan: Plan) -> Plan {
         plan.observing(|name| self.find(name))
     }
@@ -72,7 +74,7 @@ pub fn uses_calendar(schedule: &Schedule, name: &str) -> bool {
 }
 
 impl Api {
-    /// Returns a definition's plan with its calendars applied.
+    /// Parses a definition's timing rules and attaches the calendars that they name.
     pub(super) fn plan_with_calendars(
         &self,
         id: &str,
@@ -82,10 +84,11 @@ impl Api {
         Ok(calendars.apply(parse_plan(id, definition)?))
     }
 
-    /// Validates a new plan's calendar settings and applies the calendars.
+    /// Validates the calendar settings of a new schedule's plan, and attaches the calendars to it.
     ///
     /// # Errors
-    /// Fails if a calendar does not exist, or if the schedule runs too often for `next_day`.
+    /// Fails if a calendar does not exist, or if excluded runs move to the next day (`next_day`)
+    /// and the schedule runs too many times a day for that.
     pub(super) fn validate_calendars(&self, plan: Plan, now: Time) -> Result<Plan, Problem> {
         let Some(spec) = plan.calendars() else {
             return Ok(plan);

@@ -9,14 +9,14 @@ use utoipa::ToSchema;
 
 use super::calendar_lookup::uses_calendar;
 use super::schedule_crud::RevertDto;
-use crate::api::base::lenient::deserialize_fields;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::Json;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::if_match::expected_versions;
-use crate::api::request::propose::{json, with_index_header, write_memo};
+use crate::api::request::propose_events::{json, with_index_header, write_memo};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::lenient::deserialize_fields;
+use crate::api::wire_format::request_body::Json;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::calendar::{
     Calendar, CalendarSpec, CalendarVersion, Freeze, calendar_memo, calendar_of, calendar_text,
     calendar_versions,
@@ -88,9 +88,11 @@ pub struct CalendarVersionView {
     pub version: u32,
     #[serde(flatten)]
     pub calendar: CalendarDto,
-    /// When this version was created. `by` is its author and `why` the type of change.
+    /// When this version was created.
     pub at: Time,
+    /// The principal that created this version.
     pub by: String,
+    /// The type of change that created this version.
     pub why: String,
 }
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::schedule_target::ScheduleTarget;
-use super::stored_plan::{PlanContext, build_plan};
-use crate::api::base::problem::{Kind, Problem};
-use crate::api::base::request_body::{object, optional_object};
-use crate::api::base::task_request::{RetryDto, TemplateDto, parse_follow_ups};
-use crate::api::base::task_target::parse_params;
+use super::stored_timing::{PlanContext, build_plan};
+use crate::api::wire_format::error_response::{Kind, Problem};
+use crate::api::wire_format::request_body::{object, optional_object};
+use crate::api::wire_format::task_request::{RetryDto, TemplateDto, parse_follow_ups};
+use crate::api::wire_format::task_target::parse_params;
 use crate::calendar::{CalendarsSpec, DayRule, Dst, ExclusionSpec, Plan, PlanSpec, SixFields};
 use crate::model::limits::{
     CATCH_UP_MAX_DEFAULT, LABELS_MAX, MISFIRE_DEFAULT, PACE_DEFAULT, QUEUE_MAX, SCHEDULE_BYTES_MAX,
@@ -146,8 +146,8 @@ fn invalid_field(field: &str, reason: impl std::fmt::Display) -> Problem {
 }
 
 impl ScheduleDto {
-    /// Validates the request and converts it into a definition, plan and task spec. The caller must
-    /// still check that the target is allowed.
+    /// Validates the request and converts it into the stored definition, its parsed timing rules,
+    /// and the task spec of its runs. The caller must still check that the target is allowed.
     pub fn into_definition(
         self,
         id: &str,
@@ -242,11 +242,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api::schedules::stored_plan::parse_plan;
+    use crate::api::schedules::stored_timing::parse_plan;
     use crate::model::{Body, Target, Version};
 
     fn parse_definition(text: &str) -> Result<(Definition, Plan, Spec), Problem> {
-        let dto: ScheduleDto = crate::api::base::request_body::parse(text.as_bytes())?;
+        let dto: ScheduleDto = crate::api::wire_format::request_body::parse(text.as_bytes())?;
         dto.into_definition("shop.report", PlanContext::default())
     }
 
@@ -282,12 +282,13 @@ mod tests {
         let (definition, ..) = parse_definition(text).unwrap();
         assert_eq!(definition.params.as_deref(), Some(r#"{"a": 1}"#));
         let view = definition_json("shop.report", &version(definition));
-        // The body is derived from `params`, so it is omitted and tracks later changes to them.
+        // The body is derived from `params`. The view omits it, so that sending the view back with
+        // other `params` also updates the body.
         assert_eq!(view["target"]["http"]["body"], Value::Null);
         assert_eq!(view["catch_up"]["all"]["max"], 100);
         let reparsed = view.to_string();
         let reparsed: ScheduleDto =
-            crate::api::base::request_body::parse(reparsed.as_bytes()).unwrap();
+            crate::api::wire_format::request_body::parse(reparsed.as_bytes()).unwrap();
         let (reparsed, _, task) = reparsed
             .into_definition("shop.report", PlanContext::default())
             .unwrap();
@@ -319,7 +320,7 @@ mod tests {
         let view = definition_json("x.y", &version(definition));
         assert_eq!(view["on_success"]["delay"], "1s");
         let reparsed: ScheduleDto =
-            crate::api::base::request_body::parse(view.to_string().as_bytes()).unwrap();
+            crate::api::wire_format::request_body::parse(view.to_string().as_bytes()).unwrap();
         let (_, _, reparsed) = reparsed
             .into_definition("x.y", PlanContext::default())
             .unwrap();

@@ -1,8 +1,8 @@
 //! `GET /v1/forecast`: counts upcoming tasks and schedule occurrences in time buckets.
 //!
-//! Expanding thousands of plans takes too long for one request, so results are cached while they
-//! remain valid. Each request continues the computation for a bounded time, and reports up to when
-//! the forecast is complete.
+//! Computing the occurrences of thousands of schedules takes too long for one request, so results
+//! are cached while they remain valid. Each request continues the computation for a bounded time,
+//! and reports up to when the forecast is complete.
 
 use axum::Extension;
 use axum::extract::State;
@@ -13,11 +13,11 @@ use std::time::Duration;
 use utoipa::ToSchema;
 
 use super::run_history::select_schedules;
-use super::stored_plan::parse_plan;
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::url_params::Params;
+use super::stored_timing::parse_plan;
 use crate::api::request::Api;
-use crate::api::request::propose::{json, unexpected_outcome};
+use crate::api::request::propose_events::{json, unexpected_outcome};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::url_params::Params;
 use crate::calendar::Plan;
 use crate::model::{Clock, Schedule, Span, Time};
 use crate::raft::Busy;
@@ -29,9 +29,10 @@ const MIN_BUCKET: Span = Span::minutes(5);
 const MAX_BUCKETS: u64 = 72;
 const DEFAULT_SPAN: Span = Span::hours(6);
 const MAX_SPAN: Span = Span::days(1);
-/// Number of cache buckets by which each plan is expanded before moving on to the next plan.
+/// Number of buckets of one schedule's occurrences that are computed before moving on to the next
+/// schedule.
 const BUCKETS_PER_ROUND: u64 = Span::hours(1).0 / MIN_BUCKET.0;
-/// Time that one request may spend expanding plans.
+/// Time that one request may spend computing schedule occurrences.
 const TIME_BUDGET: Duration = Duration::from_millis(40);
 /// Task counts stay cached for this multiple of the time it took to compute them, which limits the
 /// cost to 1/500 of a core.
@@ -53,7 +54,7 @@ struct CacheState {
 struct TaskCounts {
     /// The cache key: start time, bucket width and number of buckets.
     key: (Time, Span, usize),
-    slots: Vec<u64>,
+    buckets: Vec<u64>,
     until: Time,
     expires: Duration,
 }
@@ -62,13 +63,14 @@ struct TaskCounts {
 struct PlanEntry {
     born: u64,
     version: u32,
-    /// `None` if the plan has not been parsed yet; `Some(None)` if it is invalid and never runs.
+    /// The schedule's timing rules: `None` if not parsed yet; `Some(None)` if they are invalid, so
+    /// that it never runs.
     plan: Option<Option<Plan>>,
     /// Runs of this version so far, which count towards `max_runs`.
     runs: u64,
     next: Option<Time>,
     /// Occurrence counts by [`MIN_BUCKET`] bucket number.
-    slots: BTreeMap<u64, u64>,
+    buckets: BTreeMap<u64, u64>,
     /// All buckets before this one have been counted.
     counted: u64,
 }
@@ -131,23 +133,23 @@ pub async fn forecast(
         let count = span.0.div_ceil(step.0) as usize;
         let from = Time(now.0 / step.0 * step.0);
         let end = Time(from.0 + step.0 * count as u64);
-        let (mut slots, mut until) = (vec![(0, 0); count], end);
+        let (mut buckets, mut until) = (vec![(0, 0); count], end);
         cached.sync(&schedules);
         let deadline = api.clock.steady() + TIME_BUDGET;
         let out_of_time = || api.clock.steady() >= deadline;
         until = until.min(cached.expand(&schedules, (now, end), out_of_time));
         for (at, runs) in cached.runs() {
             let slot = at.0.checked_sub(from.0).map(|past| past / step.0);
-            if let Some(slot) = slot.and_then(|slot| slots.get_mut(slot as usize)) {
+            if let Some(slot) = slot.and_then(|slot| buckets.get_mut(slot as usize)) {
                 slot.1 += runs;
             }
         }
         let counted = cached.tasks(&*api.clock, (from, step, count), |load| cluster.load(load))?;
         until = until.min(counted.until);
-        for (slot, tasks) in slots.iter_mut().zip(&counted.slots) {
+        for (slot, tasks) in buckets.iter_mut().zip(&counted.buckets) {
             slot.0 = *tasks;
         }
-        let stretches = slots.into_iter().enumerate().map(|(n, (tasks, runs))| {
+        let stretches = buckets.into_iter().enumerate().map(|(n, (tasks, runs))| {
             let at = Time(from.0 + step.0 * n as u64);
             ForecastBucket { at, tasks, runs }
         });
@@ -183,7 +185,7 @@ impl CacheState {
                 plan: None,
                 runs,
                 next: None,
-                slots: BTreeMap::new(),
+                buckets: BTreeMap::new(),
                 counted: 0,
             });
             self.plans
@@ -191,8 +193,8 @@ impl CacheState {
         }
     }
 
-    /// Expands plans until `out_of_time` returns true. Returns the time before which all
-    /// occurrences are counted.
+    /// Computes further occurrences of all schedules until `out_of_time` returns true. Returns the
+    /// time before which all occurrences are counted.
     fn expand(
         &mut self,
         schedules: &[Arc<Schedule>],
@@ -230,8 +232,8 @@ impl CacheState {
 
     /// Returns the cached occurrence counts, each with the start time of its bucket.
     fn runs(&self) -> impl Iterator<Item = (Time, u64)> {
-        let slots = self.plans.values().flat_map(|entry| &entry.slots);
-        slots.map(|(slot, n)| (Time(slot * MIN_BUCKET.0), *n))
+        let buckets = self.plans.values().flat_map(|entry| &entry.buckets);
+        buckets.map(|(slot, n)| (Time(slot * MIN_BUCKET.0), *n))
     }
 
     /// Returns the schedules that run next, earliest first.
@@ -261,14 +263,14 @@ impl CacheState {
         let counted = match cached {
             Some(counted) => counted,
             None => {
-                let (from, step, slots) = key;
-                let mut load = ForecastScan::new(from, step, slots);
+                let (from, step, buckets) = key;
+                let mut load = ForecastScan::new(from, step, buckets);
                 count(&mut load)?;
-                let (slots, until) = load.into_counts();
+                let (buckets, until) = load.into_counts();
                 let now = clock.steady();
                 TaskCounts {
                     key,
-                    slots,
+                    buckets,
                     until,
                     expires: now + now.saturating_sub(started) * CACHE_TTL_FACTOR,
                 }
@@ -292,25 +294,27 @@ impl PlanEntry {
             self.next = next.and_then(|mut next| next.next());
         }
         if self
-            .slots
+            .buckets
             .first_key_value()
             .is_some_and(|(slot, _)| *slot < first)
         {
-            self.slots = self.slots.split_off(&first);
+            self.buckets = self.buckets.split_off(&first);
         }
     }
 
     /// Counts the occurrences in all buckets before `upto`.
     fn count(&mut self, first: u64, upto: u64) {
         let from = self.counted.max(first);
-        let mut slots = std::mem::take(&mut self.slots);
+        let mut buckets = std::mem::take(&mut self.buckets);
         if let Some(plan) = self.plan() {
             let planned = plan.since(Time(from * MIN_BUCKET.0)).having_run(self.runs);
             for at in planned.take_while(|at| at.0 < upto * MIN_BUCKET.0) {
-                *slots.entry(plan.fires_at(at).0 / MIN_BUCKET.0).or_default() += 1;
+                *buckets
+                    .entry(plan.fires_at(at).0 / MIN_BUCKET.0)
+                    .or_default() += 1;
             }
         }
-        self.slots = slots;
+        self.buckets = buckets;
         self.counted = upto;
     }
 }

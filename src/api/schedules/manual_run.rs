@@ -7,11 +7,11 @@ use utoipa::ToSchema;
 
 use super::resolve_id::ScheduleId;
 use super::run_history::OccurrenceView;
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::request_body::Json;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
+use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::request_body::Json;
 use crate::model::limits::{PACE_DEFAULT, QUEUE_MAX};
 use crate::model::{By, RunSchedule, Span, Time};
 
@@ -107,7 +107,7 @@ impl Api {
         pace: Span,
         by: By,
     ) -> RunSchedule {
-        // The tail of a UUIDv7 is random.
+        // Take a random tag from the last 16 digits of a UUIDv7; its first digits are a timestamp.
         let uuid: String = (self.new_id)().chars().filter(|c| *c != '-').collect();
         let tag = uuid.get(uuid.len().saturating_sub(16)..).unwrap_or(&uuid);
         RunSchedule {

@@ -1,18 +1,18 @@
 //! Routes for schedules and calendars: definitions, versions, run history and its audit.
 
-pub(crate) mod audit;
-pub(crate) mod bulk;
+pub(crate) mod bulk_action;
 pub(crate) mod calendar_lookup;
 pub(crate) mod calendars;
 pub(crate) mod definition_request;
 pub(crate) mod forecast;
 pub(crate) mod manual_run;
+pub(crate) mod next_occurrences;
 pub(crate) mod patch;
 mod resolve_id;
 pub(crate) mod run_history;
+pub(crate) mod run_history_audit;
 pub(crate) mod schedule_crud;
 pub(crate) mod schedule_response;
 pub(crate) mod schedule_target;
-pub(crate) mod stored_plan;
-pub(crate) mod upcoming;
+pub(crate) mod stored_timing;
 pub(crate) mod validate;

@@ -1,5 +1,5 @@
-//! `PATCH /v1/schedules/{id}`: applies a JSON Merge Patch (RFC 7396) to a schedule's definition, as
-//! a read returns it.
+//! `PATCH /v1/schedules/{id}`: applies a JSON Merge Patch (RFC 7396) to a schedule's definition, in
+//! the form that `GET` returns.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -9,13 +9,13 @@ use std::sync::Arc;
 use super::definition_request::ScheduleDto;
 use super::resolve_id::ScheduleId;
 use super::schedule_response::{ScheduleView, definition_view};
-use crate::api::base::merge_patch::{MergeScope, RawObject, merge};
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::request_body::{self, Json};
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::unexpected_outcome;
+use crate::api::request::propose_events::unexpected_outcome;
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::merge_patch::{MergeScope, RawObject, merge};
+use crate::api::wire_format::request_body::{self, Json};
+use crate::api::wire_format::url_params::Params;
 use crate::model::{By, PutSchedule, Schedule};
 
 /// Updates the given fields of a schedule, creating a new version.
@@ -73,7 +73,8 @@ impl Api {
         let if_version = dto.version;
         let (mut definition, _) = self.validate_update(dto, &schedule.id, Some(schedule))?;
         if merged == current {
-            // Making defaults explicit must not create a new version.
+            // The patch changed nothing. Reuse the stored definition, because validation fills in
+            // defaults, which would otherwise create a new version.
             definition = version.definition.clone();
         }
         Ok(PutSchedule {

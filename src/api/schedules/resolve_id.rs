@@ -1,21 +1,26 @@
 //! Resolves the schedule id in a request to the stored id.
 //!
-//! Application names may contain dots, so `com.acme.nightly` is ambiguous: it is `acme.nightly` of `com`, or
-//! `nightly` of `com.acme`, which is stored as `com.acme@nightly`. The first dot ends the group unless an
-//! existing schedule or the scope of the caller's token says otherwise.
+//! An id has the form `group.name`, where the group is an application. Application names may
+//! contain dots, so `com.acme.nightly` is ambiguous:
+//!
+//! * schedule `acme.nightly` of application `com`, or
+//! * schedule `nightly` of application `com.acme`, stored as `com.acme@nightly`.
+//!
+//! The first dot ends the group, unless an existing schedule or the applications of the caller's
+//! token indicate otherwise.
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::api::base::problem::Problem;
-use crate::api::base::url_params::{Params, Path};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::wire_format::error_response::Problem;
+use crate::api::wire_format::url_params::{Params, Path};
 use crate::model::{By, GROUP_SEPARATOR, Level, schedule_id, split_schedule_id};
 
-/// The stored id that `{id}` in a path refers to.
+/// Extractor that resolves the `{id}` path parameter to the stored schedule id.
 pub struct ScheduleId(pub Arc<str>);
 
 impl FromRequestParts<Arc<Api>> for ScheduleId {
@@ -24,7 +29,8 @@ impl FromRequestParts<Arc<Api>> for ScheduleId {
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<ScheduleId, Problem> {
         let Path(text) = Path::<String>::from_request_parts(parts, api).await?;
         let Principal(by) = Principal::from_request_parts(parts, api).await?;
-        // Extracting `Params` would take them away from the handler.
+        // Borrow the query parameters. Using the `Params` extractor would remove them, and the
+        // handler still needs them.
         let params = parts.extensions.get::<Params>();
         let local = params.map_or(Ok(false), Params::local_read)?;
         api.find_schedule_id(&text, &by, local)
@@ -33,7 +39,8 @@ impl FromRequestParts<Arc<Api>> for ScheduleId {
     }
 }
 
-/// Every stored id that `text` can refer to, shortest group first. Never empty.
+/// Returns every stored id that `text` can mean, one per way of splitting it into group and name,
+/// shortest group first. Never empty.
 pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
     let mut ids = vec![schedule_id(text)?];
     if !text.contains(GROUP_SEPARATOR) {
@@ -45,9 +52,9 @@ pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
     Ok(ids)
 }
 
-/// What is known about one candidate id.
+/// The properties by which the possible readings of an ambiguous schedule id are ranked.
 struct Candidate {
-    /// The caller may change schedules of its group.
+    /// Whether the caller may change schedules in this id's application.
     in_scope: bool,
     /// A schedule has this id, possibly a deleted one.
     exists: bool,
@@ -55,18 +62,20 @@ struct Candidate {
 }
 
 impl Api {
-    /// The id under which a schedule is created. Repeating the request yields the same id.
+    /// Returns the stored id under which to create the schedule `text`. Repeating the request
+    /// yields the same id.
     pub(super) async fn new_schedule_id(&self, text: &str, by: &By) -> Result<Arc<str>, Problem> {
         let rank = |c: Candidate| (c.in_scope, c.live);
         let id = self.best_candidate(text, by, false, rank).await?;
         if id.contains(GROUP_SEPARATOR) {
-            // Older nodes would put its runs into another application.
+            // Nodes on older releases do not understand `group@name`, and would put the schedule's
+            // runs into the wrong application.
             self.require_level(Level::SAFETY)?;
         }
         Ok(id)
     }
 
-    /// The stored id that the `schedule` query parameter refers to.
+    /// Resolves the `schedule` query parameter to a stored schedule id.
     pub(super) async fn schedule_filter(
         &self,
         params: &Params,
@@ -89,7 +98,8 @@ impl Api {
         self.best_candidate(text, by, local, rank).await
     }
 
-    /// The candidate with the highest rank; among equals, the one with the shortest group.
+    /// Returns the highest-ranked stored id that `text` can mean. Ties go to the id with the
+    /// shortest group.
     async fn best_candidate<R: Ord>(
         &self,
         text: &str,

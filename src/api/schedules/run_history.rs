@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::audit::{AuditReport, GRACE, audit};
 use super::resolve_id::ScheduleId;
+use super::run_history_audit::{AuditReport, GRACE, audit};
 use super::schedule_response::totals;
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, unexpected_outcome};
+use crate::api::request::propose_events::{json, unexpected_outcome};
 use crate::api::tasks::history::{AttemptView, attempts_of};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::url_params::Params;
 use crate::calendar::tz_version;
 use crate::model::{Cause, Fate, Fire, Schedule, Time};
 use crate::raft::Cluster;
@@ -29,7 +29,7 @@ pub struct OccurrenceView {
     pub schedule: Arc<str>,
     pub version: u32,
     pub planned: Time,
-    /// `planned`, `manual` or `backfill`.
+    /// What caused the run: `planned`, `manual` or `backfill`.
     #[schema(value_type = String)]
     pub cause: Cow<'static, str>,
     /// `fired`, `late`, `skipped`, `coalesced`, `missed`, `cancelled` or `queued`.
@@ -39,8 +39,9 @@ pub struct OccurrenceView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub calendar: Option<Arc<str>>,
-    /// When the outcome was decided; `index` is the corresponding log index.
+    /// When the outcome was decided.
     pub decided: Time,
+    /// The log index at which the outcome was decided.
     pub index: u64,
     /// The task created for this occurrence.
     pub task: Option<RunKey>,
@@ -93,7 +94,8 @@ pub struct RunHistoryPage {
     pub totals: BTreeMap<String, u64>,
     /// Entries for occurrences before this time have been evicted.
     pub kept_from: Option<Time>,
-    /// Every occurrence up to this time has an outcome.
+    /// The schedule has been processed up to this time: every earlier occurrence has a recorded
+    /// outcome.
     pub watermark: Time,
 }
 
@@ -111,9 +113,9 @@ pub struct AuditView {
     pub to: Time,
     #[serde(flatten)]
     pub audit: AuditReport,
-    /// This node's time zone database version. `tz_version_recorded` is the version last recorded
-    /// in the log.
+    /// This node's time zone database version.
     pub tz_version: Cow<'static, str>,
+    /// The time zone database version that was last recorded in the log.
     pub tz_version_recorded: String,
 }
 

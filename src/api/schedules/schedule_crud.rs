@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::bulk::ScheduleFilter;
+use super::bulk_action::ScheduleFilter;
 use super::calendar_lookup::CalendarSet;
 use super::definition_request::ScheduleDto;
 use super::resolve_id::ScheduleId;
 use super::run_history::OccurrenceView;
 use super::schedule_response::{ScheduleView, VersionList, schedule_view, version_history};
-use super::stored_plan::parse_plan;
-use crate::api::base::lenient::deserialize_fields;
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::request_body::{Json, JsonOrDefault};
-use crate::api::base::task_request::PauseRequest;
-use crate::api::base::url_params::Params;
+use super::stored_timing::parse_plan;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
+use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::lenient::deserialize_fields;
+use crate::api::wire_format::request_body::{Json, JsonOrDefault};
+use crate::api::wire_format::task_request::PauseRequest;
+use crate::api::wire_format::url_params::Params;
 use crate::model::{DeleteSchedule, Event, Outcome, PauseSchedule, PutSchedule, Schedule};
 use crate::raft::ProposalClass;
 
@@ -33,14 +33,15 @@ pub struct RevertDto {
 }
 
 /// Maximum number of run history entries per schedule in a listing.
-const FIRES_LISTED_MAX: usize = 50;
+const LISTED_OCCURRENCES_MAX: usize = 50;
 
 /// A schedule in a listing.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ListedSchedule {
     #[serde(flatten)]
     pub schedule: ScheduleView,
-    /// The most recent run history entries, newest first, if requested with `fires`.
+    /// The most recent run history entries, newest first, if requested with the `fires` query
+    /// parameter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fires: Vec<OccurrenceView>,
 }
@@ -113,7 +114,9 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         labels: params.labels(),
         id: params.get("id").map(str::to_owned),
     };
-    let fires = params.number("fires", 0, FIRES_LISTED_MAX)?.unwrap_or(0);
+    let fires = params
+        .number("fires", 0, LISTED_OCCURRENCES_MAX)?
+        .unwrap_or(0);
     let now = api.clock.wall();
     let found = filter.select(&all, params.get("cursor"), now);
     let mut found: Vec<_> = found.take(limit + 1).collect::<Result<_, _>>()?;

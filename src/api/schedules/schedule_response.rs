@@ -11,14 +11,14 @@ use utoipa::{PartialSchema, ToSchema};
 
 use super::calendar_lookup::CalendarSet;
 use super::definition_request::{CatchUpDto, ScheduleDto};
-use super::stored_plan::{implicit_day_rule, parse_plan};
-use crate::api::base::lenient::{
+use super::stored_timing::{implicit_day_rule, parse_plan};
+use crate::api::wire_format::error_response::{Kind, Problem};
+use crate::api::wire_format::lenient::{
     FieldReader, OpenEnum, RawFields, deserialize_fields, parse_lenient,
 };
-use crate::api::base::problem::{Kind, Problem};
-use crate::api::base::task_request::{RetryDto, TemplateDto};
-use crate::api::base::task_response;
-use crate::api::base::task_target::{HttpDto, TargetDto};
+use crate::api::wire_format::task_request::{RetryDto, TemplateDto};
+use crate::api::wire_format::task_response;
+use crate::api::wire_format::task_target::{HttpDto, TargetDto};
 use crate::calendar::{CalendarsSpec, Plan, PlanSpec};
 use crate::model::{
     Body, By, Fate, OverlapPolicy, Placement, Schedule, SchedulePause, Span, Spec, Target, Time,
@@ -28,7 +28,7 @@ use crate::model::{
 /// A definition in a form that can be sent back unchanged. Secret headers are masked.
 #[derive(Clone, Debug, Serialize)]
 pub struct DefinitionView {
-    /// `crons`, `zone` and the other fields of the plan.
+    /// The timing fields, such as `crons` and `zone`.
     #[serde(flatten)]
     pub plan: RawFields,
     pub id: Arc<str>,
@@ -166,13 +166,15 @@ pub struct ScheduleView {
     /// Notes on how expressions were interpreted, where other cron implementations differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// If the schedule cannot run because its plan cannot be parsed, the error.
+    /// If the schedule cannot run because its timing rules cannot be parsed, the error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// Every occurrence up to this time has an outcome.
+    /// The schedule has been processed up to this time: every earlier occurrence has a recorded
+    /// outcome.
     pub watermark: Time,
-    /// The number of unfinished runs; `queued` counts the runs waiting for them.
+    /// The number of unfinished runs.
     pub running: usize,
+    /// The number of runs that wait for an earlier run to finish.
     pub queued: usize,
     /// The number of occurrences so far, by outcome.
     pub totals: BTreeMap<String, u64>,
@@ -260,8 +262,8 @@ pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionVie
         },
         (Target::Queue(work), _) => {
             let mut target = task_response::target_dto(Target::Queue(work))?;
-            // Omit a payload that is derived from `params`, so that it tracks later changes to
-            // them.
+            // Omit a payload that is derived from `params`, so that sending the view back with
+            // other `params` also updates the payload.
             let params = definition.params.as_deref();
             target.payload = target
                 .payload
@@ -270,7 +272,8 @@ pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionVie
             ScheduleTargetView::Queue(Box::new(target))
         }
         (Target::Http(mut http), None) => {
-            // Omit a body that is derived from `params`, so that it tracks later changes to them.
+            // Omit a body that is derived from `params`, so that sending the view back with other
+            // `params` also updates the body.
             let params = definition.params.as_deref();
             if matches!(&http.body, Body::Json(body) if Some(&**body) == params) {
                 http.body = Body::Empty;
@@ -325,10 +328,12 @@ pub struct VersionList {
 #[schema(as = ScheduleVersion)]
 pub struct VersionView {
     pub version: u32,
-    /// When this version was created. `by` is its author and `why` the type of change.
+    /// When this version was created.
     pub at: Time,
+    /// The principal that created this version.
     #[schema(value_type = String)]
     pub by: By,
+    /// The type of change that created this version.
     #[schema(value_type = String)]
     pub why: Arc<str>,
     pub index: u64,
@@ -388,8 +393,8 @@ fn diff_fields(before: &RawFields, after: &RawFields) -> BTreeMap<String, FieldC
     pairs.filter(differ).collect()
 }
 
-/// A schedule's state, next occurrence and active plan. If the plan cannot be parsed, nothing runs
-/// and `problem` holds the error.
+/// A schedule's state, next occurrence and current timing rules. If the rules cannot be parsed,
+/// nothing runs and `problem` holds the error.
 pub struct ScheduleStatus {
     pub state: &'static str,
     pub next: Option<Time>,
@@ -423,7 +428,8 @@ pub fn schedule_status(schedule: &Schedule, now: Time) -> ScheduleStatus {
     }
 }
 
-/// Returns the time after which a schedule's upcoming occurrences lie.
+/// Returns the time from which to list upcoming occurrences: the latest of `now`, the time already
+/// planned up to, and the start of the current version.
 fn upcoming_after(schedule: &Schedule, now: Time) -> Time {
     let from = schedule.version().map_or(Time(0), |version| version.from);
     schedule.watermark.max(now).max(from)

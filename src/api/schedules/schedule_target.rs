@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::openapi_schemas::AnyJson;
-use crate::api::base::task_target::{HttpDto, TargetDto};
+use crate::api::wire_format::openapi_schemas::AnyJson;
+use crate::api::wire_format::task_target::{HttpDto, TargetDto};
 use crate::model::{
     Argument, Body, Definition, Handled, Http, Invoke, Span, Spec, SpecError, Target,
 };

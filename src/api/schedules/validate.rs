@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use super::definition_request::ScheduleDto;
 use super::resolve_id::candidate_ids;
-use super::stored_plan::PlanContext;
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::secret_headers::unmask;
-use crate::api::base::url_params::Params;
+use super::stored_timing::PlanContext;
 use crate::api::request::Api;
-use crate::api::request::propose::{json, unexpected_outcome};
+use crate::api::request::propose_events::{json, unexpected_outcome};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::secret_headers::unmask;
+use crate::api::wire_format::url_params::Params;
 use crate::calendar::{Difference, Plan, compare};
 use crate::model::{Definition, Schedule, Span, Spec, Time, Version};
 
@@ -53,8 +53,8 @@ impl From<Difference> for DifferenceView {
 }
 
 impl Api {
-    /// Validates a definition and returns it with its plan. Masked secrets are restored from the
-    /// schedule being updated.
+    /// Validates a definition and returns it with its parsed timing rules. Secrets masked as `***`
+    /// are restored from the schedule being updated.
     pub(super) fn validate_update(
         &self,
         dto: ScheduleDto,
@@ -124,7 +124,8 @@ impl Api {
         Ok((definition, plan))
     }
 
-    /// Responds with the occurrences that would differ under the new plan.
+    /// Responds with the occurrences that would differ if the schedule used the timing rules
+    /// `plan`.
     pub(super) fn dry_run(&self, schedule: &Schedule, plan: &Plan, params: &Params) -> ApiResult {
         let old = schedule.version().ok_or_else(unexpected_outcome)?;
         let now = self.clock.wall();

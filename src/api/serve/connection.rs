@@ -24,11 +24,12 @@ use tower::ServiceExt as _;
 use super::connection_limit::{ConnectionLimiter, ConnectionPermit};
 use super::idle_timeout::{IdleBody, IdleStream};
 use super::tls::{AcceptedStream, ServerTls};
-use crate::api::base::problem::{Kind, Problem};
 use crate::api::serve::Limits;
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::raft::Duplex;
 
-/// Time limit for an overflow connection, and for a client to react to a graceful close.
+/// Time limit for a connection that was accepted over the connection limit, and for a client to
+/// react to a graceful close.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Request extension with the client's address.
@@ -55,8 +56,8 @@ struct RequestHandler {
     slot: Arc<ConnectionSlot>,
 }
 
-/// A connection's permit. An overflow connection that requests more than a health check is upgraded
-/// to a regular permit if one becomes free in time.
+/// A connection's permit. A connection accepted over the limit may only make health checks; for any
+/// other request, it is upgraded to a regular permit if one becomes free in time.
 struct ConnectionSlot {
     limiter: Arc<ConnectionLimiter>,
     client_ip: IpAddr,
@@ -125,7 +126,8 @@ impl ConnectionServer {
             slot: Arc::clone(&slot),
         };
         let mut serving = pin!(self.serve_http(stream, handler, stop));
-        // A restricted connection is closed after a short time, unless it has been upgraded.
+        // A restricted connection (over the limit, or plain HTTP on a TLS port) is closed after a
+        // short time, unless it has obtained a regular permit.
         let ended = restriction.is_some()
             && tokio::time::timeout(SHORT_TIMEOUT, serving.as_mut())
                 .await
@@ -216,7 +218,8 @@ impl RequestHandler {
             Some(problem) => problem.into_response(),
             None => self.route(request).await,
         };
-        // HTTP/2 has no `Connection` header; such connections are closed by the short timeout.
+        // HTTP/2 has no `Connection: close` header, so a restricted HTTP/2 connection is closed by
+        // `SHORT_TIMEOUT` instead.
         if self.restriction.is_some() && version < Version::HTTP_2 {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
@@ -248,7 +251,7 @@ struct RequestActivity {
 
 impl RequestActivity {
     /// Completes once no request has been active for `limit`. Detection can take up to twice that.
-    #[allow(clippy::disallowed_methods)] // reason: that nothing happens wakes nobody
+    #[allow(clippy::disallowed_methods)] // reason: idleness raises no event, so it is polled
     async fn wait_until_idle(&self, limit: Duration) {
         loop {
             let started = self.started.load(Ordering::Relaxed);

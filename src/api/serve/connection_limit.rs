@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Number of overflow permits. Beyond these, connections wait in the listen backlog.
+/// Number of connections accepted over the limit, for health checks only. Beyond these, connections
+/// wait in the listen backlog.
 const OVERFLOW_PERMITS: usize = 64;
-/// How long an overflow connection waits for a regular permit when it requests more than a health
-/// check.
+/// How long a connection accepted over the limit waits for a regular permit when it requests more
+/// than a health check.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The connection permits of one listener.
@@ -30,7 +31,8 @@ pub struct ConnectionLimiter {
 pub struct ConnectionPermit {
     /// Always `Some` until the permit is released.
     permit: Option<OwnedSemaphorePermit>,
-    /// `None` for an overflow permit.
+    /// The limiter and client address that the permit counts against. `None` for a connection
+    /// accepted over the limit.
     holder: Option<(Arc<ConnectionLimiter>, IpAddr)>,
 }
 
@@ -45,7 +47,8 @@ impl ConnectionLimiter {
         })
     }
 
-    /// Waits for an overflow permit, which guarantees that the next connection can be admitted.
+    /// Waits for an overflow permit (for health checks only), so that the next connection can be
+    /// accepted even if the limit is reached.
     pub async fn reserve(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed, so this never returns `None`.
         Arc::clone(&self.overflow).acquire_owned().await.ok()

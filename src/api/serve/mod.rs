@@ -1,11 +1,11 @@
 //! The HTTP server's accept loop: HTTP/1.1 and HTTP/2 on one listener, with timeouts and connection
 //! limits.
 //!
-//! Four timeouts guard against slow clients: for the first byte, the request head, the body, and
-//! the whole connection (which also covers a client that never reads the response). A connection
-//! that sends no requests is closed even if it sends other traffic (`connection`), and no client
-//! can take all connection slots (`connection_limit`). At shutdown the listener closes, and
-//! requests in flight get a grace period.
+//! * Four timeouts guard against slow clients: for the first byte, the request head, the body, and
+//!   the whole connection (which also covers a client that never reads the response).
+//! * A connection that sends no requests is closed even if it sends other traffic (`connection`).
+//! * No client can take all connection slots (`connection_limit`).
+//! * At shutdown the listener closes, and requests in flight get a grace period.
 
 mod connection;
 mod connection_limit;
@@ -137,7 +137,7 @@ pub async fn serve(
 }
 
 /// Sleeps after a failed accept. There is no event to wait for when a file descriptor becomes free.
-#[allow(clippy::disallowed_methods)] // reason: see above
+#[allow(clippy::disallowed_methods)] // reason: there is no event to wait for
 async fn accept_backoff() {
     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
 }
@@ -177,7 +177,7 @@ fn builder(limits: &Limits) -> Builder<TokioExecutor> {
     builder
 }
 
-#[allow(clippy::disallowed_methods)] // reason: sockets keep real time
+#[allow(clippy::disallowed_methods)] // reason: these tests use real sockets and real time
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,7 +217,7 @@ mod tests {
             "slow"
         });
         let read = post(|body: Body| async {
-            crate::api::base::request_body::read(body, 100)
+            crate::api::wire_format::request_body::read(body, 100)
                 .await
                 .map(|bytes| bytes.len().to_string())
         });
@@ -299,7 +299,8 @@ mod tests {
 
     #[tokio::test]
     async fn closes_connection_that_only_answers_pings() {
-        // This limit also bounds the handshake and each ping, on the real clock.
+        // Use a generous `head` timeout: it also limits the handshake and each ping, and this test
+        // runs on the real clock.
         let (address, _stop, _server) = start_with(Limits {
             head: Duration::from_secs(2),
             ..limits()

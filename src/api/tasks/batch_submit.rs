@@ -22,14 +22,16 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::ndjson_reader::{LineItem, LineReader};
-use crate::api::base::problem::ProblemView;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body;
-use crate::api::base::task_request::Submission;
 use crate::api::request::Api;
-use crate::api::request::propose::{PreparedSubmit, TaskWrite, into_outcome, into_task_write};
-use crate::api::request::revocation::Grant;
-use crate::api::request::submitter::Submitter;
+use crate::api::request::propose_events::{
+    PreparedSubmit, TaskWrite, into_outcome, into_task_write,
+};
+use crate::api::request::submitter_identity::Submitter;
+use crate::api::request::token_revocation::Grant;
+use crate::api::wire_format::error_response::ProblemView;
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::request_body;
+use crate::api::wire_format::task_request::Submission;
 use crate::model::limits::BATCH_BODY_BYTES_MAX;
 use crate::model::{Key, without_comma};
 use crate::raft::{Busy, ProposalClass};
@@ -124,8 +126,8 @@ async fn process(
     }
 }
 
-/// Fails every line of a chunk if the credential has been revoked. The guard on the response cannot do this: it
-/// is not polled while the client sends without reading.
+/// Fails every line of a chunk if the credential has been revoked. The usual check on the response
+/// body is not enough, because that body is not polled while the client sends without reading.
 async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<ParsedLine> {
     if let Some(grant) = grant
         && let Err(problem) = grant.confirm().await

@@ -16,13 +16,13 @@ use utoipa::ToSchema;
 use super::list::TaskFilterDto;
 use super::pagination::{ListCursor, ListOrder, list_page};
 use super::patch::TaskPatch;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::{self, Json};
-use crate::api::base::task_request::check_expiry;
-use crate::api::base::task_response::decode_spec;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::{json, with_index_header};
+use crate::api::request::propose_events::{json, with_index_header};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::request_body::{self, Json};
+use crate::api::wire_format::task_request::check_expiry;
+use crate::api::wire_format::task_response::decode_spec;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{PAGE_EXAMINED_MAX, PAGE_MAX};
 use crate::model::{By, Cancel, ChangeTask, Complete, Event, IfMatch, Key, Outcome};
@@ -41,7 +41,7 @@ const MAX_READS_PER_TASK: usize = 4;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BulkRequest {
-    /// `{}` matches every task.
+    /// Selects the tasks; `{}` matches all of them.
     filter: TaskFilterDto,
     action: TaskAction,
     /// For `change`: a merge patch applied to each task.
@@ -137,8 +137,8 @@ struct BulkScan<'a> {
     patch: Option<Box<RawValue>>,
     spread: Span,
     by: By,
-    /// Time order where the stage has a time index, so that a task that finishes again during the
-    /// scan is not visited twice.
+    /// The scan order. It is by time if the filtered stage has a time index, so that a task that
+    /// finishes again during the scan is not visited twice.
     order: ListOrder,
     after: Option<ListCursor>,
     progress: BulkProgress,

@@ -9,10 +9,10 @@ use utoipa::ToSchema;
 
 use super::list::TaskFilterDto;
 use super::pagination::{ListOrder, list_page};
-use crate::api::base::problem::ApiResult;
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::ApiResult;
+use crate::api::wire_format::url_params::Params;
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Mistake, Stage, Time};
 use crate::state::TaskFilter;
@@ -34,8 +34,9 @@ pub struct ErrorGroupView {
     pub error: String,
     /// The number of examined tasks in this group.
     pub tasks: usize,
-    /// When the first of these tasks became dead; `last` is the same for the most recent one.
+    /// When the first of these tasks became dead.
     pub first: Time,
+    /// When the most recent of these tasks became dead.
     pub last: Time,
     /// The ID of the most recent task in the group.
     pub example: String,
@@ -68,7 +69,8 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         let listed = list_page(cluster, &filter, ListOrder::Time, next.as_ref(), PAGE_MAX)?;
         examined += listed.tasks.len();
         for task in &listed.tasks {
-            // Tasks are listed newest first.
+            // Tasks are listed newest first, so the task that creates a group is its most recent
+            // one.
             let group = groups
                 .entry(Mistake::of(task))
                 .or_insert_with_key(|mistake| ErrorGroupView {

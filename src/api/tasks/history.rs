@@ -8,11 +8,11 @@ use utoipa::ToSchema;
 
 use super::explain::explain;
 use super::explain::phrases::{explain_handler, explain_pause};
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::url_params::{Params, TaskKey};
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
 use crate::api::request::read_state::task_not_found;
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::url_params::{Params, TaskKey};
 use crate::executor::{BreakerState, target_of};
 use crate::model::{Key, NodeId, Row, RowKind, Spec, Stage, Time};
 use crate::state::TaskHistory;
@@ -198,7 +198,8 @@ pub async fn explanation(
         ..view(&current)
     };
     if let Some(stall) = api.explain_stall(&current)? {
-        // Replaces the last sentence, which guesses what the task waits for.
+        // Replace the last sentence, which only guesses what the task is waiting for, with the
+        // known cause.
         response.sentences.pop();
         response.sentences.push(stall);
     }
@@ -207,7 +208,8 @@ pub async fn explanation(
 }
 
 impl Api {
-    /// Names the stalled node that a due task is waiting for, if there is one.
+    /// If a due task is waiting for a node that cannot append or apply the log, returns a sentence
+    /// that names the node.
     fn explain_stall(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
         let (cluster, task) = (self.cluster()?, &history.task);
         let node = match task.stage {
@@ -284,8 +286,8 @@ fn events_of(history: &TaskHistory) -> TaskEvents {
     }
 }
 
-/// Converts history rows into events. Rejected stale results changed nothing and are omitted; they
-/// only appear in attempts and `explain`.
+/// Converts history entries into API events. Results from superseded attempts changed nothing and
+/// are omitted; they only appear in the attempt list and in `explain`.
 pub fn event_views(rows: &[Row]) -> impl Iterator<Item = EventView> {
     let rows = rows.iter().filter(|row| row.kind != RowKind::Stale);
     rows.map(event_view)
@@ -309,8 +311,8 @@ pub fn event_view(row: &Row) -> EventView {
     }
 }
 
-/// Reconstructs a task's attempts from its history rows, in fencing token order. A trigger or
-/// redispatch opens an attempt, and later rows fill in its outcome.
+/// Reconstructs a task's attempts from its history entries, in fencing token order. A trigger or
+/// redispatch opens an attempt, and later entries fill in its outcome.
 pub fn attempts_of(rows: &[Row]) -> Vec<AttemptView> {
     let mut attempts: Vec<AttemptView> = Vec::new();
     for row in rows.iter().filter(|row| row.fence.attempt != 0) {
@@ -345,7 +347,8 @@ fn update_attempt(attempt: &mut AttemptView, row: &Row) {
         attempt.node = Some(row.node);
     }
     if row.kind == RowKind::Started {
-        // This row is written slightly after the start. The attempt's end row has the exact time.
+        // This history entry is written slightly after the start. The entry that ends the attempt
+        // has the exact start time.
         attempt.started = Some(row.at);
     }
     if let Some(end) = row.end.as_deref() {

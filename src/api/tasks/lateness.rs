@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::problem::ApiResult;
-use crate::api::base::task_response::TaskView;
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::ApiResult;
+use crate::api::wire_format::task_response::TaskView;
+use crate::api::wire_format::url_params::Params;
 use crate::model::{Span, Stage, Task, Time};
 use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteStats, TaskFilter, TimelineScan};
 
-/// Default overdue threshold. An attempt's start is only reported after a second, in batches, so it
-/// may be unknown before this.
+/// By default, a task counts as overdue this long after its due time. Attempt starts are reported
+/// in batches after a second, so a lower threshold could include tasks that have started.
 const DEFAULT_OVERDUE_THRESHOLD: Span = Span::seconds(2);
 const MAX_OVERDUE_THRESHOLD: Span = Span::days(366);
 /// Default time span of the scheduling delay histogram.
@@ -54,7 +54,8 @@ pub async fn late(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
             state.shard_total(),
         )
     });
-    // Tasks remain untriggered if there is no leader or the leader cannot keep up.
+    // Due tasks stay in these stages if there is no leader, or if the leader cannot trigger them
+    // fast enough.
     let untriggered = [Stage::Scheduled, Stage::Retrying].into_iter();
     let untriggered = untriggered.filter(|_| triggered_until < before);
     let (mut tasks, mut count, mut more) = (Vec::<Task>::new(), overdue, false);

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::pagination::{ListCursor, ListOrder, ListPage, list_page};
-use crate::api::base::problem::{ApiResult, INDEX_HEADER, Problem};
-use crate::api::base::task_response::{TaskPage, TaskView};
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
-use crate::api::request::propose::json;
+use crate::api::request::propose_events::json;
+use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Problem};
+use crate::api::wire_format::task_response::{TaskPage, TaskView};
+use crate::api::wire_format::url_params::Params;
 use crate::model::limits::{LABELS_MAX, PAGE_MAX};
 use crate::model::{Key, Stage, Time, check_label};
 use crate::state::TaskFilter;
@@ -31,8 +31,8 @@ pub struct TaskFilterDto {
     due_from: Option<Time>,
     /// The latest due time (exclusive).
     due_to: Option<Time>,
-    /// Only tasks that wait for an attempt that is due before this time. Unlike `due_to`, this
-    /// judges a retrying task by its next attempt.
+    /// Only tasks whose next attempt is due before this time. Unlike `due_to`, this uses the retry
+    /// time of a retrying task.
     next_attempt_to: Option<Time>,
     /// Only dead tasks in this error group: an `id` from `GET /v1/mistakes`.
     mistake: Option<String>,

@@ -4,13 +4,13 @@ use axum::body::Body;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::batch_submit::{next_frame, too_large};
-use crate::api::base::problem::{Kind, Problem};
-use crate::api::base::request_body::drain;
+use crate::api::wire_format::error_response::{Kind, Problem};
+use crate::api::wire_format::request_body::drain;
 use crate::model::limits::{BATCH_BODY_BYTES_MAX, TASK_BYTES_MAX};
 use crate::model::unmarked;
 
 /// Lines that consist only of these bytes are skipped: blank lines, and the brackets of a JSON
-/// array with one item per line.
+/// array that has one item per line.
 const BLANK: &[u8] = b" \t\r\x0c[],";
 
 /// The next item read from a body.

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::api::base::problem::Problem;
+use crate::api::wire_format::error_response::Problem;
 use crate::model::{Key, Seq, Task, Time};
 use crate::raft::Cluster;
 use crate::state::{TaskFilter, TimelinePosition, TimelineScan};
@@ -33,7 +33,8 @@ pub struct ListPage {
     pub next: Option<ListCursor>,
 }
 
-/// Marks a time cursor. No application name starts with this character.
+/// Prefix of cursors for lists sorted by time. It distinguishes them from `app/id` cursors, because
+/// no application name starts with it.
 const TIME_CURSOR_PREFIX: char = '@';
 
 impl ListCursor {

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use super::patch_schema::TargetPatch;
-use crate::api::base::merge_patch::{MergeScope, RawObject, merge};
-use crate::api::base::problem::{Kind, Problem};
-use crate::api::base::request_body::{self, object, optional_object};
-use crate::api::base::secret_headers::unmask;
-use crate::api::base::task_request::{RetryDto, parse_due_time};
-use crate::api::base::task_response;
-use crate::api::base::task_target::{HttpDto, TargetDto};
+use crate::api::wire_format::error_response::{Kind, Problem};
+use crate::api::wire_format::merge_patch::{MergeScope, RawObject, merge};
+use crate::api::wire_format::request_body::{self, object, optional_object};
+use crate::api::wire_format::secret_headers::unmask;
+use crate::api::wire_format::task_request::{RetryDto, parse_due_time};
+use crate::api::wire_format::task_response;
+use crate::api::wire_format::task_target::{HttpDto, TargetDto};
 use crate::model::{Placement, Retry, Span, Spec, Target, Time, When};
 
 /// Deserialises a field as raw JSON, to distinguish `null` from an absent field.
@@ -164,8 +164,8 @@ fn explicit_retry(retry: &Retry) -> RetryDto {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::base::request_body::parse;
-    use crate::api::base::task_request::Submission;
+    use crate::api::wire_format::request_body::parse;
+    use crate::api::wire_format::task_request::Submission;
     use crate::model::{Backoff, Body};
 
     fn patched(patch: &str) -> Spec {

@@ -7,7 +7,7 @@ use utoipa::openapi::schema::{Object, ObjectBuilder, OneOfBuilder, SchemaType, T
 use utoipa::openapi::{Ref, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-use crate::api::base::task_target::{HttpDto, TargetDto};
+use crate::api::wire_format::task_target::{HttpDto, TargetDto};
 
 pub struct TargetPatch;
 
@@ -45,7 +45,8 @@ fn nullable(kind: Type) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(SchemaType::from_iter([kind, Type::Null]))
 }
 
-/// The schema of `T` without required fields, and with some fields replaced.
+/// Returns the schema of `T` with every field optional, and with the schemas of the fields in
+/// `replaced` overridden.
 fn patch_of<T: PartialSchema>(
     replaced: impl IntoIterator<Item = (&'static str, RefOr<Schema>)>,
 ) -> RefOr<Schema> {

@@ -7,14 +7,14 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::base::openapi_schemas::AnyJson;
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::request_body::JsonOrDefault;
-use crate::api::base::task_response::TaskView;
-use crate::api::base::url_params::{Params, TaskKey};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::TaskWrite;
+use crate::api::request::propose_events::TaskWrite;
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::openapi_schemas::AnyJson;
+use crate::api::wire_format::request_body::JsonOrDefault;
+use crate::api::wire_format::task_response::TaskView;
+use crate::api::wire_format::url_params::{Params, TaskKey};
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX};
 use crate::model::{By, Complete, Key, Run, Span};
 use crate::raft::ProposalClass;
@@ -129,15 +129,15 @@ impl Api {
     pub(crate) async fn wait_for_finish(
         &self,
         written: &mut TaskWrite,
-        wait_for_finish: Span,
+        wait: Span,
     ) -> Result<(), Problem> {
         let Some(task) = written.task.as_mut() else {
             return Ok(());
         };
         let cluster = self.cluster()?;
-        let deadline = self.clock.steady() + wait_for_finish.std();
+        let deadline = self.clock.steady() + wait.std();
         // This node may be behind; without the barrier it could see the outcome of an earlier run.
-        let caught_up = tokio::time::timeout(wait_for_finish.std(), cluster.barrier()).await;
+        let caught_up = tokio::time::timeout(wait.std(), cluster.barrier()).await;
         if !matches!(caught_up, Ok(Ok(()))) {
             return Ok(());
         }
@@ -158,7 +158,8 @@ mod tests {
     use super::*;
 
     fn event(text: &str) -> Complete {
-        let request: DoneRequest = crate::api::base::request_body::parse(text.as_bytes()).unwrap();
+        let request: DoneRequest =
+            crate::api::wire_format::request_body::parse(text.as_bytes()).unwrap();
         request.into_event(Key::new("a", "b").unwrap(), "token".into())
     }
 

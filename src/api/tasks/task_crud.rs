@@ -6,15 +6,15 @@ use axum::response::IntoResponse;
 use std::sync::Arc;
 
 use super::patch::TaskPatch;
-use crate::api::base::problem::{ApiResult, Kind, Problem};
-use crate::api::base::request_body::Json;
-use crate::api::base::task_request::{Submission, check_expiry};
-use crate::api::base::task_response::{TaskView, decode_spec};
-use crate::api::base::url_params::{Params, TaskKey};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose::PreparedSubmit;
-use crate::api::request::submitter::Submitter;
+use crate::api::request::propose_events::PreparedSubmit;
+use crate::api::request::submitter_identity::Submitter;
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::request_body::Json;
+use crate::api::wire_format::task_request::{Submission, check_expiry};
+use crate::api::wire_format::task_response::{TaskView, decode_spec};
+use crate::api::wire_format::url_params::{Params, TaskKey};
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW};
 use crate::model::{By, Cancel, ChangeTask, IfMatch, Key, Level, Spec, Task, When};
 use crate::raft::ProposalClass;
@@ -177,14 +177,14 @@ impl Api {
 #[cfg(test)]
 mod tests {
     use super::submit;
-    use crate::api::queues::fetch::fetch;
+    use crate::api::queues::lease_tasks::fetch;
 
     fn future_size<A, B, C, F: Future>(_: impl Fn(A, B, C) -> F) -> usize {
         size_of::<F>()
     }
 
-    /// A handler's future is copied when its request starts, is as large as its largest state, and
-    /// hundreds wait concurrently.
+    /// Limits the size of handler futures: each is as large as its largest state, is copied when
+    /// its request starts, and hundreds exist concurrently.
     #[test]
     fn handler_futures_stay_small() {
         for size in [

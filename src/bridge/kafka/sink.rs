@@ -9,10 +9,10 @@ use super::client::{PRODUCER_DEFAULTS, config};
 use crate::api::{Compat, to_legacy_record};
 use crate::bridge::context::BRIDGE_ACTOR;
 use crate::bridge::error::KafkaBridgeError;
+use crate::bridge::record_mapping::Format;
 use crate::bridge::settings::KafkaTopic;
-use crate::bridge::sink::{self, SinkEvent};
-use crate::bridge::source::CLUSTER_ID_HEADER;
-use crate::bridge::template::Format;
+use crate::bridge::sink_loop::{self, SinkEvent};
+use crate::bridge::source_loop::CLUSTER_ID_HEADER;
 use crate::model::{News, RowKind, Spec};
 
 /// A sink that writes one Kafka record per change-feed event.
@@ -24,7 +24,7 @@ pub struct KafkaSink {
 }
 
 /// Encodes an event's task in the legacy format, if possible. Skips tasks that a bridge submitted,
-/// because their producer already has the record.
+/// because the system they came from already has the record.
 fn legacy_record(compat: &Compat, news: &News) -> Option<String> {
     let task = news.task()?;
     if let News::Task(change) = news
@@ -49,7 +49,7 @@ impl KafkaSink {
     }
 }
 
-impl sink::Sink for KafkaSink {
+impl sink_loop::Sink for KafkaSink {
     type Error = KafkaBridgeError;
 
     async fn send(&mut self, events: &[SinkEvent]) -> Result<(), KafkaBridgeError> {

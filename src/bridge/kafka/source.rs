@@ -12,11 +12,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::client::{PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
-use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::{ConfigError, KafkaBridgeError};
+use crate::bridge::ownership_claim::{BridgeClaim, StopReason};
+use crate::bridge::record_mapping::SourceRecord;
 use crate::bridge::settings::{Begin, KafkaTopics};
-use crate::bridge::source;
-use crate::bridge::template::SourceRecord;
+use crate::bridge::source_loop;
 use crate::model::Time;
 
 /// Maximum number of records per batch.
@@ -99,10 +99,10 @@ impl KafkaSource {
     async fn start_offsets(
         &self,
         start: StartPosition,
-        start_offsets: Begin,
+        begin: Begin,
     ) -> Result<PartitionOffsets, KafkaBridgeError> {
         let (consumer, topics) = (self.consumer.clone(), self.topics.clone());
-        let find = move || find_start_offsets(&consumer, &topics, &start, start_offsets);
+        let find = move || find_start_offsets(&consumer, &topics, &start, begin);
         tokio::task::spawn_blocking(find).await?
     }
 
@@ -256,7 +256,7 @@ fn to_source_record(message: &BorrowedMessage<'_>) -> SourceRecord {
     }
 }
 
-impl source::Source for KafkaSource {
+impl source_loop::Source for KafkaSource {
     type Error = KafkaBridgeError;
 
     async fn next(&mut self) -> Result<Vec<SourceRecord>, KafkaBridgeError> {

@@ -1,12 +1,15 @@
-//! Redis bridges, for one server or a cluster: list and stream sources, a stage mirror, an event
-//! stream sink and a list target.
+//! Redis bridges, for one server or a cluster:
+//!
+//! * sources that read tasks from a list or a stream;
+//! * sinks that mirror each task's stage to a key, or append events to a stream;
+//! * a target that pushes due tasks to a list.
 
 mod connection;
-mod list;
+mod list_source_and_target;
 mod sinks;
-mod stream;
+mod stream_source;
 
 pub use connection::ping;
-pub use list::{ListSource, ListTarget};
+pub use list_source_and_target::{ListSource, ListTarget};
 pub use sinks::{StageMirror, StreamSink};
-pub use stream::StreamSource;
+pub use stream_source::StreamSource;

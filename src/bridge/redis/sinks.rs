@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::connection::RedisConnection;
 use crate::api::Compat;
-use crate::bridge::claim::BridgeClaim;
 use crate::bridge::error::RedisBridgeError;
+use crate::bridge::ownership_claim::BridgeClaim;
 use crate::bridge::settings::{RedisEvents, RedisStages};
-use crate::bridge::sink::{self, SinkEvent};
+use crate::bridge::sink_loop::{self, SinkEvent};
 use crate::model::{Clock, News, Span, Stage, Task};
 
 /// A sink that keeps one key per task. The key expires after its TTL, or is deleted when the task
@@ -59,7 +59,7 @@ impl StageMirror {
     }
 }
 
-impl sink::Sink for StageMirror {
+impl sink_loop::Sink for StageMirror {
     type Error = RedisBridgeError;
 
     const MIRRORS_TASKS: bool = true;
@@ -104,7 +104,7 @@ impl StreamSink {
     }
 }
 
-impl sink::Sink for StreamSink {
+impl sink_loop::Sink for StreamSink {
     type Error = RedisBridgeError;
 
     async fn send(&mut self, events: &[SinkEvent]) -> Result<(), RedisBridgeError> {

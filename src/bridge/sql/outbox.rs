@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::connection::{SqlConnection, statement, with_timeout};
 use super::dialect::Dialect;
-use crate::bridge::claim::poll_delay;
 use crate::bridge::error::SqlError;
+use crate::bridge::ownership_claim::poll_delay;
+use crate::bridge::record_mapping::SourceRecord;
 use crate::bridge::settings::SqlOutbox;
-use crate::bridge::source;
-use crate::bridge::template::SourceRecord;
+use crate::bridge::source_loop;
 
 /// Maximum number of rows per batch.
 const BATCH_MAX: usize = 500;
@@ -133,7 +133,7 @@ impl OutboxSource {
     }
 }
 
-impl source::Source for OutboxSource {
+impl source_loop::Source for OutboxSource {
     type Error = SqlError;
 
     async fn next(&mut self) -> Result<Vec<SourceRecord>, SqlError> {

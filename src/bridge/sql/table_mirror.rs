@@ -10,7 +10,7 @@ use super::connection::{SqlConnection, statement};
 use super::dialect::Dialect;
 use crate::bridge::error::{ConfigError, SqlError};
 use crate::bridge::settings::SqlTable;
-use crate::bridge::sink::{self, SinkEvent};
+use crate::bridge::sink_loop::{self, SinkEvent};
 use crate::model::{Key, News, Spec, Task, Time};
 
 /// Maximum rows per statement. PostgreSQL allows 65,535 bind parameters, and SQLite 32,766.
@@ -254,7 +254,7 @@ impl TableMirror {
     }
 }
 
-impl sink::Sink for TableMirror {
+impl sink_loop::Sink for TableMirror {
     type Error = SqlError;
 
     const MIRRORS_TASKS: bool = true;

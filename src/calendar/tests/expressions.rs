@@ -347,7 +347,7 @@ fn validates_every_plan_field() {
             r#"{"every":"1h phase H"}"#,
             "H is derived from the schedule name",
         ),
-        // This time only falls in a DST gap.
+        // The only time that this expression matches is skipped by a DST transition.
         (
             r#"{"crons":["0 30 2 28 3 ? 2027"],"zone":"Europe/Berlin"}"#,
             "never fires",

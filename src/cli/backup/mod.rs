@@ -1,9 +1,9 @@
 //! `horolog backup`: saves and verifies backups, and restores them as a new cluster.
 
-mod offline;
 mod restore;
 mod resume;
 mod save;
+mod save_offline;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
@@ -14,9 +14,9 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
-use super::client::{ApiClient, RemoteCommand};
-use super::dev::WorkDir;
-use super::output::{print_data, print_line, print_note};
+use super::api_client::{ApiClient, RemoteCommand};
+use super::dev_cluster::WorkDir;
+use super::terminal_output::{print_data, print_line, print_note};
 use crate::node::backups::Place;
 use crate::state::{BackupHeader, BackupReader, RedbStore, State};
 
@@ -64,8 +64,8 @@ pub async fn run(args: RemoteCommand<BackupCommand>) -> Result<()> {
         _ = terminate.recv() => SignalKind::terminate(),
         _ = interrupt.recv() => SignalKind::interrupt(),
     };
-    // Dropping the command has removed its temporary files. Returning would wait for its threads,
-    // which may be blocked on a pipe.
+    // Exit directly, because returning would wait for the command's threads, which may be blocked
+    // on a pipe. Dropping the command has already removed its temporary files.
     std::process::exit(128 + received.as_raw_value())
 }
 

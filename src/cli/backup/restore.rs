@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::{open, print_data, print_line, print_note};
 use crate::api::TOKEN_MEMO_PREFIX;
-use crate::cli::output::print_table;
+use crate::cli::terminal_output::print_table;
 use crate::executor::signing::{self, MasterKeys};
 use crate::model::{Clock as _, NodeId, Time};
 use crate::node::backups::{Place, RestoreStaging};
@@ -16,7 +16,7 @@ use crate::node::{self, SystemClock};
 use crate::raft::{self, RestoreSummary};
 use crate::state::State;
 
-/// The actor recorded for the pauses that a restore applies.
+/// The principal recorded as having paused the applications and schedules of a restored cluster.
 pub const RESTORE_ACTOR: &str = State::RESTORE_ACTOR;
 
 #[derive(Debug, Args)]

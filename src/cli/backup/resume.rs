@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::restore::RESTORE_ACTOR;
 use crate::api::models::{Apps, BulkProgress, ListedSchedule, SchedulePage};
-use crate::cli::client::{ApiClient, api_path};
-use crate::cli::output::{print_line, print_note};
+use crate::cli::api_client::{ApiClient, api_path};
+use crate::cli::terminal_output::{print_line, print_note};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Clock as _, Span, Time, split_schedule_id};
 use crate::node::SystemClock;
@@ -35,14 +35,14 @@ enum OverduePolicy {
     Skip,
 }
 
-/// Time budget for rescheduling one task.
+/// Estimated time to reschedule one overdue task; see `lead_time`.
 const TASK_BUDGET: Span = Span::millis(2);
-/// Time budget for resuming one schedule, which takes one request.
+/// Estimated time to resume one schedule, which takes one request; see `lead_time`.
 const SCHEDULE_BUDGET: Span = Span::millis(10);
-/// Fixed time budget for the remaining steps before an application runs.
+/// Fixed time allowed for the remaining steps before an application runs; see `lead_time`.
 const BASE_BUDGET: Span = Span::seconds(2);
-/// Extra budget as a multiple of the time taken to count overdue tasks, to allow for a slow or
-/// distant cluster.
+/// `lead_time` adds this multiple of the time that counting the overdue tasks took, to allow for a
+/// slow or distant cluster.
 const COUNT_TIME_FACTOR: u64 = 4;
 
 pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
@@ -78,7 +78,8 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
     if chosen.is_empty() {
         print_line("nothing is paused by a restore");
     }
-    // One cutoff for all: a task that a resumed application starts in another is not overdue.
+    // Use one cutoff for all applications, so that a task that one resumed application submits to
+    // another does not count as overdue.
     let cutoff = SystemClock::default().wall();
     for app in chosen {
         let schedules = schedules.get(app).map_or(&[][..], Vec::as_slice);
@@ -89,8 +90,9 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
             cutoff,
         };
         let by = paused_by.get(app).map(String::as_str);
-        // Other applications are live already, or paused on purpose: their tasks stay as they are,
-        // unless the operator names a paused one to cancel them.
+        // Only handle overdue tasks of applications that the restore paused. Others are already
+        // live or paused on purpose, so leave them alone, unless the operator names a paused one
+        // with `--overdue skip`.
         let cancels = named && by.is_some() && args.overdue == OverduePolicy::Skip;
         let outcome = match by == Some(RESTORE_ACTOR) || cancels {
             true => overdue.handle(args, count).await?,
@@ -123,8 +125,9 @@ struct OverdueBacklog<'a> {
 }
 
 impl OverdueBacklog<'_> {
-    /// Applies `--overdue` and `--pace`, and describes the result. The pace allows time to resume
-    /// `schedules` schedules before the application runs.
+    /// Cancels, runs or spreads out the overdue tasks according to `--overdue` and `--pace`, and
+    /// describes the result. With `--pace`, the first task is delayed enough to resume `schedules`
+    /// schedules first.
     async fn handle(&self, args: &ResumeArgs, schedules: u64) -> Result<String> {
         if args.overdue == OverduePolicy::Skip {
             let (cancelled, skipped) = self.bulk(|_| json!({ "action": "cancel" })).await?;
@@ -144,7 +147,8 @@ impl OverdueBacklog<'_> {
         let Some(pace) = args.pace else {
             return Ok(format!("delivered now: {count}"));
         };
-        // The first task is due after all are rescheduled; otherwise some would start in a burst.
+        // Make the first task due only after all have been rescheduled; otherwise some would start
+        // in a burst.
         let counted = clock.wall();
         let begin = counted.plus(lead_time(count, schedules, counted.since(started)));
         let spread = Span((pace.per.0 / u64::from(pace.count)).max(1));
@@ -178,8 +182,8 @@ impl OverdueBacklog<'_> {
     }
 }
 
-/// The time allowed for rescheduling `tasks` and resuming `schedules`, on a cluster that took
-/// `counting` to count the tasks in `tasks / PAGE_MAX + 1` requests.
+/// Estimates how long it takes to reschedule `tasks` tasks and resume `schedules` schedules.
+/// `counting` is how long the cluster took to count the tasks, in `tasks / PAGE_MAX + 1` requests.
 fn lead_time(tasks: u64, schedules: u64, counting: Span) -> Span {
     let request = counting.0 / (tasks / PAGE_MAX as u64 + 1);
     Span(
@@ -229,7 +233,8 @@ mod tests {
     #[test]
     fn lead_time_covers_every_request_to_a_slow_cluster() {
         for (round_trip, schedules) in [(1, 0), (333, 1), (333, 50), (5_000, 3)] {
-            // One bulk change, each schedule, then the application.
+            // One request for the bulk change, one for each schedule, and one to resume the
+            // application.
             let needed = Span(round_trip * (1 + schedules + 1));
             assert!(lead_time(40, schedules, Span(round_trip)) > needed);
         }

@@ -10,10 +10,10 @@ use std::path::Path;
 use std::pin::pin;
 use tokio::task::spawn_blocking;
 
-use super::{check, is_stdio, offline, print_contents, scratch_dir, scratch_hint};
-use crate::cli::client::{ApiClient, BodyStream};
-use crate::cli::cluster::JOB_TIMEOUT;
-use crate::cli::output::print_data;
+use super::{check, is_stdio, print_contents, save_offline, scratch_dir, scratch_hint};
+use crate::cli::api_client::{ApiClient, BodyStream};
+use crate::cli::cluster_commands::JOB_TIMEOUT;
+use crate::cli::terminal_output::print_data;
 use crate::node::backups::{Place, backup_chunks, reader};
 use crate::state::{BackupHeader, BackupReader};
 
@@ -39,7 +39,7 @@ pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool)
     }
     let scratch = scratch_dir("save")?;
     let (source, copy) = (dir.to_owned(), scratch.path().to_owned());
-    let (backup, coverage) = spawn_blocking(move || offline::open(&source, &copy, salvage))
+    let (backup, coverage) = spawn_blocking(move || save_offline::open(&source, &copy, salvage))
         .await?
         .with_context(|| format!("cannot back up {} ({})", dir.display(), scratch_hint()))?;
     let chunks = backup_chunks(backup).map(|chunk| chunk.map_err(anyhow::Error::from));
@@ -53,7 +53,7 @@ pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool)
         }
         (false, false) => print_contents(&contents, false)?,
     }
-    offline::print_coverage(&coverage, salvage);
+    save_offline::print_coverage(&coverage, salvage);
     Ok(())
 }
 
@@ -77,7 +77,7 @@ async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Resul
             return file.write(received).await.with_context(|| file.to_string());
         }
         while let Some(chunk) = received.next().await {
-            // On another thread, so that a full pipe does not block signal handling.
+            // Write on another thread, so that a full pipe does not block signal handling.
             let print = move || {
                 io::stdout()
                     .write_all(&chunk?)
@@ -93,7 +93,8 @@ async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Resul
     contents.context("the backup was not read completely")
 }
 
-/// Forwards a backup, followed by an error unless it is intact. `None`: the writer has failed.
+/// Forwards a backup to `writer` while verifying it, and sends an error at the end if it is not
+/// intact. Returns `None` if the writer has failed.
 async fn forward_verified(
     chunks: impl Stream<Item = Result<Bytes>>,
     mut writer: Sender<io::Result<Bytes>>,
@@ -103,7 +104,8 @@ async fn forward_verified(
     let verified = spawn_blocking(|| check(BackupReader::open(Box::new(reader(received)) as _)?));
     let forward = async {
         while let Some(chunk) = chunks.next().await.transpose()? {
-            // The verifier stops reading at the first error.
+            // Ignore a send error: the verifier stops reading at its first error, which is
+            // collected below.
             let _ = verifier.send(Ok(chunk.clone())).await;
             if writer.send(Ok(chunk)).await.is_err() {
                 return Ok(None);

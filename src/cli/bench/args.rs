@@ -45,9 +45,15 @@ pub struct BenchArgs {
     pub seconds: u64,
     /// Rates to measure in tasks per second, comma-separated. The default depends on the benchmark.
     ///
-    /// `submit`: half of the measured throughput. `lateness`, `plateau`: 2000. `failover`: 1000.
-    /// `growth`: 500. `cost`: 100, 500, 1000 and 2000. `spread`: 3000. `far`: 100. `herd`: 50, and
-    /// as many reads. `fair`: 500, the limit of each application.
+    /// * `submit`: half of the measured throughput
+    /// * `lateness`, `plateau`: 2000
+    /// * `failover`: 1000
+    /// * `growth`: 500
+    /// * `cost`: 100, 500, 1000 and 2000
+    /// * `spread`: 3000
+    /// * `far`: 100
+    /// * `herd`: 50, and as many reads
+    /// * `fair`: 500, the limit of each application
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate)]
     pub rate: Vec<f64>,
     /// Batch sizes for `batch`, comma-separated.
@@ -59,7 +65,8 @@ pub struct BenchArgs {
     /// measure at each power of ten from 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
-    /// At the end of `far`, kill one of the three nodes and replace it with a new one.
+    /// At the end of the `far` (scale-out) benchmark, kill one of the three nodes and replace it
+    /// with a new one.
     #[arg(long)]
     pub replace: bool,
     /// How many times `failover` repeats each fault.
@@ -71,13 +78,13 @@ pub struct BenchArgs {
     /// Values of the setting `raft.timing` to measure in `failover`.
     #[arg(long, value_delimiter = ',', default_values = ["steady", "fast"])]
     pub timing: Vec<String>,
-    /// Duration of `plateau`, in minutes.
+    /// Duration of the `plateau` (steady load) benchmark, in minutes.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub minutes: u32,
-    /// How long nodes keep finished tasks in `plateau`.
+    /// How long nodes keep finished tasks in the `plateau` benchmark.
     #[arg(long, value_name = "DURATION", default_value = steady_state::RETENTION, value_parser = Span::parse)]
     pub retention: Span,
-    /// How long nodes keep the histories of finished tasks in `plateau`.
+    /// How long nodes keep the histories of finished tasks in the `plateau` benchmark.
     #[arg(long, value_name = "DURATION", default_value = steady_state::HISTORY, value_parser = Span::parse)]
     pub history: Span,
     /// Also write the results to this file as JSON.
@@ -123,7 +130,7 @@ pub enum Scenario {
     Herd,
     /// End-to-end throughput of a worker queue, compared with submits alone.
     Queue,
-    /// Internal: runs the bare HTTP server for baseline H.
+    /// Internal: runs the minimal HTTP server that serves as a baseline.
     #[value(hide = true)]
     Answer,
 }

@@ -8,14 +8,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::args::BenchArgs;
-use super::load::Load;
-use super::load::request::RequestSpec;
-use super::poll::poll_until;
-use super::report::accounting::TaskAccounting;
+use super::load_generator::Load;
+use super::load_generator::request_template::RequestSpec;
 use super::report::system_info::{ResourceUsage, cpu_time};
-use super::sink::BenchReceiver;
+use super::report::task_accounting::TaskAccounting;
+use super::wait_until::poll_until;
+use super::webhook_receiver::BenchReceiver;
 use crate::api::models::{ClusterDto, NodeDto, TaskStats};
-use crate::cli::client::{ApiClient, ClientArgs};
+use crate::cli::api_client::{ApiClient, ClientArgs};
 use crate::cli::local_cluster::{LocalCluster, PEER_PORT_OFFSET};
 use crate::model::{Span, Stage};
 
@@ -108,8 +108,8 @@ impl BenchCluster {
         self.server.get("/v1/cluster").await?.parse()
     }
 
-    /// Returns the durability class: D2 if an acknowledged task is fsynced on one disk, D3 if on a
-    /// quorum.
+    /// Returns the report's durability label: `D2` if an acknowledged task is fsynced on one disk,
+    /// `D3` if on a quorum.
     pub fn durability(&self) -> &'static str {
         if self.voters > 1 { "D3" } else { "D2" }
     }
@@ -128,8 +128,8 @@ impl BenchCluster {
         stats.await?.parse()
     }
 
-    /// Waits until `tasks` tasks are done. A timeout is not an error; the accounting shows any
-    /// shortfall.
+    /// Waits until `tasks` tasks are done. A timeout is not an error, because the final task count
+    /// check reports any that are missing.
     pub async fn wait_until_done(&self, app: &str, tasks: u64, timeout: Duration) -> Result<()> {
         let done = async || {
             let stats = self.stats(app).await?;
@@ -159,7 +159,7 @@ impl BenchCluster {
         Ok(self.server.get("/metrics").await?.text)
     }
 
-    /// Writes the state to the store.
+    /// Makes the node write a checkpoint of its state to disk.
     pub async fn checkpoint(&self) -> Result<()> {
         let request = self.server.post("/v1/lifecycle/checkpoint");
         request.extend_timeout(CHECKPOINT_TIMEOUT).await.map(drop)

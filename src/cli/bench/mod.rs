@@ -5,42 +5,49 @@
 //! the same run. A run is valid only if every submitted task is accounted for.
 //!
 //! ```text
-//! load ─► cluster under test ─► sink      accounting: submitted = found
-//!         or bare server (H)              report: table, JSON, validity
+//! load generator ─► cluster under test ─► receiver    accounting: submitted = found
+//!                   or baseline server (H)            report: table, JSON, validity
 //! ```
 //!
-//! Reports identify the baselines by letter: fsync (f), bare HTTP server (H, and Hb for batches),
-//! bare HTTP client (X), timer jitter (j), state machine (A) and log (W).
+//! Reports identify the baselines by letter:
+//!
+//! * `f`: fsync
+//! * `H`, `Hb`: a minimal HTTP server, with single and batch submits
+//! * `X`: the HTTP client alone
+//! * `j`: timer jitter
+//! * `A`: the state machine alone
+//! * `W`: the log alone
 
 mod args;
 mod baselines;
 mod cluster_under_test;
-mod latency;
-mod load;
+mod latency_histogram;
+mod load_generator;
 mod metrics_parser;
-mod poll;
 mod report;
 mod scenarios;
-mod sink;
+mod wait_until;
+mod webhook_receiver;
 
 use anyhow::{Context as _, Result, bail};
 use clap::ValueEnum as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::dev::WorkDir;
-use super::output::{print_data, print_note};
-use super::table::enable_wide;
+use super::dev_cluster::WorkDir;
+use super::print_table::enable_wide;
+use super::terminal_output::{print_data, print_note};
 use args::Scenario;
-use baselines::bare_server;
+use baselines::minimal_http_server;
 use cluster_under_test::BenchCluster;
-use load::{Load, LoadStats};
+use load_generator::{Load, LoadStats};
 use report::BenchReport;
-use report::accounting::TaskAccounting;
-use report::progress::BenchProgress;
+use report::progress_bar::BenchProgress;
+use report::task_accounting::TaskAccounting;
 use scenarios::{
-    backlog, batch, crash_recovery, failover, fairness, lateness, load_distribution, queue,
-    resource_cost, scale_out, steady_state, submit, thundering_herd,
+    backlog_growth, batch_submit, crash_recovery, delivery_lateness, failover, fairness,
+    load_distribution, resource_cost, scale_out, single_submit, steady_state, thundering_herd,
+    worker_queue,
 };
 
 pub use args::BenchArgs;
@@ -65,7 +72,7 @@ struct BenchRun {
 /// Fails if a measurement fails or the run is invalid.
 pub fn run(args: &BenchArgs) -> Result<()> {
     if args.what.contains(&Scenario::Answer) {
-        return bare_server::serve();
+        return minimal_http_server::serve();
     }
     let needs_own_nodes = args.what.iter().find(|what| what.needs_own_nodes());
     if let (Some(what), Some(_)) = (needs_own_nodes, &args.server) {
@@ -85,12 +92,16 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     for what in &args.what {
         match what {
             Scenario::Floors => baselines::run(&mut bench)?,
-            Scenario::Submit => submit::run(&mut bench)?,
-            Scenario::Batch => batch::run(&mut bench)?,
-            Scenario::Lateness => lateness::run(&mut bench)?,
+            Scenario::Submit => single_submit::run(&mut bench)?,
+            Scenario::Batch => batch_submit::run(&mut bench)?,
+            Scenario::Lateness => delivery_lateness::run(&mut bench)?,
             Scenario::Cost => resource_cost::run(&mut bench)?,
-            Scenario::Growth => backlog::run(&mut bench, backlog::BacklogMetric::Growth)?,
-            Scenario::Memory => backlog::run(&mut bench, backlog::BacklogMetric::Memory)?,
+            Scenario::Growth => {
+                backlog_growth::run(&mut bench, backlog_growth::BacklogMetric::Growth)?
+            }
+            Scenario::Memory => {
+                backlog_growth::run(&mut bench, backlog_growth::BacklogMetric::Memory)?
+            }
             Scenario::Recover => crash_recovery::run(&mut bench)?,
             Scenario::Failover => failover::run(&mut bench)?,
             Scenario::Plateau => steady_state::run(&mut bench)?,
@@ -98,7 +109,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             Scenario::Fair => fairness::run(&mut bench)?,
             Scenario::Far => scale_out::run(&mut bench)?,
             Scenario::Herd => thundering_herd::run(&mut bench)?,
-            Scenario::Queue => queue::run(&mut bench)?,
+            Scenario::Queue => worker_queue::run(&mut bench)?,
             Scenario::Answer => {}
         }
     }
@@ -143,7 +154,8 @@ impl BenchRun {
         }
     }
 
-    /// Returns the cluster sizes to measure. With `--server`, returns one placeholder size.
+    /// Returns the cluster sizes to measure. With `--server` the size is not chosen here, so a
+    /// single placeholder is returned.
     fn nodes(&self, default: &[u16]) -> Vec<u16> {
         match (&self.args.server, &self.args.nodes[..]) {
             (Some(_), _) => vec![1],

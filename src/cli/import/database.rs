@@ -5,12 +5,14 @@ use anyhow::{Context as _, Result, anyhow};
 use serde_json::{Value, json};
 use std::io::{BufWriter, Write as _};
 
-use super::schedules::{ImportedSchedule, JobRunner, SkippedJob, create_schedules, print_preview};
+use super::create_schedules::{
+    ImportedSchedule, JobRunner, SkippedJob, create_schedules, print_preview,
+};
 use super::{ImportArgs, import, quartz, xxl_job};
 use crate::bridge::sql::{SqlRow, all_rows, each_row};
-use crate::cli::client::ApiClient;
-use crate::cli::dev::WorkDir;
-use crate::cli::output::print_data;
+use crate::cli::api_client::ApiClient;
+use crate::cli::dev_cluster::WorkDir;
+use crate::cli::terminal_output::print_data;
 use crate::model::{Clock as _, Time};
 use crate::node::SystemClock;
 

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use super::task_reader::{NumberedTask, TaskReader};
 
-/// Maximum number of rejected lines that are recorded. Beyond it, the next run resumes at the first
-/// unrecorded one.
+/// Maximum number of rejected lines that are recorded. If there are more, the next run resumes at
+/// the first one that was not recorded.
 const REJECTED_MAX: usize = 10_000;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ struct ImportProgress {
     file: String,
     /// Every line up to this number has been accepted or rejected.
     lines: u64,
-    /// The rejected lines among them, which the next run sends again.
+    /// The numbers of the rejected lines up to `lines`, which the next run sends again.
     refused: BTreeSet<u64>,
     /// Sum of the hashes of the accepted lines; `None` if an earlier version stored only a line
     /// number.

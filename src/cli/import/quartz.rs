@@ -1,21 +1,24 @@
 //! Converts Quartz triggers to schedules.
 //!
 //! Quartz's tables say when jobs run, but store what they invoke as a serialised Java map. Many
-//! applications also keep the invocation and the cron expression as text in their own table
-//! (`--jobs sys_job`). That table then takes precedence, and Quartz supplies only the time zone.
-//! Other jobs are invoked by class name.
+//! applications also keep the invocation and the cron expression as text in their own job table
+//! (`--jobs sys_job`).
+//!
+//! * For a job in that table, the table takes precedence, and Quartz supplies only the time zone.
+//! * Any other job is invoked by its class name.
 
 use anyhow::{Result, anyhow, bail};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::create_schedules::{ImportedSchedule, label_value, schedule_id};
 use super::database::{ConversionResults, ConvertOptions};
-use super::legacy_invoke::convert_invoke;
-use super::schedules::{ImportedSchedule, label_value, schedule_id};
+use super::legacy_invoke_strings::convert_invoke;
 use super::xxl_job::default_zone;
 use crate::bridge::sql::SqlRow;
 
-/// Prefix of the trigger names that such applications create for the jobs in their own table.
+/// Prefix of the Quartz trigger names that an application creates for the rows of its own job table
+/// (`--jobs`).
 const JOB_TRIGGER_PREFIX: &str = "TASK_CLASS_NAME";
 /// Catch-up window for triggers whose misfire policy repeats all missed runs.
 const CATCH_UP_WINDOW: &str = "7d";
@@ -311,7 +314,7 @@ fn daily_interval_timing(trigger: &SqlRow, options: &ConvertOptions) -> Result<T
 mod tests {
     use super::*;
     use crate::calendar::{Plan, PlanSpec};
-    use crate::cli::import::schedules::JobRunner;
+    use crate::cli::import::create_schedules::JobRunner;
     use crate::model::Time;
 
     fn row(columns: &[(&str, &str)]) -> SqlRow {

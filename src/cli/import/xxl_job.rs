@@ -3,8 +3,8 @@
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::{Value, json};
 
+use super::create_schedules::{ImportedSchedule, label_value, schedule_id};
 use super::database::{ConversionResults, ConvertOptions};
-use super::schedules::{ImportedSchedule, label_value, schedule_id};
 use crate::bridge::sql::SqlRow;
 use crate::model::Argument;
 
@@ -103,7 +103,7 @@ fn invoke_target(job: &SqlRow) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::import::schedules::JobRunner;
+    use crate::cli::import::create_schedules::JobRunner;
     use crate::model::Time;
 
     fn row(columns: &[(&str, &str)]) -> SqlRow {

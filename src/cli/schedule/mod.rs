@@ -1,27 +1,27 @@
 //! `horolog schedule`: creates, inspects and updates schedules.
 
-mod bulk;
-mod definition;
-mod next;
-mod runs;
+mod definition_flags;
+mod list_and_bulk;
+mod next_occurrences;
+mod run_history;
 mod show;
-mod tz_diff;
+mod timezone_diff;
 
 use anyhow::Result;
 use clap::Subcommand;
 use http::Method;
 use serde_json::json;
 
-use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::print_data;
+use super::api_client::{ApiClient, RemoteCommand, api_path};
+use super::terminal_output::print_data;
 use crate::api::models::ScheduleView;
 use crate::model::{Span, Time, schedule_id};
-use bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
-use definition::{DefinitionArgs, writable_fields};
-use next::{NextArgs, print_next_occurrences};
-use runs::{print_created_runs, show_run_history, show_runs};
+use definition_flags::{DefinitionArgs, writable_fields};
+use list_and_bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
+use next_occurrences::{NextArgs, print_next_occurrences};
+use run_history::{print_created_runs, show_run_history, show_runs};
 use show::{print_forecast, print_schedule, print_versions};
-use tz_diff::tz_diff;
+use timezone_diff::tz_diff;
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
@@ -238,8 +238,8 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
     request.await?.print(print_schedule)
 }
 
-/// Qualifies an id with its group, so that a schedule named `bulk` is not mistaken for that route.
-/// An invalid id is passed through for the server to reject.
+/// Prefixes an id with its group, so that a schedule named `bulk` is not mistaken for the route
+/// `/v1/schedules/bulk`. An invalid id is passed through for the server to reject.
 fn qualified_id(id: &str) -> String {
     schedule_id(id).map_or_else(|_| id.to_owned(), |qualified| qualified.to_string())
 }

@@ -1,7 +1,7 @@
 //! Prints a schedule, its versions, and the forecast of all schedules.
 
 use crate::api::models::{PeaksView, ScheduleView, VersionList};
-use crate::cli::output::{cell, print_fields, print_note, print_rows};
+use crate::cli::terminal_output::{cell, print_fields, print_note, print_rows};
 
 /// Prints a schedule, one field per line.
 pub fn print_schedule(schedule: &ScheduleView) {

@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::api::models::TaskView;
-use crate::cli::client::{ApiClient, ApiRequest};
-use crate::cli::input::parse_pairs;
-use crate::cli::output::{cell, print_data, print_note, print_rows, stored_cell};
+use crate::cli::api_client::{ApiClient, ApiRequest};
+use crate::cli::input_parsing::parse_pairs;
+use crate::cli::terminal_output::{cell, print_data, print_note, print_rows, stored_cell};
 
 /// Filter that selects tasks.
 #[derive(Debug, Default, Args)]
@@ -148,7 +148,7 @@ pub async fn list(server: &ApiClient, args: ListArgs) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::ClientArgs;
+    use crate::cli::api_client::ClientArgs;
 
     #[test]
     fn builds_query_from_filters() {

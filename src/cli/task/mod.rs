@@ -1,28 +1,28 @@
 //! `horolog task`: submits, inspects and updates tasks.
 
-mod bulk;
 mod explain;
 mod history;
 mod list;
 mod show;
 mod submit;
-mod tail;
+mod tail_events;
+mod update_and_bulk;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::print_line;
+use super::api_client::{ApiClient, RemoteCommand, api_path};
+use super::terminal_output::print_line;
 use crate::api::models::TaskStats;
 use crate::model::{Span, Stage};
-use bulk::{TaskBulkArgs, UpdateArgs, bulk};
 use explain::{ExplainArgs, explain};
 use list::{ListArgs, list};
 use show::{parse_task, print_task};
 use submit::SubmitArgs;
-use tail::{TailArgs, tail};
+use tail_events::{TailArgs, tail};
+use update_and_bulk::{TaskBulkArgs, UpdateArgs, bulk};
 
 #[derive(Debug, Subcommand)]
 pub enum TaskCommand {
@@ -111,8 +111,8 @@ impl TaskNameArgs {
         api_path(["tasks", &self.app, &self.id])
     }
 
-    fn sub_path(&self, sub_path: &str) -> String {
-        api_path(["tasks", &self.app, &self.id, sub_path])
+    fn sub_path(&self, suffix: &str) -> String {
+        api_path(["tasks", &self.app, &self.id, suffix])
     }
 }
 

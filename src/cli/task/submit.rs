@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::cli::input::{parse_pairs, read_input};
+use crate::cli::input_parsing::{parse_pairs, read_input};
 use crate::model::{Placement, Span, Time};
 
 /// The flags that conflict with `--file`.

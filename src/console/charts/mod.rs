@@ -2,9 +2,9 @@
 //!
 //! A chart is stretched to the available width, so all its text is placed outside the SVG.
 
-pub mod attempts;
+pub mod attempt_timeline;
 pub mod forecast;
-pub mod lateness;
+pub mod lateness_heat_map;
 pub mod run_calendar;
 
 use maud::{Markup, html};

@@ -61,8 +61,11 @@ const LEGEND_ORDER: [CellOutcome; 9] = [
 
 impl CellOutcome {
     /// Classifies a run history entry.
-    fn from_entry(fire: &OccurrenceView) -> CellOutcome {
-        match (&*fire.outcome, fire.stage.as_deref().unwrap_or_default()) {
+    fn from_entry(occurrence: &OccurrenceView) -> CellOutcome {
+        match (
+            &*occurrence.outcome,
+            occurrence.stage.as_deref().unwrap_or_default(),
+        ) {
             ("missed", _) => CellOutcome::Missed,
             (_, "dead") => CellOutcome::Failed,
             ("fired" | "late", "cancelled") | ("cancelled", _) => CellOutcome::Cancelled,
@@ -114,7 +117,7 @@ impl CalendarScale {
         }
     }
 
-    /// Returns the scale that separates occurrences this far apart.
+    /// Chooses the scale that suits a schedule whose occurrences are `interval` apart.
     fn for_interval(interval: Span) -> CalendarScale {
         match interval {
             interval if interval >= Span::hours(6) => CalendarScale::Day,
@@ -224,7 +227,7 @@ pub struct CalendarData<'a> {
 /// Renders the calendar at the `requested` scale, or at one that suits the schedule.
 pub fn render_calendar(data: &CalendarData<'_>, requested: Option<CalendarScale>) -> Markup {
     let upcoming = data.upcoming;
-    let planned = data.fires.iter().map(|fire| fire.planned);
+    let planned = data.fires.iter().map(|occurrence| occurrence.planned);
     let scale = requested.unwrap_or_else(|| {
         let mut all: Vec<Time> = planned.clone().chain(upcoming.iter().copied()).collect();
         all.sort_unstable();
@@ -352,8 +355,8 @@ fn legend(cells: &BTreeMap<(DateTime, i8), CalendarCell>) -> Markup {
 }
 
 /// Renders the latest occurrences as a row of icons, oldest first.
-pub fn outcome_strip(fires: &[OccurrenceView]) -> Markup {
-    let kinds: Vec<CellOutcome> = fires.iter().map(CellOutcome::from_entry).collect();
+pub fn outcome_strip(occurrences: &[OccurrenceView]) -> Markup {
+    let kinds: Vec<CellOutcome> = occurrences.iter().map(CellOutcome::from_entry).collect();
     if kinds.is_empty() {
         return html! { span.none { "–" } };
     }
@@ -418,17 +421,17 @@ mod tests {
 
     #[test]
     fn groups_outcomes_by_local_time() {
-        let fire = |planned: &str, outcome, stage| {
+        let occurrence = |planned: &str, outcome, stage| {
             occurrence(Time::parse(planned).unwrap(), outcome, stage)
         };
         // 23:30 UTC is the next day in Berlin.
-        let fires = [
-            fire("2030-03-28T22:30:00.000Z", "fired", Some("done")),
-            fire("2030-03-28T23:30:00.000Z", "fired", Some("done")),
-            fire("2030-03-29T07:00:00.000Z", "missed", None),
-            fire("2030-03-30T07:00:00.000Z", "late", Some("done")),
+        let occurrences = [
+            occurrence("2030-03-28T22:30:00.000Z", "fired", Some("done")),
+            occurrence("2030-03-28T23:30:00.000Z", "fired", Some("done")),
+            occurrence("2030-03-29T07:00:00.000Z", "missed", None),
+            occurrence("2030-03-30T07:00:00.000Z", "late", Some("done")),
         ];
-        let page = render_sample(&fires, Some(CalendarScale::Day));
+        let page = render_sample(&occurrences, Some(CalendarScale::Day));
         for expected in [
             "28 Mar: done<",
             "29 Mar: 1 missed, 1 done<",
@@ -437,7 +440,7 @@ mod tests {
         ] {
             assert!(page.contains(expected), "{expected} in {page}");
         }
-        let page = render_sample(&fires, Some(CalendarScale::Hour));
+        let page = render_sample(&occurrences, Some(CalendarScale::Hour));
         assert!(page.contains("28 Mar, 23:00: done<"), "{page}");
     }
 

@@ -110,7 +110,8 @@ pub fn page_with_heading(
         Some(previous_hash) => refresh_response(status, main, previous_hash),
         None => (status, with_frame(visitor, title, &main)).into_response(),
     };
-    // The page's JavaScript refreshes less often when rendering takes longer.
+    // Measure the render time and send it to the page, whose JavaScript refreshes less often when
+    // rendering takes longer.
     let elapsed = visitor.elapsed().as_secs_f64() * 1e3;
     if let Ok(elapsed) = HeaderValue::from_str(&format!("page;dur={elapsed:.1}")) {
         response.headers_mut().insert("server-timing", elapsed);

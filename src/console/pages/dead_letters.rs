@@ -6,11 +6,11 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::tasks::stage_count;
+use super::task_list::stage_count;
 use crate::api::display_text;
 use crate::api::models::{ErrorGroupList, ErrorGroupView, TaskStats};
-use crate::console::actions::FormFields;
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::button_actions::FormFields;
 use crate::console::layout::components::{
     ActionButton, build_url, count_cell, format_count, relative_time, table, task_link,
 };

@@ -4,13 +4,13 @@ use axum::response::Response;
 use futures::future::join_all;
 use maud::{Markup, html};
 
-use super::tasks::stage_count;
+use super::task_list::stage_count;
 use crate::api::models::{
     AppView, Apps, ClusterDto, ErrorGroupList, ErrorGroupView, Explanation, ForecastView,
     LatenessHistogram, OverdueTasks, TargetStatusDto, Targets, TaskStats, TaskView,
 };
 use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole};
-use crate::console::charts::{forecast, lateness};
+use crate::console::charts::{forecast, lateness_heat_map};
 use crate::console::layout::components::{
     ActionButton, absolute_time, count_cell, explain_sentence, format_count, optional, panel,
     relative_time, status_badge, table, task_link, time_with_relative, url_encode,
@@ -67,7 +67,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
             (tile("recently done", sum(&[Stage::Done]), false, "/ui/tasks?stage=done", ""))
         }
         div.panels {
-            (panel("Scheduling delay", None, &lateness::render(&delays)))
+            (panel("Scheduling delay", None, &lateness_heat_map::render(&delays)))
             (panel("Upcoming", None, &forecast::render(&upcoming)))
             @if late_count > 0 {
                 (panel("Late now", Some(("All", "/ui/tasks?stage=late")), &late_tasks(client, &late.tasks).await))

@@ -107,7 +107,8 @@ impl CircuitBreaker {
         self.state
     }
 
-    /// Returns whether one more delivery may start, in addition to `reserved` that are about to.
+    /// Returns whether one more delivery may start, counting `reserved` deliveries that are about
+    /// to start.
     pub fn admits(&self, settings: &BreakerSettings, reserved: u32) -> bool {
         match self.state {
             BreakerState::Closed => true,
@@ -133,8 +134,9 @@ impl CircuitBreaker {
         self.generation
     }
 
-    /// Records the end of a delivery: success (`Some(true)`), failure, or no signal (`None`).
-    /// Returns true if the number of admitted deliveries may have changed.
+    /// Records the end of a delivery: success (`Some(true)`), failure (`Some(false)`), or no
+    /// information about the target (`None`). Returns true if the number of deliveries that the
+    /// breaker allows may have changed.
     pub fn on_finish(
         &mut self,
         settings: &BreakerSettings,

@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use super::TargetFeedback;
 
-/// Weights of a new sample in the short-term and long-term moving averages of latency.
+/// Weight of a new sample in the short-term moving average of latency.
 const SHORT_TERM_WEIGHT: f64 = 1.0 / 10.0;
+/// Weight of a new sample in the long-term moving average of latency.
 const LONG_TERM_WEIGHT: f64 = 1.0 / 300.0;
 /// The target counts as slowed down if its short-term latency exceeds the long-term one by this
 /// factor and by `MIN_SLOWDOWN`.
@@ -33,8 +34,9 @@ const MIN_DECREASE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct ConcurrencyLimit {
     max: f64,
     limit: f64,
-    /// Exponential moving averages of latency in seconds, or 0 before the first sample.
+    /// Short-term exponential moving average of latency in seconds, or 0 before the first sample.
     short_latency: f64,
+    /// Long-term exponential moving average of latency in seconds, or 0 before the first sample.
     long_latency: f64,
     last_decrease: Option<Duration>,
 }

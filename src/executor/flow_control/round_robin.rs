@@ -1,5 +1,5 @@
-//! Round-robin scheduling of permits: across applications, across the targets of one application,
-//! and across the flows that wait for one target.
+//! Round-robin scheduling of delivery permits: across applications, across the targets of one
+//! application, and across the applications that wait for one target.
 
 use std::time::Duration;
 
@@ -7,9 +7,11 @@ use super::{App, AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows, TargetKe
 use crate::executor::AttemptId;
 use crate::model::Time;
 
-/// Maximum number of flows examined per dequeue, which matters when permits are scarce.
+/// Maximum number of (application, target) queues examined per dequeue, which bounds its cost when
+/// permits are scarce.
 const MAX_FLOWS_SCANNED: usize = 128;
-/// How many entries from the head of a queue are searched for an offloadable attempt.
+/// How many entries from the head of a queue are searched for an attempt that may run on another
+/// node.
 const OFFLOAD_SCAN_DEPTH: usize = 64;
 
 impl Flows {
@@ -19,8 +21,11 @@ impl Flows {
     }
 
     /// Dequeues the next attempt in round-robin order, with a permit.
-    pub fn dequeue(&mut self, steady: Duration) -> Option<(FlowKey, AttemptRef, DeliveryPermit)> {
-        self.poll_breakers(steady);
+    pub fn dequeue(
+        &mut self,
+        monotonic: Duration,
+    ) -> Option<(FlowKey, AttemptRef, DeliveryPermit)> {
+        self.poll_breakers(monotonic);
         for _ in 0..MAX_FLOWS_SCANNED {
             if self.free_permits() == 0 {
                 return None;
@@ -45,7 +50,8 @@ impl Flows {
                 continue;
             }
             if !self.fits(next) {
-                // Keep this flow first in line until deliveries in flight free enough bytes.
+                // The in-flight byte limit is reached. Keep this queue first in line until running
+                // deliveries free enough bytes.
                 let app = self.app(&key.app);
                 app.ring.push_front(key.target);
                 app.in_ring = true;
@@ -61,7 +67,8 @@ impl Flows {
         None
     }
 
-    /// Ends a flow's offer, used or not, and passes the target's capacity to the next flow.
+    /// Ends the reservation that a queue held at its target, used or not, and passes the free
+    /// concurrency slot to the next waiting queue.
     fn end_offer(&mut self, key: &FlowKey) {
         self.join_ring(&key.app);
         self.app(&key.app).flow(&key.target).state = FlowState::Idle;
@@ -70,9 +77,9 @@ impl Flows {
         self.request_capacity(key);
     }
 
-    /// Dequeues an offloadable attempt, without a permit, from near the front of the queue with the
-    /// oldest head. Skips targets whose circuit breaker is not closed, because another node could
-    /// not reach them either.
+    /// Dequeues an attempt that may run on another node, without a permit, from near the front of
+    /// the queue that has waited longest. Skips targets whose circuit breaker is not closed,
+    /// because another node could not reach them either.
     pub fn dequeue_for_offload(&mut self) -> Option<(FlowKey, AttemptRef)> {
         let mut first: Option<((Time, AttemptId), &App, &TargetKey, usize)> = None;
         for (name, app) in &self.apps {
@@ -100,8 +107,8 @@ impl Flows {
         Some((key, reference))
     }
 
-    /// Removes a flow from the rings and from its target's queue if an out-of-order removal has
-    /// emptied it.
+    /// Removes a queue from the round-robin order and from its target's wait list if removing an
+    /// attempt out of order has emptied it.
     pub(super) fn deactivate_if_empty(&mut self, key: &FlowKey) {
         let app = self.app(&key.app);
         let flow = app.flow(&key.target);
@@ -125,8 +132,8 @@ impl Flows {
         self.request_capacity(key);
     }
 
-    /// Queues a non-empty idle flow for capacity at its target, or removes the flow if it is empty
-    /// and has spilled nothing.
+    /// Makes an idle, non-empty queue wait for a concurrency slot at its target. An empty queue is
+    /// removed, unless it has attempts to reload.
     pub(super) fn request_capacity(&mut self, key: &FlowKey) {
         let Some(app) = self.apps.get_mut(&key.app) else {
             return;

@@ -1,13 +1,13 @@
 //! Tests of fair queueing, limits, circuit breakers and pauses, without real deliveries. Includes a
 //! property test over random operations.
 
-mod breaker_and_spill;
+mod breaker_and_overflow;
 mod fairness;
-mod remote;
+mod remote_attempts;
 
 use proptest::prelude::*;
 
-use super::permits::PermitKind;
+use super::delivery_permits::PermitKind;
 use super::*;
 use crate::model::Fence;
 
@@ -122,8 +122,8 @@ fn check_invariants(flows: &Flows) {
 proptest! {
     #![proptest_config(crate::test_config::cases(300))]
 
-    /// For any sequence of operations the counters stay correct, no flow waits while its target has
-    /// capacity, and every queued attempt is eventually dequeued exactly once.
+    /// For any sequence of operations the counters stay correct, no queue waits while its target
+    /// has capacity, and every queued attempt is eventually dequeued exactly once.
     #[test]
     fn every_attempt_is_dequeued_exactly_once(
         steps in prop::collection::vec((0u8..11, 0u64..4, 0u64..4, 0u64..500), 0..200),

@@ -28,7 +28,7 @@ use super::proxy::{Proxy, is_local_address};
 use super::resource_exhaustion::is_connect_exhaustion;
 use super::ssrf_guard::{Guard, parse_ip_literal};
 use super::trust_store::TrustStore;
-use crate::executor::delivery::FailureKind;
+use crate::executor::delivery_trait::FailureKind;
 
 /// Connect timeout per address, while more addresses remain to be tried.
 const PER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,7 +118,7 @@ impl Connector {
                 tunnel.map_err(|e| ConnectError::new(e.to_string()))?
             }
         };
-        // A failure here only costs latency.
+        // Failing to disable Nagle's algorithm only costs latency.
         let _ = stream.set_nodelay(true);
         if !tls {
             return Ok(TokioIo::new(Stream::Plain(stream)));
@@ -215,7 +215,7 @@ async fn connect_to_any(addresses: &[IpAddr], port: u16) -> Result<TcpStream, Co
         };
         match connected {
             Ok(stream) => return Ok(stream),
-            // The next address would fail for the same reason.
+            // Out of local resources, so the next address would fail too.
             Err(error) if is_connect_exhaustion(&error, address) => {
                 return Err(ConnectError::exhausted(&error));
             }
@@ -264,8 +264,8 @@ impl Connection for Stream {
                 connected.negotiated_h2()
             }
             Stream::Proxied(_) => {
-                // The proxy resolves the name for every request, so disable reuse to check every
-                // request.
+                // The proxy resolves the name again for each request, so disable connection reuse
+                // to make each request pass the SSRF guard.
                 connected.poison();
                 connected.proxy(true)
             }

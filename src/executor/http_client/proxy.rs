@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
 
-use super::special_addresses::{AddressKind, classify_address, embedded_ipv4};
+use super::non_public_addresses::{AddressKind, classify_address, embedded_ipv4};
 use super::ssrf_guard::{Rule, normalise_host, parse_ip_literal};
 
 /// An HTTP proxy and the hosts that bypass it.
@@ -208,7 +208,7 @@ fn basic_auth(credentials: &str) -> HeaderValue {
     let [user, password] = [user, password].map(percent_decode_str);
     let plain: Vec<u8> = user.chain([b':']).chain(password).collect();
     let text = base64::engine::general_purpose::STANDARD.encode(plain);
-    #[allow(clippy::expect_used)] // Base64 has nothing else.
+    #[allow(clippy::expect_used)] // Base64 has only characters that are valid in a header.
     let mut value = HeaderValue::try_from(format!("Basic {text}")).expect("visible ASCII");
     value.set_sensitive(true);
     value
@@ -230,7 +230,7 @@ mod tests {
             format!("{proxy:?} {proxy}"),
             "http://proxy.corp:3128 http://proxy.corp:3128"
         );
-        // us@er:p:ss
+        // The header value is `us@er:p:ss` in Base64.
         assert_eq!(proxy.authorization.unwrap(), "Basic dXNAZXI6cDpzcw==");
         for bad in [
             "https://s3cret:s3cret@proxy:3128",

@@ -22,8 +22,9 @@ use super::connector::{HasResponded, find_cause};
 /// back-off applies.
 const MAX_UNPROCESSED_RESENDS: u8 = 3;
 
-/// A close that races with a request arrives within a round trip. A later close means that the
-/// receiver was already processing the request.
+/// A reused connection that closes within this time of a request is taken to have been closed as
+/// idle, which shows within a round trip. A later close means that the receiver was already
+/// processing the request.
 const CLOSE_RACE_WINDOW: Duration = Duration::from_secs(1);
 
 /// The resends made so far in one attempt.

@@ -9,7 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use super::special_addresses::{AddressKind, classify_address, embedded_ipv4, parse_legacy_ipv4};
+use super::non_public_addresses::{
+    AddressKind, classify_address, embedded_ipv4, parse_legacy_ipv4,
+};
 use crate::model::Http;
 
 /// One entry of `callbacks.allow` or `callbacks.deny`.
@@ -62,7 +64,7 @@ impl Rule {
         }
     }
 
-    /// `host` must already be normalised.
+    /// Returns whether this rule matches `host`, which must already be normalised.
     pub(super) fn matches_host(&self, host: &str) -> bool {
         match self {
             Rule::Block { .. } => false,

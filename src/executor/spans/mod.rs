@@ -5,7 +5,7 @@
 //! attempts. Deliveries never wait for the collector: when the export queue is full, spans are
 //! dropped and counted.
 
-mod collector;
+mod otlp_exporter;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -16,13 +16,13 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::attempt_lookup::target_of;
-use super::delivery::DeliveryResult;
+use super::delivery_trait::DeliveryResult;
 use super::take_handle;
 use crate::model::{Key, NodeId, Spec, TRACEPARENT, Target, TraceParent};
 use crate::state::Dispatch;
 use crate::supervisor::guarded;
 
-pub use collector::{Collector, InvalidCollector};
+pub use otlp_exporter::{Collector, InvalidCollector};
 
 /// Capacity of the export queue: a few MiB at about 500 bytes per span.
 const QUEUE_CAPACITY: usize = 8_192;

@@ -67,7 +67,7 @@ async fn never_early_with_oscillating_clock() {
     let (clock, inner) = (fixture.clock.clone(), fixture.executor.inner.clone());
     let drive = tokio::spawn(async move {
         for step in 0u64.. {
-            // Two steps forward, one back.
+            // The clock moves forward twice and then jumps back, repeatedly.
             let ms = step / 3 * 10 + [20, 30, 5][(step % 3) as usize];
             clock.set_wall_us(after(ms).0 * 1000);
             inner.timer.wake();

@@ -267,7 +267,8 @@ impl ExecutorFixture {
             delivery.clone(),
             sender,
         );
-        // Assign at epoch 0, so that every attempt a test triggers belongs to this boot.
+        // Assign shards at epoch 0, so that no attempt triggered by a test is taken to predate a
+        // restart.
         executor.on_changes(&[Change::Assigned {
             node: NODE,
             boot: 1,
@@ -343,8 +344,8 @@ impl ExecutorFixture {
         event
     }
 
-    /// Like [`ExecutorFixture::settle`], but forces local execution when the default placement is
-    /// remote.
+    /// Waits until every attempt due so far has started, like [`ExecutorFixture::settle`], but runs
+    /// the barrier attempt locally even if the default placement is remote.
     pub async fn settle_locally(&self, seq: u64) {
         let mut spec = spec("http://settle/");
         spec.placement = Some(Placement::Owner);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::fixture::*;
-use super::handlers::invokes;
+use super::in_process_handlers::invokes;
 use crate::executor::*;
 use crate::model::*;
 use crate::raft::{LiveNode, LiveNodes, RemoteAttempt, RemoteOutcome, RemoteResult, TargetHealth};
@@ -248,7 +248,8 @@ async fn pause_blocks_remote_attempts() {
     };
     fixture.executor.on_changes(&[pause(&["shop"])]);
     fixture.trigger(1, START, "http://a/");
-    // The attempt is spilled, and reloaded when the application is resumed.
+    // The paused application's attempt is dropped from memory, and reloaded when the application is
+    // resumed.
     until(|| fixture.waiting() == 0).await;
     assert!(fake.requests().is_empty());
     fixture.executor.on_changes(&[pause(&[])]);
@@ -522,8 +523,8 @@ async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
     );
 }
 
-/// A rejection would let the owner withdraw or restart the attempt without a log entry, although it
-/// may have been delivered.
+/// An inbound attempt aborted by shutdown must not be reported as rejected. The owner could then
+/// withdraw or restart it without a log entry, although it may have been delivered.
 #[tokio::test(flavor = "multi_thread")]
 async fn inbound_attempt_aborted_by_shutdown_is_not_rejected() {
     let fixture = ExecutorFixture::new(settings());

@@ -7,10 +7,11 @@ use std::path::Path;
 
 use crate::log::error::LogFault;
 
-/// The names of the log in a data directory, one per engine. The sled folder is recognised even in
-/// builds without sled.
+/// The log's file name in a data directory, for the `redb` engine.
 pub(crate) const REDB_FILE: &str = "log.redb";
+/// The log's file name in a data directory, for the `append` engine.
 pub(crate) const APPEND_FILE: &str = "log.append";
+/// The log's folder name for the `sled` engine. It is recognised even in builds without sled.
 pub(crate) const SLED_FOLDER: &str = "log.sled";
 
 /// The sector size. A write of at most this size at the start of a file is atomic.

@@ -32,8 +32,8 @@ pub(crate) fn fail_when_disk_is_full() {
 
 #[derive(Debug, Default)]
 pub(super) struct DiskFullBuffer {
-    /// Whether every sync must persist the buffered blocks. Otherwise only a sync after a header
-    /// write must.
+    /// Whether every sync must wait until the buffered blocks are on disk. If false, a sync waits
+    /// only if the file's header was written since the last one.
     strict: bool,
     /// The buffered blocks, by block number.
     buffered: Mutex<BTreeMap<u64, Box<[u8]>>>,

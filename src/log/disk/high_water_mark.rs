@@ -99,7 +99,7 @@ impl HighWaterMark {
         HIGH_WATER_FILE.read(dir).map_or(0, |[_, boot, ..]| boot)
     }
 
-    /// Records that the frame with this head is durable.
+    /// Records that the log write described by `head` is durable.
     pub(crate) fn record(&self, head: &LogHead) -> io::Result<()> {
         if let Some((file, boot)) = &self.high_water {
             file.write_all_at(&HIGH_WATER_FILE.encode(high_water_fields(head, *boot)), 0)?;
@@ -107,7 +107,7 @@ impl HighWaterMark {
         self.file.write_all_at(&FRAME_FILE.encode([head.frame]), 0)
     }
 
-    /// Makes the last recorded frame number survive power loss.
+    /// Fsyncs the last recorded high-water mark, so that it survives power loss.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
@@ -127,8 +127,9 @@ fn high_water_fields(head: &LogHead, boot: u64) -> [u64; 5] {
     [head.frame, boot, term, next, vote.into()]
 }
 
-/// Returns whether the log's content has reached a high-water mark. Frame numbers alone cannot
-/// decide that: `log convert` of earlier versions restarts them, and leaves the mark in place.
+/// Returns whether the log has reached the term, index and vote in a high-water mark. Comparing
+/// write counters (frame numbers) is not enough: `log convert` of earlier versions resets them and
+/// leaves the mark in place.
 fn covers(head: &LogHead, [_, _, term, next, vote]: [u64; 5]) -> bool {
     let [_, _, log_term, log_next, log_vote] = high_water_fields(head, 0);
     (log_term, log_next) > (term, next) || (log_term, log_next, log_vote) == (term, next, vote)
@@ -193,7 +194,7 @@ mod tests {
         head
     }
 
-    /// Creates a directory whose log reached frame 42 during boot 7.
+    /// Creates a directory whose high-water mark records 42 log writes and start counter 7.
     fn marked_dir() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let mark = HighWaterMark::open(dir.path(), &LogHead::default(), Some(7)).unwrap();

@@ -4,18 +4,18 @@
 pub(super) mod atomic_files;
 mod block_checksums;
 mod disk_full_buffer;
+mod engine_panic_guard;
 mod high_water_mark;
-mod identity;
-mod panic_guard;
+mod node_identity;
 mod ring_file;
 pub mod sim_disk;
 
 pub use block_checksums::{BlockChecker, ChecksummedFile};
 pub use disk_full_buffer::BLOCK_BYTES;
 pub(crate) use disk_full_buffer::fail_when_disk_is_full;
-pub(super) use high_water_mark::HighWaterMark;
-pub use identity::{DirLock, Identity};
-pub use panic_guard::{
+pub use engine_panic_guard::{
     EnginePanic, GuardedDatabase, catch_engine_panic, install_engine_panic_hook,
 };
+pub(super) use high_water_mark::HighWaterMark;
+pub use node_identity::{DirLock, Identity};
 pub(super) use ring_file::Ring;

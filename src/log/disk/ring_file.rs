@@ -76,7 +76,8 @@ impl SlotHeader {
     }
 }
 
-/// The slot table: the slot of each live chunk, and the free slots.
+/// Maps each live chunk of the record stream to the fixed-size file region (slot) that stores it,
+/// and lists the free slots.
 #[derive(Debug, Default)]
 struct SlotTable {
     by_chunk: BTreeMap<u64, u64>,
@@ -226,8 +227,8 @@ impl Ring {
         let (position, partial_bytes) = (writer.end, (writer.end % BLOCK) as usize);
         let end = position + (RECORD_HEADER_BYTES + length) as u64;
         let from = position - partial_bytes as u64;
-        // Include a zeroed record header as a terminator, but do not extend beyond the record's
-        // last chunk.
+        // Also write a zeroed record header, which marks the end of the stream, but do not extend
+        // beyond the record's last chunk.
         let upto = (end + RECORD_HEADER_BYTES as u64).next_multiple_of(BLOCK);
         let upto = upto.min(end.next_multiple_of(self.chunk_bytes()));
         let mut bytes = std::mem::take(&mut writer.buffer);
@@ -325,8 +326,8 @@ impl Ring {
             .get(&writer.newest.chunk)
             .copied();
         self.write_slot_header(newest_slot.unwrap_or_default(), writer.newest)?;
-        // Free slots only after the header is durable: recovery requires every chunk from `first`
-        // on.
+        // Free the slots only after the header with the new `first` chunk is durable. Until then,
+        // recovery still needs their contents.
         let mut slots = lock(&self.slots);
         let needed = slots.by_chunk.split_off(&first);
         let released = std::mem::replace(&mut slots.by_chunk, needed);

@@ -1,4 +1,5 @@
-//! The storage engine interface of the log: ordered rows, a head row and atomic, durable writes.
+//! The storage engine interface of the log: entries stored as ordered rows, one metadata row (the
+//! *head*), and atomic, durable writes (*frames*).
 //!
 //! There are three implementations: `append` (the default), `redb` and `sled`. Tests also use the
 //! trait to inject failures.
@@ -12,21 +13,21 @@ use super::disk::BlockChecker;
 use super::error::LogFault;
 use super::format::Entry;
 
-mod append;
+mod append_only;
 mod redb;
 #[cfg(feature = "sled")]
 mod sled;
 
-pub use self::append::AppendEngine;
+pub use self::append_only::AppendEngine;
 pub use self::redb::{RedbEngine, page_bytes};
 #[cfg(feature = "sled")]
 pub use self::sled::SledEngine;
 
-/// Number of purged rows deleted per frame. Small enough not to delay the entries in the same
-/// frame, and large enough to keep up with any append rate.
+/// Number of purged entries that each write deletes from disk. Small enough not to delay the new
+/// entries in the same write, and large enough to keep up with any append rate.
 pub const SWEEP_ROWS: u64 = 1_024;
 
-/// A row operation within a frame.
+/// A change to the stored log entries, as part of one atomic write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowOp {
     /// Stores an entry under its index.
@@ -35,17 +36,17 @@ pub enum RowOp {
     Remove(Range<u64>),
 }
 
-/// The unit of an atomic, durable write: a batch of row operations and the new head.
+/// One atomic, durable write: a batch of changes to the entries, and the log's new metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// The operations, applied in order.
     pub ops: Vec<RowOp>,
-    /// The encoded head that describes the log after the operations.
+    /// The log's encoded metadata (bounds, vote, committed position) after the operations.
     pub head: Bytes,
 }
 
-/// A storage engine for log rows. Reads may run concurrently with a write, and see either all of it
-/// or none of it.
+/// A storage engine for log entries. Reads may run concurrently with a write, and see either all of
+/// it or none of it.
 pub trait Engine: Send + Sync {
     /// Returns the engine's name, as used in the `log.engine` setting.
     fn name(&self) -> &'static str;
@@ -53,21 +54,21 @@ pub trait Engine: Send + Sync {
     /// Describes the engine's durability guarantee for operators.
     fn durability(&self) -> &'static str;
 
-    /// Returns the last head written, or `None` for a new store.
+    /// Returns the log's encoded metadata as last written, or `None` for a new store.
     fn head(&self) -> Result<Option<Bytes>, LogFault>;
 
     /// Returns the lowest and highest stored index.
     fn index_range(&self) -> Result<Option<(u64, u64)>, LogFault>;
 
-    /// Reads the raw rows of `range` in order: at least one, then as many as fit in `max_bytes`.
-    /// The caller verifies their contents.
+    /// Reads the encoded entries of `range` in order: at least one, then as many as fit in
+    /// `max_bytes`. The caller verifies their contents.
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>, LogFault>;
 
     /// Writes the frame atomically and returns once it is durable. After an error the contents of
     /// the disk are unknown, and the engine must not be used again.
     fn write(&self, frame: &Frame) -> io::Result<()>;
 
-    /// Returns how many purged rows one frame can delete without delaying its other operations.
+    /// Returns how many purged entries one write can delete without delaying its other operations.
     fn sweep_batch_size(&self) -> u64 {
         SWEEP_ROWS
     }

@@ -28,8 +28,9 @@ use crate::log::disk::atomic_files::{self, SLED_FOLDER};
 use crate::log::disk::catch_engine_panic;
 use crate::log::error::LogFault;
 
-/// The key of the head row. All rows share one tree, because batches are only atomic within a tree.
-/// Entry keys are 8-byte big-endian indexes, so they sort by index and after this key.
+/// The key of the log's metadata row. It shares one tree with the entries, because batches are only
+/// atomic within a tree. Entry keys are 8-byte big-endian indexes, so they sort by index and after
+/// this key.
 const HEAD_KEY: &[u8] = b"";
 
 const CACHE_BYTES: u64 = 32 << 20;

@@ -1,10 +1,10 @@
-//! The on-disk format of the log's rows: entries, and the head that records the log's bounds.
+//! The on-disk format of the log: its entries, and the metadata row that records its bounds.
 
 mod bounds;
 mod entry;
-mod head;
+mod metadata_row;
 
 pub use bounds::LogBounds;
 pub(crate) use bounds::clamp_committed;
 pub use entry::{Entry, HEADER_BYTES, LogEntryKind, LogPosition, PAYLOAD_BYTES_MAX};
-pub use head::LogHead;
+pub use metadata_row::LogHead;

@@ -240,7 +240,8 @@ fn rejects_older_copy_of_log() {
     assert!(fault.to_string().contains("its end was lost"), "{fault}");
 }
 
-/// Each append rewrites the last block, so a drive that garbles it destroys acknowledged frames.
+/// Each append rewrites the file's last block, so a drive that garbles that block destroys
+/// acknowledged writes. Opening the log must then fail.
 #[test]
 fn rejects_garbled_last_block() {
     for fill in [0, 0xa5] {

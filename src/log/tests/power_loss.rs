@@ -105,8 +105,8 @@ fn run_power_loss_cycles(
         disk.power_off_after(rng.below(80));
         let history = WriteHistory::run_workload(&store, &mut writer, model, &mut rng);
         if rng.below(4) == 0 {
-            // Crash only the process first. After a restart it treats everything in the page cache
-            // as acknowledged.
+            // First simulate a process crash without power loss. The restarted process treats
+            // everything in the page cache as acknowledged.
             disk = disk.after_process_crash();
             let restarted = open(&disk).map_err(|fault| with_context(fault.to_string()))?;
             let found = LogModel::from_store(&restarted.0);

@@ -4,11 +4,11 @@ use super::*;
 use crate::log::sim_disk::SimDisk;
 
 const SLOT_BYTES: usize = 2 * BLOCK_BYTES;
-/// The entry after the checkpoint.
+/// The index at which salvage starts: the first entry after the simulated checkpoint.
 const FIRST: u64 = 40;
 const END: u64 = 100;
 
-/// A log file with small slots and one frame for each list of operations.
+/// Builds a log file with one atomic write for each list of operations.
 fn file(frames: impl IntoIterator<Item = Vec<RowOp>>) -> Vec<u8> {
     let disk = SimDisk::new();
     let engine = AppendEngine::with_small_slots(disk.clone()).unwrap();
@@ -32,7 +32,8 @@ fn salvage(bytes: Vec<u8>) -> (Vec<Entry>, Option<u64>) {
     (entries.collect(), last)
 }
 
-/// Flips a bit in the header of `entry`. `None`: the header spans two slots.
+/// Returns a copy of `file` with a bit flipped in the header of `entry`, or `None` if that header
+/// is split across two slots of the ring file.
 fn corrupt(file: &[u8], entry: &Entry) -> Option<Vec<u8>> {
     let at = memchr::memmem::find(file, &entry.encode()[..HEADER_BYTES])?;
     let mut bytes = file.to_vec();

@@ -8,8 +8,8 @@
 //! Integers are little-endian, and bodies use bincode's legacy format. The log adds the checksum.
 
 use super::event::Event;
-use crate::model::base::codec::CodecError;
-use crate::model::base::time::Time;
+use crate::model::primitives::codec::CodecError;
+use crate::model::primitives::time::Time;
 
 const MAGIC: [u8; 2] = *b"HB";
 const SCHEMA: u8 = 1;

@@ -5,15 +5,16 @@ use serde::ser::SerializeStruct as _;
 use serde::{Serialize, Serializer};
 use std::sync::Arc;
 
+use super::consistency_repair::Repair;
 use super::feature_level::Level;
-use super::repair::Repair;
-use crate::model::base::duration::Span;
-use crate::model::base::ids::{Boot, By, Fence, NodeId, Seq, Shard};
-use crate::model::base::time::Time;
-use crate::model::content::redacted_json::{MASK, mask_signing_secrets};
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::{Boot, By, Fence, NodeId, Seq, Shard};
+use crate::model::primitives::time::Time;
+use crate::model::task_spec::redacted_json::{MASK, mask_signing_secrets};
 
-/// Assigns shards to one boot of a node. This is the only way in which ownership changes. The
-/// previous owner's in-flight attempts in these shards are redispatched, except those in `kept`.
+/// Assigns shards to one boot (process start) of a node. This is the only way in which ownership
+/// changes. The previous owner's in-flight attempts in these shards are redispatched, except those
+/// that it will finish itself (`kept`).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AssignV1 {
     pub shards: Vec<Shard>,
@@ -40,17 +41,18 @@ pub struct RaiseV1 {
     pub level: Level,
 }
 
-/// Purges finished tasks and unmatched completion markers. Done and cancelled tasks, dead tasks and
-/// markers each have their own cutoff time. A purged task's history stays readable until
-/// `history_up_to` passes the time at which the task finished.
+/// Purges data whose retention period has passed. Each kind has its own cutoff time.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RetireV1 {
+    /// Purges done and cancelled tasks that finished up to this time.
     pub finished_up_to: Time,
+    /// Purges dead tasks that finished up to this time.
     pub dead_up_to: Time,
+    /// Purges completions that were recorded up to this time and whose task was never submitted.
     pub marks_up_to: Time,
     /// Deletes the histories of purged tasks that finished up to this time. Never decreases.
     pub history_up_to: Time,
-    /// Maximum number to purge with this event.
+    /// Maximum number of items of each kind to purge with this event.
     pub max: u32,
 }
 
@@ -82,7 +84,8 @@ impl Serialize for KeepMemoV1 {
     }
 }
 
-/// Creates or resizes a shard set, or deletes it if `total` is `None`.
+/// Creates or resizes a shard set (a partitioning of tasks for external consumers), or deletes it
+/// if `total` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct MakeSetV1 {
     pub name: Arc<str>,
@@ -90,8 +93,8 @@ pub struct MakeSetV1 {
     pub by: By,
 }
 
-/// Makes the tasks that are due within `window` available in one shard set, or in all sets if
-/// `name` is `None`.
+/// Starts a round of handing task partitions to consumers, in one shard set or, if `name` is
+/// `None`, in all. The round covers the tasks that are due within `window`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FillSetsV1 {
     pub name: Option<Arc<str>>,
@@ -99,7 +102,7 @@ pub struct FillSetsV1 {
     pub by: By,
 }
 
-/// Takes the next shard from a set's latest fill.
+/// Hands a consumer the next task partition of a shard set's current round.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct PopShardV1 {
     pub name: Arc<str>,

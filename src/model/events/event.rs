@@ -7,7 +7,7 @@
 
 use serde::Serialize;
 
-use crate::model::base::codec::{self, CodecError};
+use crate::model::primitives::codec::{self, CodecError};
 
 pub use super::cluster::*;
 pub use super::schedules::*;

@@ -18,20 +18,20 @@ use super::event::Event;
 pub struct Level(pub u16);
 
 impl Level {
-    /// The task lifecycle and shard ownership.
+    /// The first level: the task lifecycle and shard ownership.
     pub const TASKS: Level = Level(1);
-    /// Schedules, shard sets and pausing applications.
+    /// Adds schedules, task partitions for consumers (shard sets) and pausing applications.
     pub const SCHEDULES: Level = Level(2);
-    /// Signed frames on peer connections, and rewinding schedules that were planned with a wrong
-    /// clock.
+    /// Adds signed frames on peer connections, and rewinding schedules that were planned with a
+    /// wrong clock.
     pub const GUARDED: Level = Level(3);
     /// Revised defaults and rules for tasks and schedules.
     pub const DEFAULTS: Level = Level(4);
-    /// Metadata entries, in which bridges store their offsets.
+    /// Adds metadata entries, in which bridges store their offsets.
     pub const MEMOS: Level = Level(5);
-    /// Named calendars for schedules.
+    /// Adds named calendars for schedules.
     pub const CALENDARS: Level = Level(6);
-    /// Worker queues.
+    /// Adds worker queues.
     pub const QUEUES: Level = Level(7);
     /// Stricter rules for worker leases, expiry and restored clusters.
     pub const SAFETY: Level = Level(8);

@@ -9,10 +9,10 @@ use proptest::prelude::*;
 
 use super::batch::Batch;
 use super::event::Event;
-use crate::model::base::codec::{CodecError, decode, decode_first, encode};
-use crate::model::base::ids::Key;
-use crate::model::base::time::Time;
-use crate::model::content::spec::Spec;
+use crate::model::primitives::codec::{CodecError, decode, decode_first, encode};
+use crate::model::primitives::ids::Key;
+use crate::model::primitives::time::Time;
+use crate::model::task_spec::spec::Spec;
 use samples::{events, full_spec};
 
 mod samples;

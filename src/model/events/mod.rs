@@ -2,10 +2,10 @@
 
 pub(crate) mod batch;
 pub(crate) mod cluster;
+pub(crate) mod consistency_repair;
 pub(crate) mod event;
 pub(crate) mod feature_level;
 #[cfg(test)]
 pub(crate) mod format_tests;
-pub(crate) mod repair;
 mod schedules;
 mod tasks;

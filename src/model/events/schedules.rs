@@ -4,9 +4,9 @@ use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
-use crate::model::base::duration::Span;
-use crate::model::base::ids::By;
-use crate::model::base::time::Time;
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::By;
+use crate::model::primitives::time::Time;
 use crate::model::schedules::definition::Definition;
 
 /// Creates a schedule, or adds a new version to it.
@@ -61,12 +61,12 @@ pub struct Stretch {
     /// with the same id.
     pub born: u64,
     pub version: u32,
-    /// The exclusive start of the range. The range is rejected unless this equals the schedule's
-    /// watermark.
+    /// The exclusive start of the range. The range is rejected unless the schedule has been
+    /// processed up to exactly this time.
     pub after: Time,
-    /// The inclusive end of the range, which becomes the new watermark.
+    /// The inclusive end of the range. Afterwards the schedule counts as processed up to this time.
     pub until: Time,
-    /// The planned time and the fire time of each occurrence in the range, in order.
+    /// Each occurrence in the range, in order, as (planned time, time at which its task is due).
     pub occurrences: Vec<(Time, Time)>,
     /// The first occurrence after `until`.
     pub next: Option<Time>,
@@ -104,8 +104,8 @@ pub struct Excluded {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Observed {
     pub stretch: Stretch,
-    /// The metadata entries that the planner read, with their versions (0 if missing). The range is
-    /// rejected if any of them has changed since.
+    /// The metadata entries of the calendars that the planner read, with their versions (0 if
+    /// missing). The range is rejected if any of them has changed since.
     pub memos: Vec<(Arc<str>, u64)>,
     /// The excluded occurrences, in order.
     pub excluded: Vec<Excluded>,
@@ -138,12 +138,14 @@ impl From<FireV1> for FireV2 {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Ahead {
     pub id: Arc<str>,
-    /// The log index at which the schedule was created. The rewind is skipped unless this and
-    /// `after` (the watermark) match the schedule.
+    /// The log index at which the schedule was created. The rewind is skipped if it differs,
+    /// because the schedule was then recreated.
     pub born: u64,
+    /// The time up to which the schedule had been processed. The rewind is skipped if that has
+    /// changed.
     pub after: Time,
-    /// The occurrences between the correct time and the watermark, as (version, count, sum of
-    /// hashes).
+    /// The occurrences to undo, between the correct time and `after`, as (schedule version, count,
+    /// sum of hashes).
     pub taken: Vec<(u32, u64, u64)>,
 }
 

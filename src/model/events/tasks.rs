@@ -4,10 +4,10 @@ use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
-use crate::model::base::duration::Span;
-use crate::model::base::ids::{By, Digest, Fence, Key, NodeId, Seq};
-use crate::model::base::time::Time;
-use crate::model::content::spec::When;
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::{By, Digest, Fence, Key, NodeId, Seq};
+use crate::model::primitives::time::Time;
+use crate::model::task_spec::spec::When;
 use crate::model::tasks::history::AttemptEnd;
 
 /// Submits a new task.
@@ -16,9 +16,9 @@ pub struct SubmitV1 {
     pub key: Key,
     pub when: When,
     /// An encoded `Spec`.
-    #[serde(serialize_with = "crate::model::content::redacted_json::spec")]
+    #[serde(serialize_with = "crate::model::task_spec::redacted_json::spec")]
     pub spec: Arc<[u8]>,
-    #[serde(serialize_with = "crate::model::content::redacted_json::hex")]
+    #[serde(serialize_with = "crate::model::task_spec::redacted_json::hex")]
     pub digest: Digest,
     pub by: By,
 }
@@ -51,7 +51,7 @@ pub struct ChangeV1 {
     /// The new due time, or `None` to keep the current one.
     pub when: Option<When>,
     /// The complete new spec, or `None` to keep the current one.
-    #[serde(serialize_with = "crate::model::content::redacted_json::spec_or_none")]
+    #[serde(serialize_with = "crate::model::task_spec::redacted_json::spec_or_none")]
     pub spec: Option<Arc<[u8]>>,
     pub by: By,
 }
@@ -72,13 +72,14 @@ pub struct CompleteV1 {
     pub key: Key,
     /// If set, the fencing token of the attempt to complete.
     pub fence: Option<u64>,
-    /// The attempt that the owner has either withdrawn or already started, which guarantees that no
-    /// delivery starts after the response. Valid only while it is the task's current attempt.
+    /// The attempt that the proposer asked the owner about. The owner has either withdrawn or
+    /// already started it, so no delivery can start after the client gets its response. Valid only
+    /// while it is the task's current attempt.
     pub asked: Option<Fence>,
     pub ok: bool,
     pub error: Option<Arc<str>>,
     pub result: Option<Arc<str>>,
-    /// Whether to store a completion marker if the task does not exist yet. A later submit then
+    /// Whether to remember the completion if the task does not exist yet. A later submit then
     /// creates the task as done.
     pub mark: bool,
     pub by: By,

@@ -4,10 +4,10 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use crate::model::base::codec::encode;
-use crate::model::base::duration::Span;
-use crate::model::base::ids::{By, Digest};
-use crate::model::base::time::Time;
+use crate::model::primitives::codec::encode;
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::{By, Digest};
+use crate::model::primitives::time::Time;
 
 /// How to handle an occurrence while the previous run is still in progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub struct Definition {
     /// The timing rules, as the JSON of a `calendar::PlanSpec`. Opaque to the state machine.
     pub plan: Arc<str>,
     /// The encoded `Spec` of the task that each run creates.
-    #[serde(serialize_with = "crate::model::content::redacted_json::spec")]
+    #[serde(serialize_with = "crate::model::task_spec::redacted_json::spec")]
     pub task: Arc<[u8]>,
     /// The invoke target as submitted, if any.
     pub invoke: Option<Arc<str>>,
@@ -88,10 +88,11 @@ pub struct Version {
     pub from: Time,
     /// The inclusive end of the period. Set when a newer version is added or the last run starts.
     pub until: Option<Time>,
-    /// The time at which this version was created. `index` and `by` give the log index and the
-    /// principal.
+    /// The time at which this version was created.
     pub at: Time,
+    /// The log index at which this version was created.
     pub index: u64,
+    /// The principal that created this version.
     pub by: By,
     /// A short reason: `created`, `changed` or `reverted to 3`.
     pub why: Arc<str>,
@@ -104,7 +105,7 @@ pub struct Version {
     pub runs: u64,
 }
 
-/// Adds an occurrence to a [`Version::proof`].
+/// Adds the hash of an occurrence's planned time to the checksum `proof`; see [`Version::proof`].
 pub fn proof_with(proof: u64, planned: Time) -> u64 {
     proof.wrapping_add(xxhash_rust::xxh3::xxh3_64(&planned.0.to_le_bytes()))
 }

@@ -3,9 +3,9 @@
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
-use crate::model::base::ids::Seq;
-use crate::model::base::time::Time;
-use crate::model::content::target::Cause;
+use crate::model::primitives::ids::Seq;
+use crate::model::primitives::time::Time;
+use crate::model::task_spec::target::Cause;
 use crate::model::tasks::stage::Stage;
 
 /// The outcome of a schedule occurrence.
@@ -70,11 +70,12 @@ pub struct Fire {
     pub version: u32,
     pub cause: Cause,
     pub fate: Fate,
-    /// The time at which the outcome was decided. `index` is the corresponding log index.
+    /// The time at which the outcome was decided.
     pub decided: Time,
+    /// The log index at which the outcome was decided.
     pub index: u64,
-    /// The tag of the manual run or backfill request. For a planned occurrence, the calendar that
-    /// excluded or postponed it.
+    /// The idempotency key of the manual run or backfill request. For a planned occurrence, the
+    /// calendar that excluded or postponed it.
     pub tag: Option<Arc<str>>,
     /// The task that was created for the occurrence.
     pub seq: Option<Seq>,

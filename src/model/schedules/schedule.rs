@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use super::definition::Version;
 use super::run_history::Fire;
-use crate::model::base::codec::encode;
-use crate::model::base::ids::{By, IdError, Key, Seq};
-use crate::model::base::limits::{
+use crate::model::primitives::codec::encode;
+use crate::model::primitives::ids::{By, IdError, Key, Seq};
+use crate::model::primitives::limits::{
     FIRES_KEPT, FIRES_KEPT_LEAST, FIRES_KEPT_MOST, SCHEDULE_GROUP_DEFAULT, SCHEDULE_NAME_BYTES_MAX,
 };
-use crate::model::base::time::Time;
-use crate::model::content::target::Cause;
+use crate::model::primitives::time::Time;
+use crate::model::task_spec::target::Cause;
 
 /// An unfinished run of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -57,12 +57,12 @@ pub struct Schedule {
     /// All occurrences up to this time have been processed.
     pub watermark: Time,
     pub paused: Option<SchedulePause>,
-    /// The start and end of past pauses that the watermark has not passed yet.
+    /// The start and end of past pauses whose occurrences have not all been processed yet.
     pub pauses: Vec<(Time, Time)>,
     pub deleted: Option<(Time, By)>,
     /// The number of planned occurrences per outcome, indexed by [`Fate`](crate::model::Fate).
     pub totals: [u64; 9],
-    /// The first occurrence after the watermark, as last computed by the planner. An update of the
+    /// The first unprocessed occurrence, as last computed by the planner. An update of the
     /// time-zone database may move it.
     pub next: Option<Time>,
     pub running: Vec<Running>,
@@ -136,8 +136,8 @@ impl Schedule {
             .get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
-    /// Appends a run history entry and returns its number. Evicts old entries beyond this
-    /// schedule's share of the global limit, which is divided among `schedules` schedules.
+    /// Appends a run history entry and returns its number. The cluster-wide limit on entries is
+    /// divided among `schedules` schedules, and old entries beyond this one's share are evicted.
     pub fn write(&mut self, fire: Fire, schedules: usize) -> u64 {
         self.update_chain_hash(&fire);
         let number = self.first + self.fires.len() as u64;

@@ -4,8 +4,8 @@ use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
-use crate::model::base::ids::By;
-use crate::model::base::time::Time;
+use crate::model::primitives::ids::By;
+use crate::model::primitives::time::Time;
 
 /// A pause of an application. No deliveries of its tasks start while it is paused.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]

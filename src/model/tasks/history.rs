@@ -1,12 +1,12 @@
-//! Task history: one row for each event that affected a task.
+//! Task history: one entry (`Row`) for each event that affected a task.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
 use std::sync::Arc;
 
-use crate::model::base::duration::Span;
-use crate::model::base::ids::{By, Fence, NodeId};
-use crate::model::base::time::Time;
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::{By, Fence, NodeId};
+use crate::model::primitives::time::Time;
 
 /// The reason why a due attempt was delayed on its owner.
 #[derive(
@@ -42,7 +42,7 @@ pub struct AttemptEnd {
     pub answer: Option<Arc<str>>,
 }
 
-/// The type of a history row. Variant names match the API.
+/// The type of an event in a task's history. Variant names match the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum RowKind {
     Submitted,
@@ -68,7 +68,7 @@ pub enum RowKind {
 }
 
 impl RowKind {
-    /// All row types.
+    /// All types of history event.
     pub const ALL: &'static [RowKind] = &[
         RowKind::Submitted,
         RowKind::Changed,
@@ -122,10 +122,10 @@ pub struct Row {
     pub fence: Fence,
     /// The owner, or the node that reported the event. 0 if there is none.
     pub node: NodeId,
-    /// The time that the row refers to: the due time, the next retry or the deadline.
+    /// The time that this event set for the task: its due time, next retry or deadline.
     pub until: Time,
     pub error: Option<Arc<str>>,
     pub by: Option<By>,
-    /// The result of the attempt, if this row ends one.
+    /// The result of the attempt, if this event ended one.
     pub end: Option<Box<AttemptEnd>>,
 }

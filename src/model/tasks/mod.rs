@@ -1,9 +1,10 @@
-//! Tasks as stored by the state machine, with their histories, application pauses and shard sets.
+//! Tasks as stored by the state machine, with their histories, application pauses and the
+//! partitions in which consumers read them.
 
 pub(crate) mod app_pause;
+pub(crate) mod consumer_partitions;
 pub(crate) mod history;
-pub(crate) mod shard_set;
 pub(crate) mod stage;
 #[cfg(test)]
-mod stages_doc;
+mod stages_doc_generator;
 pub(crate) mod task;

@@ -103,7 +103,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// All verbs, in the order of the table in the documentation.
+    /// All inputs to the transition table, in the order of the table in the documentation.
     pub const ALL: [Verb; 13] = [
         Verb::Cancel,
         Verb::Change,
@@ -121,7 +121,7 @@ impl Verb {
     ];
 }
 
-/// The result of applying a verb to a stage.
+/// What the transition table prescribes for an input (`Verb`) in a given stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// The task moves to this stage.
@@ -137,7 +137,7 @@ pub enum Decision {
     /// The task moves to `Retrying` if the retry policy allows another attempt, otherwise to
     /// `Dead`.
     RetryOrDead,
-    /// The verb is not allowed in this stage.
+    /// The operation is not allowed in this stage.
     Refuse,
 }
 

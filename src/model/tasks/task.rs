@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::stage::Stage;
-use crate::model::base::ids::{Digest, Fence, Key, NodeId, Seq, Shard};
-use crate::model::base::time::Time;
+use crate::model::primitives::ids::{Digest, Fence, Key, NodeId, Seq, Shard};
+use crate::model::primitives::time::Time;
 
 /// A stored task. The spec stays encoded, because the state machine rarely needs its fields.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -21,13 +21,17 @@ pub struct Task {
     pub stage: Stage,
     /// The due time that the user requested.
     pub due: Time,
-    /// A time whose meaning depends on the stage: the next attempt's time in a waiting stage, the
-    /// current attempt's time in `Triggered`, the deadline in `Running` and `Accepted`, and the
-    /// finish time in a final stage.
+    /// A time whose meaning depends on the stage:
+    ///
+    /// * waiting: the next attempt's time;
+    /// * `Triggered`: the current attempt's time;
+    /// * `Running` and `Accepted`: the deadline;
+    /// * final: the finish time.
     pub at: Time,
     /// The fencing token of the latest attempt. `attempt` is 0 before the first one.
     pub fence: Fence,
-    /// The number of finished attempts in the current series that count towards the retry policy.
+    /// The number of finished attempts that count towards the retry policy. Reset when the task is
+    /// rerun.
     pub tries: u32,
     /// The owner of the task's shard. Set when an attempt is triggered.
     pub owner: NodeId,

@@ -1,36 +1,39 @@
-//! Finds the regular backups of one cluster in a location that other clusters may share.
+//! Lists one cluster's scheduled backups in a location that other clusters may share.
 //!
 //! A backup is called `TIME.CLUSTER.backup`. Earlier versions wrote `TIME.backup`; for those the
-//! cluster is read from the header. A file whose cluster is unknown is never counted or deleted.
+//! cluster id is read from the file's header. A file whose cluster is unknown is never counted or
+//! deleted.
 //!
-//! All methods block, and need the context of a runtime.
+//! All methods block, and must be called within a Tokio runtime context.
 
 use std::collections::BTreeMap;
 use std::io;
 use tokio::runtime::Handle;
 
-use super::location::Place;
-use super::partial::{PART, remove_abandoned};
+use super::atomic_file::{PART, remove_abandoned};
+use super::storage_location::Place;
 use crate::model::{Span, Time};
 use crate::state::BackupReader;
 
 const SUFFIX: &str = ".backup";
-/// A backup dated further ahead than this was named by a wrong clock.
+/// A backup dated more than this far in the future is assumed to have been named by a wrong clock.
 const CLOCK_SKEW_MAX: Span = Span::seconds(600);
-/// Earlier versions did not lock their temporary files, so only age shows that one is abandoned.
+/// Age at which an earlier version's temporary file counts as abandoned. Those versions did not
+/// lock the file, so its age is the only evidence.
 const LEGACY_PART_AGE: Span = Span::days(1);
 
 pub(super) struct Catalog {
     location: Place,
     cluster: String,
-    /// Clusters read from headers, by file name. `None`: the last read failed.
+    /// Cache of the cluster id in each backup's header, by file name. `None` means that the last
+    /// read failed.
     headers: BTreeMap<String, Option<String>>,
 }
 
-/// A backup of this cluster. Sorts in the order of deletion.
+/// A backup of this cluster. Backups that should be deleted first sort first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ListedBackup {
-    /// `None` if it is dated in the future.
+    /// When the backup was created; `None` if its name has a date in the future.
     pub(super) created: Option<Time>,
     pub(super) name: String,
 }

@@ -2,10 +2,10 @@
 //!
 //! The time of the last backup is read from the location, so a restart does not cause an extra one.
 
+mod atomic_file;
 mod catalog;
-mod location;
-mod partial;
-mod staging;
+mod restore_staging;
+mod storage_location;
 
 #[cfg(feature = "s3")]
 mod s3;
@@ -24,9 +24,9 @@ use crate::raft::Cluster;
 use crate::state::BackupEncoder;
 use catalog::Catalog;
 
-pub use location::Place;
-pub(crate) use location::reader;
-pub(crate) use staging::RestoreStaging;
+pub(crate) use restore_staging::RestoreStaging;
+pub use storage_location::Place;
+pub(crate) use storage_location::reader;
 
 /// The longest time between two checks whether a backup is due.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -32,6 +32,8 @@ impl Default for Node {
 }
 
 impl Node {
+    /// Returns this node's id.
+    ///
     /// # Errors
     /// Fails if `node.id` is unset or 0.
     pub(in crate::node) fn id(&self) -> Result<NodeId, InvalidSetting> {
@@ -42,6 +44,8 @@ impl Node {
         }
     }
 
+    /// Returns this node's data directory.
+    ///
     /// # Errors
     /// Fails if `node.dir` is unset.
     pub(in crate::node) fn dir(&self) -> Result<&Path, InvalidSetting> {

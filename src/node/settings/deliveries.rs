@@ -8,7 +8,7 @@ use super::Hidden;
 use crate::executor::signing::Keyring;
 use crate::executor::{BreakerSettings, Proxy};
 use crate::model::{Placement, Span};
-use crate::node::secrets::{CredentialError, check_master_keys};
+use crate::node::secret_files::{CredentialError, check_master_keys};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -73,6 +73,8 @@ impl Callbacks {
         keyring
     }
 
+    /// Validates the master keys that encrypt webhook signing keys.
+    ///
     /// # Errors
     /// Fails if a master key is too short.
     pub(super) fn check_master_key(&self) -> Result<(), CredentialError> {

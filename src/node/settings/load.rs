@@ -11,7 +11,7 @@ use super::warnings::{
 };
 use super::{Hidden, Settings};
 use crate::model::utf8;
-use crate::node::secrets;
+use crate::node::secret_files;
 
 /// Environment variables of the CLI, which are not node settings.
 const CLI_VARIABLES: [&str; 4] = [
@@ -358,7 +358,7 @@ fn read_secret(
         )));
     }
     *secret = Some(Hidden(
-        secrets::read(key, file).map_err(SettingsError::new)?,
+        secret_files::read(key, file).map_err(SettingsError::new)?,
     ));
     Ok(())
 }

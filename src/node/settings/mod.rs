@@ -2,16 +2,16 @@
 //! and documentation.
 //!
 //! Flags override the environment, which overrides the TOML file (`load.rs`). The keys, their types
-//! and their descriptions are in one table (`keys/table.rs`), which a test compares with the
+//! and their descriptions are in one table (`keys/all_settings.rs`), which a test compares with the
 //! struct.
 
-mod clients;
+mod client_api;
 mod cluster;
 mod deliveries;
 mod error;
 pub mod keys;
 pub mod load;
-mod logs;
+mod logging;
 mod otlp;
 mod storage;
 pub(super) mod validate;
@@ -26,10 +26,10 @@ use crate::bridge::{SinkSettings, SourceSettings, TargetSettings};
 
 pub use crate::log::EngineKind as Engine;
 pub use crate::raft::{ScrubPace as Scrub, Timing, Watch as Watchdog};
-pub use clients::{Api, ApiTls, Limits};
+pub use client_api::{Api, ApiTls, Limits};
 pub use cluster::{Cluster, ClusterTls, Node, Raft};
 pub use deliveries::{Breaker, Callbacks, PlacementSettings};
-pub use logs::{AccessLog, Format, Telemetry};
+pub use logging::{AccessLog, Format, Telemetry};
 pub use otlp::Otlp;
 pub use storage::{Backup, Disk, Feed, History, Keep, Log, Retention, Store};
 

@@ -85,7 +85,7 @@ impl Default for Retention {
     }
 }
 
-/// Which finished tasks are kept.
+/// Which finished tasks the node retains: all of them, or only failures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Keep {

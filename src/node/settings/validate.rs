@@ -7,7 +7,7 @@ use super::error::InvalidSetting;
 use crate::api::is_loopback;
 use crate::model::Span;
 use crate::model::limits::{LABEL_BYTES_MAX, LABELS_MAX};
-use crate::node::secrets::{CREDENTIAL_FORMAT, is_credential};
+use crate::node::secret_files::{CREDENTIAL_FORMAT, is_credential};
 use crate::raft::SCRUB_BYTES_PER_SECOND_MIN;
 
 impl Settings {

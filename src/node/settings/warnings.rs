@@ -17,10 +17,11 @@ const PROXY_VARIABLES: [&str; 6] = [
     "ALL_PROXY",
     "all_proxy",
 ];
-/// A setting whose default is at least this long is never meant to be shorter than
+/// A duration setting whose default is at least this long is checked for a forgotten unit; see
 /// `IMPLAUSIBLY_SHORT`.
 const LONG_DEFAULT: Span = Span::hours(1);
-/// For a setting with a long default, a unitless value below this is an error.
+/// For a setting whose default is at least `LONG_DEFAULT`, a unitless value (read as milliseconds)
+/// below this is an error.
 const IMPLAUSIBLY_SHORT: Span = Span::minutes(1);
 
 /// Returns whether `name` is a conventional proxy variable.

@@ -22,8 +22,8 @@ use tokio::sync::{Notify, watch};
 
 use crate::model::limits::BATCH_EVENTS_MAX;
 
-/// A generation may use 1/n of the available disk space. The rest covers the previous generation's
-/// pages, log growth, and errors in the per-task estimate.
+/// The changes written by one checkpoint may use 1/n of the available disk space. The rest covers
+/// the previous checkpoint's pages, log growth, and errors in the per-task estimate.
 const SPACE_DIVISOR: u64 = 6;
 /// Bytes rewritten per changed task in the worst case, when it touches a separate page of every
 /// index, as with random ids.
@@ -31,19 +31,21 @@ const TASK_BYTES: u64 = 16 << 10;
 /// Disk bytes written per byte of events. A new task goes to the log and to the store, with its
 /// indexes and history, on pages that may be half empty.
 const WRITE_AMPLIFICATION: u64 = 4;
-/// Lower bound on the limit, however little disk space is left, because each checkpoint has a fixed
-/// cost.
+/// Lower bound on the dirty-task limit, however little disk space is left, because each checkpoint
+/// has a fixed cost.
 const MIN_TASKS: u64 = 64;
 const MIN_BYTES: u64 = 64 << 10;
 
-/// Tracks the size of the dirty state against its limit.
+/// Tracks the size of the dirty state (changes held in memory and not yet checkpointed) against its
+/// limit.
 pub(crate) struct DirtyState {
-    /// The configured limit in dirty tasks.
+    /// The configured limit on the number of tasks changed since the last checkpoint began.
     tasks_max: u64,
-    /// The configured limit in bytes of events.
+    /// The configured limit on the bytes of events applied since the last checkpoint began.
     bytes_max: u64,
-    /// With `bytes_fit`, the limits derived from free disk space. The lowest limit applies.
+    /// The task limit that free disk space allows. The lower of this and `tasks_max` applies.
     tasks_fit: AtomicU64,
+    /// The byte limit that free disk space allows. The lower of this and `bytes_max` applies.
     bytes_fit: AtomicU64,
     tasks: AtomicU64,
     /// Total bytes of events applied by this process.
@@ -54,8 +56,8 @@ pub(crate) struct DirtyState {
     bytes_at_previous_checkpoint: AtomicU64,
     /// Whether a checkpoint is being written.
     checkpointing: watch::Sender<bool>,
-    /// Notified when the limit is reached, and when a checkpoint finishes with the limit still
-    /// exceeded.
+    /// Notified when the dirty state reaches its limit, and when a checkpoint finishes with the
+    /// limit still exceeded.
     pub(crate) full: Notify,
     /// The value of `bytes` that [`DirtyState::grown_by`] waits for.
     threshold: AtomicU64,
@@ -160,11 +162,11 @@ impl DirtyState {
             .store(bytes.max(MIN_BYTES), Ordering::Relaxed);
     }
 
-    /// Returns the maximum number of events per entry, and of tasks per trigger or purge.
+    /// Returns the maximum number of events per log entry, and of tasks per trigger or purge event.
     ///
     /// Applying an entry holds the state lock, and each record read from disk takes tens of
-    /// microseconds, so this bounds the latency of reads and submits during a burst. It also keeps
-    /// one entry from exceeding a generation on a nearly full disk.
+    /// microseconds, so this bounds the latency of reads and submits during a burst. On a nearly
+    /// full disk, it also keeps one entry from exceeding the dirty-state limit.
     pub(crate) fn max_batch_size(&self) -> usize {
         let fit = self.tasks_fit.load(Ordering::Relaxed);
         fit.min(BATCH_EVENTS_MAX as u64) as usize
@@ -172,8 +174,8 @@ impl DirtyState {
 
     /// Returns whether the dirty state is at least `halves / 2` times the limit.
     fn exceeds_halves(&self, halves: u64) -> bool {
-        // The two loads can race with the start of a checkpoint, hence the order and the
-        // saturation.
+        // A checkpoint may start between the two loads, so read the checkpoint's byte count first
+        // and subtract with saturation.
         let at_checkpoint = self.bytes_at_checkpoint();
         let bytes = self.bytes().saturating_sub(at_checkpoint);
         let tasks_max = self.tasks_max.min(self.tasks_fit.load(Ordering::Relaxed));
@@ -190,13 +192,13 @@ impl DirtyState {
         *self.checkpointing.borrow()
     }
 
-    /// Returns whether the leader must hold submits back.
+    /// Returns whether the leader must delay new submits until the running checkpoint finishes.
     pub(crate) fn throttles_submits(&self) -> bool {
         self.is_checkpointing() && self.exceeds_halves(3)
     }
 
-    /// Waits until the next part of a burst may be triggered. Every triggered task will add an
-    /// outcome to the dirty state.
+    /// Waits until the dirty state has capacity for another batch of triggers. Each triggered task
+    /// later adds an outcome to it.
     pub(crate) async fn wait_to_trigger(&self) {
         if self.is_checkpointing() && self.is_full() {
             // Cannot fail: `self` holds the sender.

@@ -7,7 +7,9 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use tokio::sync::oneshot;
 
-use super::types::{Entry, LogId, Types, Vote, VoteBytes, from_log, log_id, position, to_log};
+use super::openraft_types::{
+    Entry, LogId, Types, Vote, VoteBytes, from_log, log_id, position, to_log,
+};
 use crate::bugs::{self, Bug};
 use crate::log::LogStore;
 use crate::model::{decode, encode};
@@ -63,7 +65,8 @@ impl LogStorage {
             .collect()
     }
 
-    /// Writes a frame without entries, which distinguishes this log from an emptied one.
+    /// Writes an empty record to a new log, so that a log file that is later wiped can be told
+    /// apart from one that has no entries yet.
     pub(crate) async fn mark_used(&self) -> io::Result<()> {
         self.write_and_wait(|done| self.0.append(Vec::new(), done))
             .await

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use super::election_blackout::VoteHold;
+use super::openraft_types::{LeaderId, Member, Types, Vote};
+use super::outgoing_snapshots::SnapshotTransfers;
+use super::rpc_encoding::{self, ChunkResponse, SnapshotChunk};
 use super::snapshot_store::SnapshotData;
-use super::snapshot_transfers::SnapshotTransfers;
-use super::types::{LeaderId, Member, Types, Vote};
-use super::vote_hold::VoteHold;
-use super::wire::{self, ChunkResponse, SnapshotChunk};
 use crate::model::{Clock, CodecError, NodeId, decode, encode};
-use crate::raft::base::blocking_runner::{BlockingRunner, blocking};
-use crate::raft::peer::{CallError, ConnectionClass, PeerClient, rpc_kind};
+use crate::raft::common::blocking_runner::{BlockingRunner, blocking};
+use crate::raft::peer_rpc::{CallError, ConnectionClass, PeerClient, rpc_kind};
 use crate::state::{SnapshotEncoder, SnapshotError};
 
 /// Size of one snapshot chunk.
@@ -109,7 +109,9 @@ impl RaftClient {
             .map_err(to_rpc_error)
     }
 
-    /// A candidate votes for itself, so the vote hold applies to its requests too.
+    /// Requests a vote, unless this node must stay out of elections because a lease may still be
+    /// valid (see `election_blackout.rs`). A candidate votes for itself, so that rule covers its
+    /// requests too.
     async fn request_vote(
         &self,
         kind: u8,
@@ -119,11 +121,11 @@ impl RaftClient {
         if !request.leadership_transfer && self.vote_hold.is_active(self.clock.steady()) {
             return Err(failed("a lease of the previous leader may still be valid"));
         }
-        let body = wire::vote_request(&request);
+        let body = rpc_encoding::vote_request(&request);
         let response = self
             .call(ConnectionClass::Urgent, kind, body, option.soft_ttl())
             .await?;
-        wire::read_vote_response(&response).map_err(malformed)
+        rpc_encoding::read_vote_response(&response).map_err(malformed)
     }
 
     async fn send_snapshot(
@@ -221,9 +223,9 @@ impl RaftNetworkV2<Types> for RaftClient {
                 option.soft_ttl().max(MIN_APPEND_TIMEOUT),
             ),
         };
-        let body = wire::append_request(&request);
+        let body = rpc_encoding::append_request(&request);
         let response = self.call(class, rpc_kind::APPEND, body, timeout).await?;
-        wire::read_append_response(&response).map_err(malformed)
+        rpc_encoding::read_append_response(&response).map_err(malformed)
     }
 
     async fn vote(
@@ -273,7 +275,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RaftRpcError> {
-        let body = wire::transfer_request(&request);
+        let body = rpc_encoding::transfer_request(&request);
         self.call(
             ConnectionClass::Urgent,
             rpc_kind::TRANSFER,

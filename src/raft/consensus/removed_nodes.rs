@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::types::RaftMembership;
+use super::openraft_types::RaftMembership;
 use crate::model::NodeId;
 
-/// The id and incarnation of each node removed by an entry applied since startup.
+/// The node id and incarnation (data directory id) of each node removed by an entry applied since
+/// startup.
 #[derive(Default)]
 pub(crate) struct RemovedNodes(Mutex<BTreeSet<(NodeId, u128)>>);
 
@@ -35,7 +36,7 @@ impl RemovedNodes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::Member;
+    use super::super::openraft_types::Member;
     use super::*;
     use openraft::Membership;
     use std::collections::BTreeMap;

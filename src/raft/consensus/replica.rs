@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-use super::snapshot_transfers::SnapshotTransfers;
+use super::election_blackout::VoteHold;
+use super::openraft_types::{Member, Raft, Types};
+use super::outgoing_snapshots::SnapshotTransfers;
 use super::state_machine::ApplyContext;
-use super::types::{Member, Raft, Types};
-use super::vote_hold::VoteHold;
 use crate::log::LogStore;
 use crate::model::NodeId;
-use crate::raft::base::node_context::NodeContext;
-use crate::raft::peer::{CallError, PeerClient};
+use crate::raft::common::node_context::NodeContext;
+use crate::raft::peer_rpc::{CallError, PeerClient};
 use crate::state::SharedState;
 
 /// Handles to the local log, state and Raft instance, shared by the replication components.
@@ -29,14 +29,15 @@ pub(crate) struct Replica {
     /// Snapshots being sent to other nodes.
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) vote_hold: Arc<VoteHold>,
-    /// See [`Replica::override_leader`]; 0 for none.
+    /// The leader learned from heartbeats, used instead of Raft's while this node is stalled; 0 for
+    /// none.
     leader_override: AtomicU64,
     raft: OnceLock<Raft>,
     /// The log's last index when this process opened it.
     index_at_startup: u64,
     /// The log index of the latest checkpoint.
     checkpoint: AtomicU64,
-    /// When that checkpoint was recorded, or the node started, in monotonic milliseconds.
+    /// When the latest checkpoint was recorded, or the node started, in monotonic milliseconds.
     checkpoint_at_ms: AtomicU64,
 }
 
@@ -97,8 +98,8 @@ impl Replica {
         metrics.membership_config.voter_ids().collect()
     }
 
-    /// Returns the incarnation of member `id`, `None` for a non-member, or an error if no
-    /// membership is known yet.
+    /// Returns the incarnation (the random id of the data directory) of member `id`, `None` for a
+    /// non-member, or an error if no membership is known yet.
     pub(crate) fn incarnation_of(&self, id: NodeId) -> Result<Option<u128>, ()> {
         let raft = self.raft().ok_or(())?;
         let metrics = raft.server_metrics();
@@ -127,7 +128,8 @@ impl Replica {
             .store(leader.unwrap_or(0), Ordering::SeqCst);
     }
 
-    /// Holds votes for the lease that a leader may base on this node's acknowledgement.
+    /// Records an append from the leader of `term`. This node then withholds its votes until any
+    /// lease based on its acknowledgement has expired.
     pub(crate) fn record_append(&self, term: u64) {
         if term >= self.term() {
             self.vote_hold.record_append(term, self.ctx.now());

@@ -11,12 +11,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::network::CHUNK_TIMEOUT;
+use super::openraft_types::{Vote, VoteBytes};
 use super::replica::Replica;
+use super::rpc_encoding::{ChunkResponse, SnapshotChunk};
 use super::snapshot_store::{IncomingSnapshot, SnapshotData, SnapshotStore};
-use super::types::{Vote, VoteBytes};
-use super::wire::{ChunkResponse, SnapshotChunk};
-use crate::raft::base::blocking_runner::blocking;
-use crate::raft::base::local_status::LocalStatus;
+use crate::raft::common::blocking_runner::blocking;
+use crate::raft::common::node_health::LocalStatus;
 
 /// Longest wait for a chunk to be written before responding. Well below the sender's timeout.
 const RESPONSE_TIMEOUT: Duration = CHUNK_TIMEOUT.checked_div(6).unwrap();
@@ -84,8 +84,8 @@ impl SnapshotReceiver {
             chunk.last.is_some(),
             chunk.offset + chunk.bytes.len() as u64,
         );
-        // Respond to the first chunk immediately: only then does the sender retain the log after
-        // the snapshot.
+        // Respond to the first chunk immediately, because the sender starts retaining the log
+        // entries after the snapshot only when it gets that response.
         let is_first = chunk.offset == 0 && !is_last;
         let Some(mut progress) = self.accept(chunk) else {
             return ChunkResponse::Restart;
@@ -113,7 +113,8 @@ impl SnapshotReceiver {
         let current = self.transfer.lock();
         let mut current = current.unwrap_or_else(PoisonError::into_inner);
         let from: Vote = chunk.vote.into();
-        // A leader may count an acknowledged snapshot towards its lease.
+        // Treat the chunk like an append and withhold votes, because the leader may base its lease
+        // on this node's acknowledgement.
         self.replica.record_append(from.leader_id().term);
         if chunk.offset == 0 {
             // A deposed leader must not abort a newer leader's transfer.

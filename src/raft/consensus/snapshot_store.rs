@@ -1,16 +1,16 @@
 //! Opens the store, and stages and installs received snapshots.
 //!
-//! A snapshot is a checkpoint: an image of the store, streamed to a lagging node as sorted rows.
-//! The receiver builds a new store next to the old one and renames it into place once it is
-//! complete.
+//! A snapshot is a checkpoint: an image of the store, streamed to a lagging node as sorted
+//! key-value records. The receiver builds a new store next to the old one and renames it into place
+//! once it is complete.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::openraft_types::CheckpointMetadata;
 use super::state_machine::decode_metadata;
-use super::types::CheckpointMetadata;
-use crate::raft::base::store_dir::StoreDir;
+use crate::raft::common::store_dir::StoreDir;
 use crate::state::{SnapshotEncoder, SnapshotRestorer, State, StoreImage};
 
 /// The live store and the staged snapshots in a node's store directory.
@@ -63,7 +63,7 @@ impl Drop for StagingFile {
             && let Err(e) = self.store_dir.remove(&self.name)
             && e.kind() != io::ErrorKind::NotFound
         {
-            // The next start removes it.
+            // The leftover file is deleted at the next startup.
             tracing::warn!(
                 name = self.name,
                 "cannot delete an incomplete snapshot: {e}"
@@ -202,8 +202,8 @@ impl ReceivedSnapshot {
 mod tests {
     use super::*;
     use crate::model::{Batch, By, Event, Http, Key, Spec, Submit, Target, Time, When, encode};
-    use crate::raft::base::store_dir::FsStoreDir;
-    use crate::raft::consensus::types::log_id;
+    use crate::raft::common::store_dir::FsStoreDir;
+    use crate::raft::consensus::openraft_types::log_id;
     use crate::state::StateHash;
     use std::collections::BTreeMap;
     use std::fs;

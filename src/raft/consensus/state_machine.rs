@@ -14,21 +14,21 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::backpressure::{CheckpointGuard, DirtyState};
-use super::cluster_history::ClusterHistory;
 use super::feature_level::FeatureLevels;
-use super::removed_nodes::RemovedNodes;
-use super::snapshot_store::{SnapshotData, SnapshotStore};
-use super::types::{
+use super::openraft_types::{
     CheckpointMetadata, Entry, LeaderId, LogId, Member, RaftMembership, Reply, Types,
 };
+use super::recent_cluster_events::ClusterHistory;
+use super::removed_nodes::RemovedNodes;
+use super::snapshot_store::{SnapshotData, SnapshotStore};
 use crate::bugs::{self, Bug};
 use crate::feed::Feed;
 use crate::model::{Batch, Boot, Change, Epoch, Fence, Level, NodeId, Seq, decode, encode};
-use crate::raft::base::blocking_runner::{BlockingRunner, blocking};
-use crate::raft::base::executor_hooks::{ExecutorHooks, NoopHooks};
-use crate::raft::base::histogram::latency_histogram;
-use crate::raft::base::maintenance::{JobTracker, MaintenanceJob};
-use crate::raft::base::storage_policy::Cadence;
+use crate::raft::common::blocking_runner::{BlockingRunner, blocking};
+use crate::raft::common::checkpoint_settings::Cadence;
+use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
+use crate::raft::common::latency_histogram::latency_histogram;
+use crate::raft::common::maintenance_jobs::{JobTracker, MaintenanceJob};
 use crate::state::{Checkpoint, SharedState, State};
 
 type Meta = SnapshotMeta<LeaderId, u64, Member>;
@@ -37,16 +37,16 @@ type Meta = SnapshotMeta<LeaderId, u64, Member>;
 pub(crate) struct ApplyContext {
     /// The index of the last applied entry.
     pub(crate) applied: watch::Sender<u64>,
-    /// Notified when a task may be due before `trigger_horizon`.
+    /// Wakes the leader's trigger loop when a task may be due before `trigger_horizon`.
     pub(crate) due: Notify,
     /// The due time, in milliseconds, up to which the trigger loop is sleeping. May change between
     /// entries.
     pub(crate) trigger_horizon: AtomicU64,
-    /// Notified when new tasks may be available for workers to fetch.
+    /// Notified when new queue tasks may be available for workers to fetch.
     pub(crate) fetchable: Notify,
     /// Notified when a metadata entry, such as a token, may have been removed.
     pub(crate) memo_removals: Notify,
-    /// Notified when a schedule needs the planner's attention.
+    /// Wakes the planner when it must reload a schedule.
     pub(crate) plan: Notify,
     /// Broadcasts each task that reaches a final stage.
     pub(crate) finished: tokio::sync::broadcast::Sender<Seq>,
@@ -55,7 +55,8 @@ pub(crate) struct ApplyContext {
     pub(crate) jobs: JobTracker,
     /// The log index of the latest shard assignment.
     pub(crate) last_assignment: AtomicU64,
-    /// The first epoch in which this boot of the node owned a shard; zero if it has owned none.
+    /// The first shard-ownership epoch in which this node has owned a shard since it started; zero
+    /// if it has owned none.
     owner_since: AtomicU64,
     /// Notified when the leader should re-evaluate shard ownership.
     pub(crate) owners_changed: Notify,
@@ -109,8 +110,8 @@ impl ApplyContext {
         }
     }
 
-    /// Returns whether an attempt with this fencing token can only have been dispatched to this
-    /// boot of the node, not to an earlier one.
+    /// Returns whether an attempt with this fencing token was certainly dispatched to the current
+    /// process, and not to this node before a restart.
     pub(crate) fn is_from_this_boot(&self, fence: Fence) -> bool {
         let since = self.owner_since.load(Ordering::SeqCst);
         since > 0 && u64::from(fence.epoch.0) >= since
@@ -127,8 +128,8 @@ pub(crate) struct StateMachine {
     apply_ctx: Arc<ApplyContext>,
     runner: Arc<dyn BlockingRunner>,
     me: (NodeId, Boot),
-    /// The first epoch in which this boot owned a shard. Attempts from older epochs belong to an
-    /// earlier boot, so replay must not pass them to the executor.
+    /// The first shard-ownership epoch in which this process owned a shard. Attempts from older
+    /// epochs predate the restart, so log replay must not pass them to the executor.
     owner_since: Option<Epoch>,
     changes: Vec<Change>,
     /// The term of the last applied entry.
@@ -259,7 +260,8 @@ impl StateMachine {
         Ok(reply)
     }
 
-    /// Passes the pending effects that concern this boot to the executor, in log order.
+    /// Passes the effects of applied entries to the executor in log order, except those meant for
+    /// this node before its restart.
     fn dispatch_changes(&mut self) {
         for change in &self.changes {
             match *change {
@@ -268,7 +270,8 @@ impl StateMachine {
                     self.apply_ctx
                         .last_assignment
                         .store(index, Ordering::SeqCst);
-                    // Queue ownership follows shard ownership.
+                    // A queue's owner is derived from shard ownership, so this node may have new
+                    // queues to serve.
                     self.apply_ctx.fetchable.notify_one();
                     if (node, boot) == self.me {
                         let since = *self.owner_since.get_or_insert(epoch);
@@ -301,8 +304,8 @@ impl StateMachine {
         }
     }
 
-    /// Passes all of this node's open attempts to the executor after a snapshot has skipped their
-    /// triggers.
+    /// Passes all of this node's open attempts to the executor. Needed after a snapshot is
+    /// installed, because the entries that dispatched them were never applied here.
     fn dispatch_open_attempts(&mut self) {
         let me = self.me;
         let (paused, open, assigned) = self.state.read(|state| {
@@ -315,7 +318,8 @@ impl StateMachine {
             )
         });
         self.changes.push(paused);
-        // The snapshot may have skipped the assignment too.
+        // The snapshot may also have replaced the entry that assigned the shards, so report the
+        // assignment too.
         self.changes.extend(assigned.map(|epoch| Change::Assigned {
             node: me.0,
             boot: me.1,
@@ -382,7 +386,8 @@ impl RaftStateMachine<Types> for StateMachine {
         builder.checkpoint.is_some().then_some(builder)
     }
 
-    /// Freezes the dirty state for a checkpoint. Later entries write to a new generation.
+    /// Freezes the changes held in memory for a checkpoint to write. Later entries write to a fresh
+    /// in-memory layer.
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
         let metadata = encode(&CheckpointMetadata::new(
             self.applied.as_ref(),
@@ -486,13 +491,14 @@ impl RaftSnapshotBuilder<Types> for CheckpointBuilder {
         let (started, tasks) = (Instant::now(), checkpoint.tasks());
         let feed = self.apply_ctx.feed.clone();
         let write = move || {
-            // Sync the feed first: entries covered by the checkpoint are never replayed.
+            // Fsync the change feed first: entries covered by the checkpoint are never replayed, so
+            // their feed events could not be recreated.
             if let Some(feed) = feed {
                 feed.sync();
             }
             checkpoint.write()?;
             let old = state.write(|state| state.end_checkpoint())?;
-            // Dropping a generation is slow, so do it outside the state lock.
+            // Freeing the checkpointed in-memory changes is slow, so do it outside the state lock.
             drop((old, checkpoint, guard));
             state.read(|state| state.image())
         };

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use super::log_storage::LogStorage;
+use super::openraft_types::Types;
 use super::snapshot_store::SnapshotStore;
 use super::state_machine::{ApplyContext, StateMachine};
-use super::types::Types;
 use crate::log::{EngineKind, LogStore};
 use crate::model::Level;
-use crate::raft::base::blocking_runner::TokioRunner;
-use crate::raft::base::storage_policy::Cadence;
-use crate::raft::base::store_dir::FsStoreDir;
+use crate::raft::common::blocking_runner::TokioRunner;
+use crate::raft::common::checkpoint_settings::Cadence;
+use crate::raft::common::store_dir::FsStoreDir;
 
 struct TestStoreBuilder(EngineKind);
 

@@ -1,4 +1,5 @@
-//! A marker file that preserves scrub findings across restarts.
+//! A marker file that records, across restarts, that the scrub (the background integrity scan)
+//! found corruption.
 //!
 //! The process exits as soon as the scrub finds corruption, and the next process may run for days
 //! before its scrub reaches the same position.

@@ -1,9 +1,10 @@
 //! Monitors free disk space and rejects submits before the disk fills up.
 //!
-//! Each node checks its file system once a second, or more often near the watermark, and reports
-//! the result in its heartbeats. The leader rejects submits while its own disk is low or while the
-//! voters with enough space are not a majority. Outcomes, cancels and triggers are always accepted,
-//! because they finish existing work and retention then frees space.
+//! Each node checks its file system once a second, or more often when free space nears the
+//! low-space threshold ([`Watermark`]), and reports the result in its heartbeats. The leader
+//! rejects submits while its own disk is low or while the voters with enough space are not a
+//! majority. Outcomes, cancels and triggers are always accepted, because they finish existing work
+//! and retention then frees space.
 //!
 //! The log and store files rarely shrink. Deleted data leaves free pages, which are reused first
 //! and so count as available space. Counting them requires reading the files, so it is done only
@@ -16,18 +17,20 @@ use std::time::Duration;
 
 use super::DiskManager;
 use crate::model::NodeId;
-use crate::raft::base::blocking_runner::blocking;
-use crate::raft::base::storage_policy::Cadence;
+use crate::raft::common::blocking_runner::blocking;
+use crate::raft::common::checkpoint_settings::Cadence;
 
 /// How often to check free space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The check interval while free space is below `NEAR_FACTOR` times the watermark, where a burst of
-/// submits or a checkpoint could fill the disk within a second.
+/// The check interval while free space is below `NEAR_FACTOR` times the low-space threshold, where
+/// a burst of submits or a checkpoint could fill the disk within a second.
 const NEAR_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const NEAR_FACTOR: u64 = 4;
-/// Bounds the cost of checks when the watermark is tiny or zero.
+/// Minimum bytes of events between two write-triggered free-space checks. Keeps checks rare when
+/// the low-space threshold is tiny or zero.
 const CHECK_BYTES_MIN: u64 = 256 << 10;
-/// A watermark in bytes is capped at 1/n of the file system, so that small file systems are usable.
+/// A low-space threshold given in bytes is capped at 1/n of the file system, so that small file
+/// systems are usable.
 const WATERMARK_CAP_DIVISOR: u64 = 10;
 /// Counting free pages takes at most 1/n of the time.
 const COUNT_TIME_DIVISOR: u32 = 20;
@@ -38,10 +41,10 @@ const WRITE_AMPLIFICATION: u64 = 4;
 const STORE_TO_LOG_RATIO: u64 = 4;
 /// The log retained before a checkpoint is capped at 1/n of the file system.
 const RETAINED_LOG_DIVISOR: u64 = 16;
-/// The file system must have 1/n of the watermark free regardless of free pages, because a file may
-/// grow before it reuses them.
+/// At least 1/n of the low-space threshold must be free on the file system itself, however many
+/// free pages the database files have, because a file may grow before it reuses them.
 const MIN_FREE_DIVISOR: u64 = 8;
-/// Hysteresis: a low disk recovers only at this many percent above the watermark.
+/// Hysteresis: a low disk recovers only when free space is this many percent above the threshold.
 const HYSTERESIS_PERCENT: u64 = 10;
 
 /// The free space below which submits are rejected, in bytes or as a percentage of the file system.
@@ -58,7 +61,7 @@ impl Default for Watermark {
 }
 
 impl Watermark {
-    /// Parses `5%`, `512MiB`, `2GiB` or a number of bytes. `0` disables the watermark.
+    /// Parses `5%`, `512MiB`, `2GiB` or a number of bytes. `0` disables the threshold.
     ///
     /// # Errors
     /// Returns a message that lists the accepted forms.
@@ -86,7 +89,7 @@ impl Watermark {
             .ok_or_else(invalid)
     }
 
-    /// Returns the watermark in bytes for a file system of `total` bytes.
+    /// Returns the threshold in bytes for a file system of `total` bytes.
     fn bytes(self, total: u64) -> u64 {
         match self {
             Watermark::Bytes(bytes) => bytes.min(total / WATERMARK_CAP_DIVISOR),
@@ -94,7 +97,7 @@ impl Watermark {
         }
     }
 
-    /// Returns whether `free` is below the watermark, with hysteresis if it was low before.
+    /// Returns whether `free` is below the threshold, with hysteresis if it was low before.
     fn is_low(self, free: u64, total: u64, was_low: bool) -> bool {
         let mark = self.bytes(total);
         let mark = if was_low {
@@ -112,13 +115,13 @@ pub(super) struct DiskSpace {
     /// Free bytes on the file system.
     free: AtomicU64,
     total: AtomicU64,
-    /// Whether the file system is below the watermark, not counting reusable pages.
+    /// Whether the file system is below the low-space threshold, not counting reusable pages.
     scarce: AtomicBool,
-    /// Bytes in free pages of the store at the last count.
+    /// Bytes in the store's free pages when they were last counted.
     pages: AtomicU64,
-    /// Bytes in free pages of the log at the last count.
+    /// Bytes in the log's free pages when they were last counted.
     log_pages: AtomicU64,
-    /// Total bytes of events applied at the last count.
+    /// Total bytes of events applied when the free pages were last counted.
     counted_at: AtomicU64,
 }
 
@@ -127,7 +130,8 @@ impl DiskSpace {
         self.free.load(Ordering::Relaxed)
     }
 
-    /// Whether the file system alone has less free space than the watermark.
+    /// Returns whether the file system is below the low-space threshold, not counting reusable
+    /// pages.
     pub(super) fn is_scarce(&self) -> bool {
         self.scarce.load(Ordering::Relaxed)
     }
@@ -167,7 +171,8 @@ impl DiskSpace {
 }
 
 impl DiskManager {
-    /// Returns the free bytes at the last check, and whether space is below the watermark.
+    /// Returns the free bytes at the last check, and whether they are below the low-space
+    /// threshold.
     pub(crate) fn free(&self) -> (u64, bool) {
         (self.space.free(), self.local.is_disk_low())
     }
@@ -193,7 +198,8 @@ impl DiskManager {
             } else {
                 CHECK_INTERVAL
             });
-            // A burst of submits can use up the watermark between two timed checks.
+            // A burst of submits can fill the disk between two timed checks, so also check after a
+            // given volume of events.
             let written = self.replica.apply_ctx.dirty.grown_by(self.check_bytes());
             tokio::select! {
                 () = sleep => {}
@@ -203,7 +209,8 @@ impl DiskManager {
         }
     }
 
-    /// Bytes of events after which free space is checked again: they take half the watermark at most.
+    /// Returns the bytes of events after which free space is checked again. On disk they take at
+    /// most half of the low-space threshold.
     fn check_bytes(&self) -> u64 {
         let mark = self
             .watermark
@@ -245,7 +252,7 @@ impl DiskManager {
     }
 
     /// Measures free space and updates the low-disk flag. Returns whether space is near the
-    /// watermark.
+    /// low-space threshold.
     pub(crate) fn check_space(&self) -> bool {
         // If the file system is broken, the log will report it soon.
         let Ok((free, total)) = file_system_space(&self.ctx.dir) else {
@@ -253,8 +260,8 @@ impl DiskManager {
         };
         let measured = &self.space;
         measured.free.store(free, Ordering::Relaxed);
-        // Count dirty state as already written. Otherwise a small disk fills up before submits are
-        // rejected.
+        // Count changes that are not checkpointed yet as already written. Otherwise a small disk
+        // fills up before submits are rejected.
         let uncheckpointed = self.replica.apply_ctx.dirty.uncheckpointed_bytes();
         let left = free.saturating_sub(uncheckpointed.saturating_mul(WRITE_AMPLIFICATION));
         let was_scarce = measured.is_scarce();

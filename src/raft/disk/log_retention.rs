@@ -2,12 +2,12 @@
 //!
 //! Retention is limited in both entries and bytes. Purging never waits for a follower: one that
 //! needs purged entries gets a snapshot, so the log does not grow while a node is down. The
-//! exception is the log after a snapshot in transit (`snapshot_transfers.rs`), which is retained
+//! exception is the log after a snapshot in transit (`outgoing_snapshots.rs`), which is retained
 //! longer, up to a bound.
 
 use std::collections::VecDeque;
 
-use crate::raft::consensus::snapshot_transfers::LogPin;
+use crate::raft::consensus::outgoing_snapshots::LogPin;
 
 /// The retention limits, with samples that map log indexes to cumulative bytes.
 pub(crate) struct LogRetention {
@@ -21,7 +21,8 @@ pub(crate) struct LogRetention {
 /// snapshot's size if that is larger.
 const PINNED_FACTOR: u64 = 8;
 
-/// Number of samples per byte limit, which sets the precision of that limit.
+/// How many (index, bytes) samples are taken while the log grows by its byte limit. More samples
+/// enforce the limit more precisely.
 const SAMPLES_PER_LIMIT: u64 = 16;
 
 impl LogRetention {
@@ -49,7 +50,8 @@ impl LogRetention {
     }
 
     /// Returns the index up to which to purge, given a checkpoint at `snapshot`, or `None` if a
-    /// purge is not worthwhile yet. Honours `pin` up to a bound.
+    /// purge is not worthwhile yet. Entries that a snapshot's receiver will need (`pin`) are
+    /// retained, up to a bound.
     pub(crate) fn purge_target(
         &mut self,
         snapshot: u64,

@@ -1,28 +1,28 @@
 //! Management of the local disk: free space, checkpoints, log purging, prefetching, scrubbing and
 //! stall detection.
 
-pub(crate) mod checkpoints;
+pub(crate) mod checkpoint_scheduler;
 mod corruption_marker;
+pub(crate) mod corruption_scrub;
 pub(crate) mod free_space;
 mod log_retention;
-mod prefetch;
-pub(crate) mod scrub;
-mod stall;
+mod stall_detection;
+mod task_prefetch;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
-use crate::raft::base::local_status::LocalStatus;
-use crate::raft::base::node_context::NodeContext;
-use crate::raft::base::storage_policy::Cadence;
+use crate::raft::common::checkpoint_settings::Cadence;
+use crate::raft::common::node_context::NodeContext;
+use crate::raft::common::node_health::LocalStatus;
 use crate::raft::consensus::replica::Replica;
-use crate::raft::nodes::Nodes;
+use crate::raft::node_monitoring::Nodes;
 use crate::raft::proposal::proposer::Proposer;
 
 use corruption_marker::CorruptionMarker;
+use corruption_scrub::{ScrubControl, ScrubPace};
 use free_space::{DiskSpace, Watermark};
-use scrub::{ScrubControl, ScrubPace};
 
 /// The state shared by this node's disk-related background tasks.
 pub(crate) struct DiskManager {
@@ -42,7 +42,8 @@ pub(crate) struct DiskManager {
     scrub_pace: ScrubPace,
     scrub: ScrubControl,
     corruption: CorruptionMarker,
-    /// When the last scrub pass finished, or the node started, in monotonic milliseconds.
+    /// When the last scrub (corruption scan) finished, or the node started, in monotonic
+    /// milliseconds.
     scrubbed_at_ms: AtomicU64,
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{Leader, planner};
+use super::{Leader, schedule_planner};
 use crate::model::{Mend, NodeId, Outcome};
-use crate::raft::proposal::queue::ProposalClass;
+use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::Busy;
 use crate::state::{CheckBatch, Inconsistency, SharedState, State, StoreFault};
 
@@ -152,7 +152,7 @@ fn unparsable_schedules(state: &State, after: Option<&str>) -> Vec<Inconsistency
     let agendas = state.planner_inputs_after(after, SCHEDULES_PER_CHUNK);
     let unparsable = agendas
         .into_iter()
-        .filter(|agenda| !planner::can_parse(agenda));
+        .filter(|agenda| !schedule_planner::can_parse(agenda));
     let finding = unparsable.map(|agenda| Inconsistency {
         description: format!(
             "schedule {}: this version cannot parse its timing",

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-use super::{Leader, planner};
-use crate::raft::base::maintenance::{MaintenanceJob, run_periodically};
-use crate::raft::nodes::clock_skew::SKEW_MAX_US;
+use super::{Leader, schedule_planner};
+use crate::raft::common::maintenance_jobs::{MaintenanceJob, run_periodically};
+use crate::raft::node_monitoring::clock_skew::SKEW_MAX_US;
 use crate::raft::proposal::leader_term::{LeaderTerm, RETRY_DELAY};
 use crate::raft::shards::assigner::ShardAssigner;
 
@@ -35,8 +35,8 @@ impl Leader {
                 self.proposer.open(0);
                 self.nodes.leases.clear();
                 if term.is_current() && !stop.is_cancelled() {
-                    // Still the leader, because the transfer failed. It already paused, so retry
-                    // now.
+                    // The leadership transfer failed and this node still leads. The transfer has
+                    // already waited, so retry immediately.
                     continue;
                 }
             }
@@ -48,11 +48,13 @@ impl Leader {
         }
     }
 
-    /// Transfers leadership once this node is stalled and another voter is better off.
+    /// Transfers leadership once this node's disk or state machine is stalled and another voter is
+    /// healthier.
     async fn step_down_if_stalled(&self, term: &LeaderTerm) {
         loop {
             self.local.wait_for_stall(Option::is_some).await;
-            #[allow(clippy::disallowed_methods)] // Peers report their own stalls with heartbeats.
+            #[allow(clippy::disallowed_methods)]
+            // Gives the peers time to report in their heartbeats that they are stalled too.
             tokio::time::sleep(STEP_DOWN_DELAY).await;
             if self.local.stall().is_some() && self.transfer.successor().is_some() {
                 break;
@@ -87,7 +89,7 @@ impl Leader {
         tokio::select! {
             () = self.run_assigner(assigner, term, &settled) => {}
             () = triggers => {}
-            () = planner::run(term) => {}
+            () = schedule_planner::run(term) => {}
             () = self.step_down_on_low_disk() => {}
             () = self.check_once() => {}
             () = run_periodically(MaintenanceJob::Retire, purge_period, || self.purger.purge()) => {}
@@ -144,8 +146,8 @@ impl Leader {
                 return false;
             }
             let fresh = self.ctx.timing.heartbeat() * 8;
-            // Compute the skew directly, because the flag is updated only after a full heartbeat
-            // round.
+            // Compute the clock skew directly, because the clock-skew flag is updated only after a
+            // full heartbeat round.
             let skew = self.nodes.measure_skew_us(fresh);
             let clock_ok = skew.is_some_and(|skew| skew.abs() <= SKEW_MAX_US);
             if applied && clock_ok && !self.local.is_clock_skewed() {
@@ -185,7 +187,7 @@ impl Leader {
 #[cfg(test)]
 mod tests {
     use crate::raft::Cadence;
-    use crate::raft::test_node::{TestNode, manual_only};
+    use crate::raft::single_node_fixture::{TestNode, manual_only};
 
     /// Regression test: a node that was stopped just after its election never finished shutting
     /// down.

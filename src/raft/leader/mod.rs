@@ -1,37 +1,37 @@
 //! Work that only the leader does, and leadership transfer.
 //!
 //! ```text
-//! leader_loop.rs        runs the tasks below for the length of a term
-//! triggers.rs           triggers due tasks
-//! planner.rs            plans schedule occurrences
-//! retention.rs          purges expired tasks and history
-//! watchdog.rs           redispatches lost attempts
-//! feature_level.rs      raises the cluster's feature level
-//! consistency_check.rs  checks and repairs schedules, runs and tasks
-//! transfer.rs           transfers leadership to another voter
+//! leader_loop.rs            runs the tasks below for the length of a term
+//! trigger_due_tasks.rs      triggers due tasks
+//! schedule_planner.rs       plans schedule occurrences
+//! retention.rs              purges expired tasks and history
+//! lost_attempt_watchdog.rs  redispatches lost attempts
+//! feature_level_upgrade.rs  raises the cluster's feature level
+//! consistency_check.rs      checks and repairs schedules, runs and tasks
+//! leadership_transfer.rs    transfers leadership to another voter
 //! ```
 
 pub(crate) mod consistency_check;
-mod feature_level;
+mod feature_level_upgrade;
 mod leader_loop;
-mod planner;
+pub(crate) mod leadership_transfer;
+pub(crate) mod lost_attempt_watchdog;
 pub(crate) mod retention;
-pub(crate) mod transfer;
-mod triggers;
-pub(crate) mod watchdog;
+mod schedule_planner;
+mod trigger_due_tasks;
 
 use std::sync::Arc;
 
-use super::base::local_status::LocalStatus;
-use super::base::node_context::NodeContext;
+use super::common::node_context::NodeContext;
+use super::common::node_health::LocalStatus;
 use super::consensus::replica::Replica;
-use super::forward::Forwarder;
-use super::nodes::Nodes;
+use super::forwarding::Forwarder;
+use super::node_monitoring::Nodes;
 use super::proposal::proposer::Proposer;
 use super::shards::ShardContext;
+use leadership_transfer::LeadershipTransfer;
+use lost_attempt_watchdog::Watchdog;
 use retention::Purger;
-use transfer::LeadershipTransfer;
-use watchdog::Watchdog;
 
 /// The components that are active while this node is the leader.
 pub(crate) struct Leader {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use crate::model::{Outcome, Retire, Span, Time};
-use crate::raft::base::blocking_runner::blocking;
-use crate::raft::base::maintenance::{JobCounts, MaintenanceJob};
+use crate::raft::common::blocking_runner::blocking;
+use crate::raft::common::maintenance_jobs::{JobCounts, MaintenanceJob};
 use crate::raft::consensus::replica::Replica;
+use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::proposer::Proposer;
-use crate::raft::proposal::queue::ProposalClass;
 use crate::raft::proposal::result::{Busy, ProposalResult};
 use crate::state::archive_cutoff;
 
@@ -17,9 +17,9 @@ pub struct Retention {
     /// Retention of done and cancelled tasks.
     pub finished: Span,
     pub dead: Span,
-    /// Retention of completions that arrived before their submit.
+    /// How long to retain a completion that arrived before its task was submitted.
     pub marks: Span,
-    /// Retain only dead tasks; done and cancelled tasks are purged after at most a minute.
+    /// Retain only dead-lettered tasks; done and cancelled tasks are purged after at most a minute.
     pub failures_only: bool,
     /// Interval between purge runs.
     pub period: Span,

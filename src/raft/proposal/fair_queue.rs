@@ -15,7 +15,8 @@ use crate::model::Span;
 
 /// Bytes that an application may dequeue per round.
 const QUANTUM: usize = 32 << 10;
-/// Maximum number of token buckets. When it is exceeded, all buckets are reset.
+/// Maximum number of per-application token buckets for rate limiting. When it is exceeded, all
+/// buckets are reset.
 const MAX_BUCKETS: usize = 10_000;
 
 /// The size of a request or a queue, in events and bytes.
@@ -153,7 +154,8 @@ impl<T> FairQueue<T> {
             let size = app_queue.waiting.front().map(|(size, _)| *size)?;
             if app_queue.deficit < size.bytes {
                 app_queue.deficit += QUANTUM;
-                // A large request waits until its application has accumulated enough deficit.
+                // A large request waits until its application has saved up enough byte credit over
+                // several rounds.
                 self.ring.rotate_left(1);
                 continue;
             }

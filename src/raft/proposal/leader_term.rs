@@ -4,8 +4,8 @@ use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::priority_queue::ProposalClass;
 use super::proposer::Proposer;
-use super::queue::ProposalClass;
 use super::result::ProposalResult;
 use crate::model::Event;
 use crate::raft::consensus::replica::Replica;

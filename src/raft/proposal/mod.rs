@@ -3,6 +3,6 @@
 
 pub(crate) mod fair_queue;
 pub(crate) mod leader_term;
+pub(crate) mod priority_queue;
 pub(crate) mod proposer;
-pub(crate) mod queue;
 pub(crate) mod result;

@@ -1,9 +1,9 @@
 //! Batches proposed events into log entries: events that arrive while an entry is in flight share
 //! the next one.
 //!
-//! Only the leader's proposer appends. It fills each entry from the queue (`queue.rs`) in priority
-//! order, gives it one log timestamp and encodes it once. The write is conditional on the leader
-//! id, so an entry built in one term is never appended in another.
+//! Only the leader's proposer appends. It fills each entry from the queue (`priority_queue.rs`) in
+//! priority order, gives it one log timestamp and encodes it once. The write is conditional on the
+//! leader id, so an entry built in one term is never appended in another.
 
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -16,14 +16,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::queue::{Proposal, ProposalClass, ProposalQueue, group_by_app};
+use super::priority_queue::{Proposal, ProposalClass, ProposalQueue, group_by_app};
 use super::result::ProposalResult;
 use crate::bugs::{self, Bug};
 use crate::model::{Batch, Clock, Event, Time};
-use crate::raft::base::histogram::latency_histogram;
-use crate::raft::base::local_status::LocalStatus;
+use crate::raft::common::latency_histogram::latency_histogram;
+use crate::raft::common::node_health::LocalStatus;
+use crate::raft::consensus::openraft_types::{Payload, Raft, Reply, Types};
 use crate::raft::consensus::state_machine::ApplyContext;
-use crate::raft::consensus::types::{Payload, Raft, Reply, Types};
 use crate::state::SharedState;
 
 /// Maximum number of entries in flight. Two keep the disk and the network busy at the same time.
@@ -39,8 +39,8 @@ pub(crate) struct Proposer {
     /// The term in which this node may propose; 0 for none. The leader loop sets it once the term's
     /// first entry is applied and the clocks of a majority agree.
     open_term: AtomicU64,
-    /// Checked for clock skew before every entry. The leader loop steps down on skew too, but may
-    /// not react immediately.
+    /// This node's health flags, checked for clock skew before every entry. The leader loop steps
+    /// down on skew too, but may not react immediately.
     local: Arc<LocalStatus>,
     last_stamp: AtomicU64,
     in_flight: Arc<Semaphore>,
@@ -181,7 +181,8 @@ impl Proposer {
         stop: CancellationToken,
     ) {
         let mut checkpoints = self.apply_ctx.dirty.subscribe();
-        // One linger timer is enough: the whole queue is re-examined when it fires.
+        // One timer is enough for all outcomes that are waiting to be batched: the whole queue is
+        // re-examined when it fires.
         let mut linger = pin!(None);
         loop {
             tokio::select! {
@@ -197,7 +198,8 @@ impl Proposer {
                 };
                 if let Some(left) = self.linger_time() {
                     if linger.is_none() {
-                        #[allow(clippy::disallowed_methods)] // Bounds how long outcomes linger.
+                        #[allow(clippy::disallowed_methods)]
+                        // Bounds how long outcomes wait to be batched.
                         linger.set(Some(tokio::time::sleep(left)));
                     }
                     break;
@@ -211,8 +213,8 @@ impl Proposer {
         }
     }
 
-    /// Returns how long the queued outcomes may still linger. They never linger while a client is
-    /// waiting for a task to finish.
+    /// Returns how much longer the queued outcomes may wait to be batched with other events. They
+    /// never wait while a client is waiting for a task to finish.
     fn linger_time(&self) -> Option<Duration> {
         if self.apply_ctx.finished.receiver_count() > 0 {
             return None;
@@ -223,7 +225,8 @@ impl Proposer {
     /// Dequeues the requests for the next entry.
     fn next_batch(&self) -> Vec<Proposal> {
         let dirty = &self.apply_ctx.dirty;
-        // A former leader must reject submits that were held back: its checkpoint may never finish.
+        // A former leader must reject submits that backpressure delayed, because the checkpoint
+        // that they wait for may never finish.
         let throttled = dirty.throttles_submits() && self.is_open();
         lock(&self.queue).next_batch(throttled, dirty.max_batch_size())
     }
@@ -236,10 +239,11 @@ impl Proposer {
         permit: OwnedSemaphorePermit,
     ) {
         #[allow(clippy::disallowed_methods)]
-        // A stale result only rejects proposals for a moment longer.
+        // Stale metrics only delay accepting proposals by a moment.
         let leader = raft.as_leader().ok();
         let now = self.clock.wall();
-        // Read the term after the clock, so that a skewed reading is never used.
+        // Read the term after the clock: the term is 0 once the clock is skewed, so a skewed
+        // reading is never used.
         let open = self.term();
         let Some(leader) = leader.filter(|leader| leader.leader_id().term == open) else {
             return reject_not_leader(requests);
@@ -329,7 +333,7 @@ fn send_results(requests: Vec<Proposal>, index: u64, reply: Reply) {
 mod tests {
     use super::*;
     use crate::model::Level;
-    use crate::raft::base::storage_policy::Cadence;
+    use crate::raft::common::checkpoint_settings::Cadence;
     use crate::state::{MemoryStore, State};
     use futures::FutureExt as _;
 

@@ -5,15 +5,15 @@
 //! restarted       the same node, immediately          its previous process is gone
 //! lease expired   other nodes, immediately            it starts no more attempts
 //! draining        other nodes, after it releases them it finishes its running attempts
-//! stalled         as for draining                     see disk/stall.rs
+//! stalled         as for draining                     see disk/stall_detection.rs
 //! uneven or hot   as for draining, rate limited       see balance.rs
 //! ```
 //!
 //! A single loop makes all decisions and waits for each event to commit, so no two decisions rest
 //! on the same state. A leader change alone moves no shard.
 
-mod eligibility;
-mod moves;
+mod move_shards;
+mod owner_eligibility;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,12 +23,12 @@ use super::balance::{self, MoveBudget, ShardMove};
 use crate::model::{Boot, NodeId, Shard};
 use crate::raft::proposal::leader_term::LeaderTerm;
 use crate::state::Ownership;
-use eligibility::OwnerStatus;
+use owner_eligibility::OwnerStatus;
 
 /// How many times per lease length the assigner runs.
 const RUNS_PER_LEASE: u32 = 5;
 
-/// The causes recorded in `Assign` and `Again` events.
+/// The causes recorded in shard assignment (`Assign`) and redispatch (`Again`) events.
 mod cause {
     pub(super) const START: &str = "start";
     pub(super) const LEASE: &str = "lease";
@@ -55,7 +55,8 @@ pub(crate) struct ShardAssigner<'a> {
     removed: BTreeSet<NodeId>,
     /// Nodes with an expired lease whose remaining attempts have been redispatched.
     redispatched: BTreeSet<NodeId>,
-    /// Moves whose release request got no response, and which are still to be completed.
+    /// Shard moves still to be completed, because the old owner did not respond to the request to
+    /// release the shard.
     unfinished: Vec<ShardMove>,
 }
 
@@ -157,7 +158,7 @@ impl<'a> ShardAssigner<'a> {
         self.balance(&statuses).await;
     }
 
-    /// Reassigns a restarted node's shards to its new boot, which redispatches the attempts that
+    /// Reassigns a restarted node's shards to its new process, which redispatches the attempts that
     /// the old process held.
     async fn handle_restart(&mut self, node: NodeId, status: &OwnerStatus, owned: &[Ownership]) {
         let Some(boot) = status.boot else { return };
@@ -165,7 +166,7 @@ impl<'a> ShardAssigner<'a> {
         let older = |ownership: &Ownership| ownership.node == node && ownership.boot < boot;
         let any = owned.iter().any(older);
         if any || before.is_some_and(|before| before < boot) {
-            // Redispatch first, while none of these attempts can belong to the new boot.
+            // Redispatch first, while none of these attempts can belong to the restarted process.
             self.redispatch_strays(node, cause::START).await;
         }
         if !any || !status.has_lease {
@@ -220,8 +221,8 @@ impl<'a> ShardAssigner<'a> {
         !moves.is_empty()
     }
 
-    /// Completes moves whose release got no response, because the owner may have released the
-    /// shards anyway. Returns whether there were any.
+    /// Completes the shard moves in which the old owner did not respond to the release request,
+    /// because it may have released the shards anyway. Returns whether there were any.
     async fn finish_pending_moves(
         &mut self,
         owned: &[Ownership],

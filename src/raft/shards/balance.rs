@@ -17,8 +17,8 @@ use crate::model::{NodeId, Shard};
 /// Maximum planned moves per minute, including load shedding. Each move briefly pauses its shard
 /// and redispatches the attempts queued there.
 pub(crate) const MOVES_PER_MINUTE: f64 = 64.0;
-/// How long counts must stay uneven before shards move, so that a flapping node does not cause
-/// churn.
+/// How long the nodes' shard counts must stay uneven before shards move, so that a flapping node
+/// does not cause churn.
 pub(crate) const REBALANCE_DELAY: Duration = Duration::from_secs(2);
 /// Minimum interval between load-shedding moves, which is how long a move takes to show in the
 /// load.

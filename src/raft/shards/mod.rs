@@ -5,11 +5,11 @@ pub(crate) mod balance;
 
 use std::sync::Arc;
 
-use super::base::executor_hooks::ExecutorHooks;
-use super::base::local_status::LocalStatus;
-use super::base::node_context::NodeContext;
+use super::common::executor_hooks::ExecutorHooks;
+use super::common::node_context::NodeContext;
+use super::common::node_health::LocalStatus;
 use super::consensus::replica::Replica;
-use super::nodes::Nodes;
+use super::node_monitoring::Nodes;
 
 /// The components that shard assignment depends on.
 pub(crate) struct ShardContext {

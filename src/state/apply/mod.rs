@@ -4,47 +4,47 @@
 //!
 //! * a submit with the same key and content returns the existing task;
 //! * a repeated cancel or completion returns the task unchanged;
-//! * a manual schedule run is deduplicated by its tag, and planned occurrences by the schedule's
-//!   watermark.
+//! * a manual schedule run is deduplicated by its idempotency key (`tag`);
+//! * a planned occurrence is ignored if its schedule has already been processed up to that time.
 //!
 //! Every attempt has a fencing token (epoch, attempt number) that increases with each new attempt
-//! of the task. A report or lease takes effect only if it carries the token of the task's open
-//! attempt. A stale result is recorded in the history and does not change the task.
+//! of the task. A report or lease takes effect only if it carries the token of the task's current,
+//! unfinished attempt. A stale result is recorded in the history and does not change the task.
 //!
 //! Strings that the handlers write to records are hashed. Changing them would make replicas
 //! diverge.
 //!
 //! ```text
-//! tasks.rs           submit, cancel, change, run, complete
-//! attempts.rs        trigger, started, accepted, done, failed, deadlines
-//! chains.rs          successor tasks
-//! groups.rs          tasks that wait for other tasks
-//! schedules/         definitions, occurrences, run history
-//! ownership.rs       shard assignment and redispatch
-//! shard_progress.rs  the committed position of each shard
-//! shard_sets.rs      named shard sets
-//! retention.rs       purging of finished tasks
-//! repair.rs          repairs proposed by the consistency check
-//! apps.rs            pausing and resuming applications
-//! memos.rs           compare-and-swap metadata entries
-//! leases.rs          worker leases
-//! restore_hold.rs    applications held after a restore
+//! task_commands.rs           submit, cancel, change, run, complete
+//! attempt_lifecycle.rs       trigger, started, accepted, done, failed, deadlines
+//! task_chains.rs             successor tasks
+//! task_groups.rs             tasks that wait for other tasks
+//! schedules/                 definitions, occurrences, run history
+//! shard_ownership.rs         shard assignment and redispatch
+//! shard_commit_positions.rs  the log index up to which each shard's tasks have finished
+//! consumer_partitions.rs     shard sets, which divide tasks among external consumers
+//! retention.rs               purging of finished tasks
+//! consistency_repairs.rs     repairs proposed by the consistency check
+//! app_pauses.rs              pausing and resuming applications
+//! metadata_entries.rs        compare-and-swap metadata entries
+//! worker_leases.rs           worker leases
+//! post_restore_pause.rs      applications that stay paused after a restore
 //! ```
 
-mod apps;
-mod attempts;
-mod chains;
-mod groups;
-mod leases;
-mod memos;
-pub mod ownership;
-mod repair;
-pub(super) mod restore_hold;
+mod app_pauses;
+mod attempt_lifecycle;
+mod consistency_repairs;
+mod consumer_partitions;
+mod metadata_entries;
+pub(super) mod post_restore_pause;
 mod retention;
 pub mod schedules;
-mod shard_progress;
-mod shard_sets;
-mod tasks;
+mod shard_commit_positions;
+pub mod shard_ownership;
+mod task_chains;
+mod task_commands;
+mod task_groups;
+mod worker_leases;
 
 use std::collections::VecDeque;
 
@@ -61,7 +61,7 @@ use crate::state::records::{
     CoreState, EntryContext, Memos, Ownership, RetentionClass, full_state_hash,
 };
 use crate::state::store::{Store, StoreFault};
-use crate::state::table::Table;
+use crate::state::task_table::Table;
 
 /// The whole replicated state of one node.
 pub struct State {
@@ -94,8 +94,8 @@ impl State {
     /// # Errors
     /// The store cannot be read. The state is unchanged, and the node must stop.
     pub fn prepare(&mut self, batch: &Batch) -> Result<(), StoreFault> {
-        // An earlier event may consume records that were prefetched for a later one, so the limit
-        // accumulates over the batch.
+        // An earlier event in the batch may use up records that were loaded for a later one, so the
+        // number of records to load accumulates over the batch.
         let mut limit = batch.events.len() + 1;
         for event in &batch.events {
             match event {
@@ -149,7 +149,7 @@ impl State {
                     self.table
                         .prefetch_open(|hash| e.shards.contains(&Shard::of(hash, total)))?;
                 }
-                // These events touch only the core state, which is always in memory.
+                // These events touch no task records, only state that is always in memory.
                 Event::MakeSet(_) | Event::FillSets(_) | Event::PopShard(_) | Event::Raise(_) => {}
                 Event::Again(e) => {
                     let mut lost = e.attempts.iter();
@@ -169,7 +169,7 @@ impl State {
                     tasks.try_for_each(|seq| self.table.prefetch_seq(seq))?;
                 }
                 Event::DeleteSchedule(e) => self.prefetch_runs(&e.id)?,
-                // Schedules and memos are always in memory.
+                // Schedules and metadata entries are always in memory.
                 Event::PutSchedule(_)
                 | Event::PauseSchedule(_)
                 | Event::Rewind(_)
@@ -346,7 +346,7 @@ impl State {
             .unwrap_or_default()
     }
 
-    /// Returns the hash of the whole state: records, marks, schedules, core state and memos.
+    /// Returns the hash of the whole replicated state, which replicas compare to detect divergence.
     pub fn hash(&self) -> StateHash {
         full_state_hash(self.table.hash(), &self.core, &self.memos)
     }

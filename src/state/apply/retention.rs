@@ -1,4 +1,5 @@
-//! Purges finished tasks and unused completion marks after their retention period.
+//! Purges data whose retention period has passed: finished tasks, and completion marks (completions
+//! whose task was never submitted).
 
 use crate::model::limits::RETIRE_MAX;
 use crate::model::{Outcome, Retire, Time};
@@ -7,13 +8,15 @@ use crate::state::records::RetentionClass;
 use crate::state::store::StoreFault;
 
 impl State {
-    /// Purges finished tasks, oldest first, and unused completion marks: at most `max` of each
-    /// kind. `purged_until` advances only when a class is purged completely, so every replica
-    /// reports the same `more`.
+    /// Purges finished tasks, oldest first, and completions whose task was never submitted: at most
+    /// `event.max` of each kind.
+    ///
+    /// `purged_until` advances only when no expired task of that retention class remains, so all
+    /// replicas agree on whether there is `more` to purge.
     pub(super) fn purge(&mut self, event: &Retire) -> Outcome {
         let max = event.max.min(RETIRE_MAX) as usize;
-        // Raise the history floor first, so that tasks whose history has also expired are not
-        // archived.
+        // Advance the history expiry cutoff first, so that tasks whose history has also expired are
+        // not archived.
         let floor = self.core.history_floor.max(event.history_up_to);
         self.core.history_floor = floor;
         let mut count = 0;
@@ -48,7 +51,8 @@ impl State {
         (keys.len(), more)
     }
 
-    /// Returns whether `event` would purge a task, a completion mark or archived history.
+    /// Returns whether `event` would purge a task, a completion whose task was never submitted, or
+    /// archived history.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.

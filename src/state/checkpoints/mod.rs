@@ -1,27 +1,27 @@
 //! Checkpoints: write the state up to a log index to the store, so that the log before that index
 //! can be purged.
 //!
-//! ```text
-//! begin: freeze the dirty layer ─► write: one background transaction ─► end: settle the layer
-//! ```
+//! 1. Begin: freeze the changes that are buffered in memory.
+//! 2. Write: store them in one background transaction.
+//! 3. End: keep the written changes only as a read cache.
 
-pub mod backup;
-pub mod new_cluster;
-pub mod restore;
-pub mod snapshot;
+pub mod backup_format;
+pub mod restore_as_new_cluster;
+pub mod snapshot_encoder;
+pub mod snapshot_restore;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time};
 use crate::state::apply::State;
-use crate::state::records::layer::Layer;
+use crate::state::records::change_layer::Layer;
 use crate::state::records::schedule_hash::schedule_hash;
 use crate::state::records::task_record::Record;
 use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreScrub,
 };
-use crate::state::table::prefetch::PrefetchProgress;
+use crate::state::task_table::prefetch::PrefetchProgress;
 
 /// A checkpoint in progress. Write it on any thread, then call `State::end_checkpoint`.
 pub struct Checkpoint {
@@ -57,11 +57,13 @@ impl Checkpoint {
     }
 }
 
-/// An image of the store, the attachment of its checkpoint, and its log index.
+/// A read-only view of a checkpoint, the opaque bytes that the Raft layer saved with it, and its
+/// log index.
 pub type CheckpointImage = (Box<dyn StoreImage>, Vec<u8>, u64);
 
 impl State {
-    /// Opens the state in `store`. Also returns the attachment of its last checkpoint.
+    /// Opens the state in `store`. Also returns the opaque bytes that the Raft layer saved with the
+    /// last checkpoint.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -93,8 +95,10 @@ impl State {
         Ok((state, meta.attachment))
     }
 
-    /// Starts a checkpoint by freezing the dirty layer. Returns `None` if another checkpoint is in
-    /// progress. [`State::open`] returns `attachment` after a restart.
+    /// Starts a checkpoint by freezing the changes that are buffered in memory. Returns `None` if
+    /// another checkpoint is in progress.
+    ///
+    /// `attachment` is saved with the checkpoint, and [`State::open`] returns it after a restart.
     pub fn begin_checkpoint(&mut self, attachment: Vec<u8>) -> Option<Checkpoint> {
         if self.table.frozen.is_some() {
             return None;
@@ -133,8 +137,8 @@ impl State {
         }
     }
 
-    /// Completes a written checkpoint. Returns the obsolete layers, so that the caller can free
-    /// them outside the lock.
+    /// Completes a written checkpoint. Returns the change buffers that are no longer needed, so
+    /// that the caller can free them outside the lock.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.

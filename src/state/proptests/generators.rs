@@ -13,8 +13,9 @@ const KEYS: u8 = 12;
 /// The key of the group task. Its members use `MEMBER_KEYS`, in the same application.
 pub(super) const GROUP_KEY: u8 = 12;
 pub(super) const MEMBER_KEYS: [u8; 3] = [14, 16, 18];
-/// The `variant` values that submit a group and a group member.
+/// The `variant` value that submits a group task.
 pub(super) const GROUP: u8 = 6;
+/// The `variant` value that submits a member of the group.
 pub(super) const MEMBER: u8 = 7;
 /// The `variant` value that submits a task to a worker queue.
 pub(super) const QUEUED: u8 = 5;
@@ -53,7 +54,8 @@ pub(super) enum ScriptAction {
         key: u8,
         paused: bool,
     },
-    /// Creates, deletes, fills or pops a shard set.
+    /// Acts on a shard set (task partitions for consumers): creates or deletes it, starts a round,
+    /// or takes the next partition.
     Set {
         kind: u8,
         total: u16,
@@ -70,7 +72,7 @@ pub(super) enum ScriptAction {
         kind: u8,
         delay: u64,
     },
-    /// A report about an attempt that may no longer be open.
+    /// A report about an attempt that may already have finished or been superseded.
     LateReport {
         pick: u16,
         kind: u8,

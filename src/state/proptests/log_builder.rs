@@ -1,9 +1,9 @@
 //! Turns a random script into a log.
 
-use super::checker::InvariantChecker;
 use super::generators::{
     GROUP, GROUP_KEY, MEMBER, MEMBER_KEYS, ScriptAction, ScriptStep, key, spec,
 };
+use super::invariant_checker::InvariantChecker;
 use super::{State, empty};
 use crate::model::*;
 use crate::state::tests::{self, assign_all};
@@ -177,7 +177,7 @@ impl LogBuilder {
         let spec = spec(&key, variant);
         let when = match variant {
             5 => When::Now,
-            // Long enough for some members to finish.
+            // Delay a group task long enough for some of its members to finish first.
             _ if spec.next.waits_for.is_some() => When::After(Span::seconds(15)),
             _ => self.when(due, variant),
         };
@@ -273,7 +273,7 @@ impl LogBuilder {
         event.into()
     }
 
-    /// Picks one of the open attempts.
+    /// Picks a task that has an unfinished attempt.
     fn pick_open(&self, pick: u8) -> Option<Task> {
         let mut open: Vec<Seq> = self.state.table.open().keys().map(|(_, s)| *s).collect();
         open.extend(self.state.queues().flat_map(|(_, queue)| queue.all()));

@@ -161,7 +161,7 @@ impl ScheduleLogBuilder {
             } => {
                 let horizon = Time(self.now + ahead);
                 let agenda = self.state.planner_inputs().into_iter();
-                let stretches = agenda.map(|agenda| builders::stretch(&agenda, horizon, max));
+                let stretches = agenda.map(|agenda| builders::planned_range(&agenda, horizon, max));
                 let event = builders::fire(self.now, stretches.collect());
                 let event = match observes {
                     true => self.observed(event).into(),
@@ -260,7 +260,7 @@ impl ScheduleLogBuilder {
         }
     }
 
-    /// Checks I-20, I-21, I-22 and I-25 after an entry.
+    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25) after the log entry at `index`.
     fn check(&self, index: u64) {
         for (n, id) in IDS.into_iter().enumerate() {
             let Some(s) = self.state.schedule(id) else {

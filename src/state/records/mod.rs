@@ -1,12 +1,12 @@
 //! The data types of the state: task records, the core state, and the layers that buffer changes.
 
-pub mod archive;
+pub mod archived_task;
+pub mod change_layer;
 pub mod delay_stats;
 pub mod label_index;
-pub mod layer;
 pub mod revoked_leases;
 pub mod schedule_hash;
-pub mod shard_progress;
+pub mod shard_commit_position;
 pub mod state_hash;
 pub mod task_record;
 
@@ -16,16 +16,17 @@ use std::sync::Arc;
 
 use crate::model::limits::SHARDS_DEFAULT;
 use crate::model::{Boot, By, Epoch, Key, Level, NodeId, Paused, ShardSet, Stage, Time, encode};
-use shard_progress::ProgressTracker;
+use shard_commit_position::ProgressTracker;
 use state_hash::StateHash;
 
-/// Shard sets by name. The default set is stored only once it has been filled.
+/// Shard sets (task partitionings for external consumers) by name. The default set is stored only
+/// once consumers have started a round on it.
 pub(crate) type Sets = BTreeMap<Arc<str>, ShardSet>;
 
 /// The owner of a shard, and the epoch of its assignment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Ownership {
-    /// 0 before the first assignment.
+    /// The owner's node id, or 0 before the shard is first assigned.
     pub node: NodeId,
     pub boot: Boot,
     pub epoch: Epoch,
@@ -45,7 +46,7 @@ pub struct Memo {
     pub text: Arc<str>,
 }
 
-/// All memos by name.
+/// All metadata entries by name.
 pub(crate) type Memos = BTreeMap<Arc<str>, Memo>;
 
 /// The part of the state that is not stored per task. Always in memory.
@@ -67,7 +68,7 @@ pub(crate) struct CoreState {
     pub(crate) purged_until: [Time; 2],
     /// The history of purged tasks that finished at or before this time has expired.
     pub(crate) history_floor: Time,
-    /// Named shard sets.
+    /// Named partitionings of the tasks, for external consumers.
     pub(crate) sets: Sets,
     /// Paused applications, whose tasks are not delivered.
     pub(crate) paused: BTreeMap<Arc<str>, Paused>,
@@ -123,12 +124,13 @@ impl RetentionClass {
     }
 }
 
-/// Combines the row hashes with the core state and memos. The applied index is included, so hashes
-/// can match only at the same log position.
+/// Combines the summed record hashes `rows` with the core state and the metadata entries. The
+/// applied index is included, so hashes can match only at the same log position.
 pub(crate) fn full_state_hash(rows: StateHash, core: &CoreState, memos: &Memos) -> StateHash {
     let mut sum = rows;
     sum.add(StateHash::of(&encode(core)));
-    // Without memos, the hash must equal that of versions that do not support them.
+    // If there are no metadata entries, the hash must equal the one computed by older versions that
+    // do not support them.
     if !memos.is_empty() {
         sum.add(StateHash::of(&encode(memos)));
     }
@@ -136,7 +138,7 @@ pub(crate) fn full_state_hash(rows: StateHash, core: &CoreState, memos: &Memos) 
 }
 
 impl CompletionMark {
-    /// Returns this mark's contribution to the state hash.
+    /// Returns this early completion's contribution to the state hash.
     pub(crate) fn content_hash(&self, key: &Key) -> StateHash {
         StateHash::of(&encode(&(key.clone(), self.clone())))
     }

@@ -1,8 +1,9 @@
 //! Leases whose attempt was ended by someone other than the worker, such as by a cancel.
 //!
-//! The worker may still be running the task, so the lease counts against concurrency limits until it is
-//! settled or expires. It cannot be part of the task's record, because the task may be run again or replaced
-//! meanwhile. Each is stored as a memo that the state machine writes itself.
+//! The worker may still be running the task, so the lease counts against concurrency limits until
+//! the worker reports or the lease expires. It cannot be part of the task's record, because the
+//! task may be run again or replaced meanwhile. Each is stored as a metadata entry that the state
+//! machine writes itself.
 
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
@@ -13,7 +14,8 @@ use crate::model::{Fence, Seq};
 
 const PREFIX: &str = "revoked-lease.";
 
-/// The JSON form is stored and hashed, so its field names and their order are fixed.
+/// A lease whose attempt has ended although its worker may still be running. The JSON form is
+/// stored and hashed, so the field names and their order must not change.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RevokedLease {
     pub seq: u64,
@@ -43,7 +45,7 @@ pub(crate) fn memo_name(seq: Seq, fence: Fence) -> String {
     format!("{PREFIX}{}.{}", seq.0, fence.number())
 }
 
-/// The memos that hold revoked leases.
+/// Returns the metadata entries that store revoked leases.
 pub(crate) fn entries(memos: &Memos) -> impl Iterator<Item = &Memo> {
     memos
         .range::<str, _>((Bound::Included(PREFIX), Bound::Unbounded))

@@ -12,18 +12,18 @@ use crate::state::records::state_hash::StateHash;
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Record {
     pub(crate) task: Task,
-    /// Number of history rows ever written, including evicted ones.
+    /// Number of history events ever written for the task, including evicted ones.
     pub(crate) rows: u32,
-    /// A rolling hash of all history rows ever written, including evicted ones.
-    pub(crate) chain: u64,
+    /// A rolling hash of all history events ever written for the task, including evicted ones.
+    pub(crate) history_hash: u64,
     /// The hash of the spec, cached so that rehashing the record does not read the spec.
     pub(crate) spec_hash: u64,
     /// This record's contribution to the state hash.
     pub(crate) hash: StateHash,
 }
 
-/// The fields of a history row that a handler supplies. The table adds the log index, timestamp and
-/// fencing token.
+/// The fields of a task history event that a handler supplies. The task table adds the log index,
+/// timestamp and fencing token.
 pub(crate) struct NewRow {
     pub(crate) kind: RowKind,
     pub(crate) node: NodeId,
@@ -31,7 +31,7 @@ pub(crate) struct NewRow {
     pub(crate) error: Option<Arc<str>>,
     pub(crate) by: Option<By>,
     pub(crate) end: Option<Box<AttemptEnd>>,
-    /// Overrides the task's fencing token in this row.
+    /// The fencing token to record in this history event, if not the task's current one.
     pub(crate) fence: Option<crate::model::Fence>,
 }
 
@@ -55,13 +55,13 @@ impl Record {
         Record {
             task,
             rows: 0,
-            chain: 0,
+            history_hash: 0,
             spec_hash,
             hash: StateHash::ZERO,
         }
     }
 
-    /// Builds the next history row and adds it to the row count and rolling hash.
+    /// Builds the task's next history event, and adds it to the history's length and rolling hash.
     pub(crate) fn append_row(&mut self, entry: EntryContext, new: NewRow) -> Row {
         let row = Row {
             index: entry.index,
@@ -74,7 +74,7 @@ impl Record {
             by: new.by,
             end: new.end,
         };
-        self.chain = extend_hash(self.chain, &row);
+        self.history_hash = extend_hash(self.history_hash, &row);
         self.rows = self.rows.saturating_add(1);
         row
     }
@@ -93,7 +93,7 @@ impl Record {
             t.finished.map_or(0, |f| f.0.saturating_add(1)),
             t.submitted,
             t.index,
-            self.chain,
+            self.history_hash,
             self.spec_hash,
             u64::from(t.version) << 32 | u64::from(t.tries),
         ] {
@@ -127,15 +127,15 @@ impl Record {
     pub(crate) fn is_intact(&self, rows: &[Row]) -> bool {
         self.hash == self.content_hash()
             && self.spec_hash == xxhash_rust::xxh3::xxh3_64(&self.task.spec)
-            && history_matches(self.rows, self.chain, rows)
+            && history_matches(self.rows, self.history_hash, rows)
     }
 }
 
-/// Returns whether `rows` matches the row count and rolling hash. A history at the size limit may
-/// have evicted rows, and always passes.
-pub(crate) fn history_matches(written: u32, chain: u64, rows: &[Row]) -> bool {
+/// Returns whether the history `rows` matches the recorded length and rolling hash. A history at
+/// the size limit always passes, because events may have been evicted from it.
+pub(crate) fn history_matches(written: u32, history_hash: u64, rows: &[Row]) -> bool {
     rows.len() >= HISTORY_ROWS_MAX
-        || (written as usize == rows.len() && chain == rows.iter().fold(0, extend_hash))
+        || (written as usize == rows.len() && history_hash == rows.iter().fold(0, extend_hash))
 }
 
 /// Truncates a history to its limit. The first row and the newest rows are kept, because a task's
@@ -148,6 +148,6 @@ pub(crate) fn truncate_history(rows: &mut Vec<Row>) {
 }
 
 /// Extends a history's rolling hash by one row.
-fn extend_hash(chain: u64, row: &Row) -> u64 {
-    xxhash_rust::xxh3::xxh3_64_with_seed(&crate::model::encode(row), chain)
+fn extend_hash(history_hash: u64, row: &Row) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(&crate::model::encode(row), history_hash)
 }

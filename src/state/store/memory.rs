@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::archive::{ArchiveEntry, ArchiveSize, removal_limit};
+use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize, removal_limit};
+use crate::state::records::change_layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::label_index::LabelHash;
-use crate::state::records::layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::task_record::{self, Record};
 use crate::state::records::{CompletionMark, RetentionClass};
 
@@ -93,8 +93,8 @@ impl MemoryTables {
 }
 
 impl MemoryTables {
-    /// Updates the archive. Must run before the tasks are written, because that deletes the rows of
-    /// purged tasks.
+    /// Updates the archive. Must run before the tasks are written, because writing them deletes the
+    /// history of purged tasks.
     fn write_archive(&mut self, layer: &Layer, floor: Time) {
         for (place, past) in &layer.archived {
             if place.0 <= floor {

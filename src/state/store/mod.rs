@@ -1,7 +1,7 @@
 //! The storage interface for the state as of the last checkpoint.
 //!
-//! Reads see that checkpoint and nothing later; the in-memory layers shadow it. Only `prepare`,
-//! checkpoints and queries use the store. Event handlers never do.
+//! Reads see that checkpoint and nothing later; newer changes are buffered in memory and take
+//! precedence. Only `prepare`, checkpoints and queries use the store. Event handlers never do.
 
 mod memory;
 mod redb;
@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
+use crate::state::records::change_layer::Layer;
 use crate::state::records::label_index::LabelHash;
-use crate::state::records::layer::Layer;
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;
 use crate::state::records::{CompletionMark, CoreState, Memos, RetentionClass};
@@ -29,7 +29,7 @@ pub use memory::MemoryStore;
 pub struct CheckpointMeta {
     pub(crate) core: CoreState,
     pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
-    /// The sum of the hashes of all rows.
+    /// The sum of the hashes of all stored records.
     pub(crate) hash: StateHash,
     pub(crate) hashes: Vec<(u64, StateHash)>,
     /// Opaque bytes that the Raft layer stores with the checkpoint.
@@ -37,7 +37,7 @@ pub struct CheckpointMeta {
     pub(crate) memos: Memos,
 }
 
-/// Format number of the optional extension after the original fields.
+/// Format number of the optional trailing section, which holds the metadata entries.
 const META_EXTENSION_FORMAT: u8 = 2;
 
 impl Encode for CheckpointMeta {
@@ -47,7 +47,8 @@ impl Encode for CheckpointMeta {
         self.hash.encode(encoder)?;
         self.hashes.encode(encoder)?;
         self.attachment.encode(encoder)?;
-        // Omit the extension when there are no memos, so that older versions can read the data.
+        // Omit the trailing section if there are no metadata entries, so that older versions can
+        // read the data.
         if !self.memos.is_empty() {
             META_EXTENSION_FORMAT.encode(encoder)?;
             self.memos.encode(encoder)?;
@@ -90,7 +91,7 @@ pub(crate) type StoreResult<T> = Result<T, StoreFault>;
 pub trait Store: Send {
     /// Returns a task's record.
     fn record(&self, seq: Seq) -> StoreResult<Option<Record>>;
-    /// Returns a task's history, oldest row first.
+    /// Returns a task's history, oldest event first.
     fn rows(&self, seq: Seq) -> StoreResult<Vec<Row>>;
     /// Returns the sequence number of the task with `key`.
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>>;
@@ -111,10 +112,10 @@ pub trait Store: Send {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>>;
-    /// Returns every task that has an open attempt or awaits completion.
+    /// Returns every task that has an attempt in flight or awaits completion.
     fn open_tasks(&self) -> StoreResult<Vec<Seq>>;
-    /// Returns up to `max` tasks of a class after the position `after` that finished by `until`,
-    /// oldest first.
+    /// Returns up to `max` tasks of a retention class that finished by `until`, oldest first,
+    /// starting after the cursor `after`.
     fn finished(
         &self,
         class: RetentionClass,
@@ -122,16 +123,18 @@ pub trait Store: Send {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>>;
-    /// Returns up to `max` finished tasks of a class before the position `before`, newest first.
+    /// Returns up to `max` finished tasks of a retention class, newest first, starting before the
+    /// cursor `before`.
     fn finished_before(
         &self,
         class: RetentionClass,
         before: Option<(Time, Seq)>,
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>>;
-    /// Returns the completion mark for a task that has not been submitted yet.
+    /// Returns the completion that was reported for `key` before its task was submitted, if any.
     fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>>;
-    /// Returns up to `max` completion marks created by `until`, oldest first.
+    /// Returns up to `max` completions of not yet submitted tasks that were recorded by `until`,
+    /// oldest first.
     fn marks_until(&self, until: Time, max: usize) -> StoreResult<Vec<(Time, Key)>>;
     fn schedules(&self) -> StoreResult<Vec<Schedule>>;
     /// Returns up to `max` archived tasks with `key` that finished after `floor`, newest first.
@@ -159,7 +162,8 @@ pub trait Store: Send {
 
 /// Writes a checkpoint.
 pub trait CheckpointWriter: Send + Sync {
-    /// Writes a layer and its metadata atomically and durably.
+    /// Writes the buffered changes in `layer` and the checkpoint's metadata, atomically and
+    /// durably.
     fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()>;
 }
 
@@ -171,7 +175,7 @@ pub trait StoreImage: Send {
     -> StoreResult<Vec<(Record, Vec<Row>)>>;
     /// Returns all schedules, sorted by id.
     fn schedules(&self) -> StoreResult<Vec<Schedule>>;
-    /// Returns all completion marks.
+    /// Returns all completions that arrived before their task was submitted.
     fn marks(&self) -> StoreResult<Vec<(Key, CompletionMark)>>;
     /// Returns up to `max` archived tasks after the position `after`, by finish time.
     fn archived_after(

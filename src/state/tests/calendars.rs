@@ -1,7 +1,7 @@
 //! Tests for occurrences that a calendar excludes. The planner decides the exclusions, and the
 //! state machine checks the calendar versions that the planner read.
 
-use super::schedules::{every, fire, pause, put, stretch};
+use super::schedules::{every, fire, pause, planned_range, put};
 use super::*;
 
 const ID: &str = "shop.report";
@@ -23,7 +23,7 @@ impl Fixture {
     /// Plans up to now with the given exclusions, as read from this calendar version.
     fn plan_with_calendar(&mut self, version: u64, excluded: &[(u64, Instead)]) {
         let input = self.state.planner_input(ID).unwrap();
-        let stretch = stretch(&input, Time(self.now), 100);
+        let stretch = planned_range(&input, Time(self.now), 100);
         let mut event = FireObserved::from(fire(self.now, vec![stretch]));
         let excluded = excluded.iter().map(|(planned, instead)| Excluded {
             planned: Time(*planned),

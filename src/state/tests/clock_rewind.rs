@@ -1,6 +1,6 @@
 //! Tests for rewinding schedules after a clock ran ahead.
 
-use super::schedules::{every, pause, put, stretch};
+use super::schedules::{every, pause, planned_range, put};
 use super::*;
 use crate::model::{Ahead, Rewind, proof_with};
 
@@ -59,7 +59,8 @@ fn each_occurrence_runs_once_after_rewind() {
     let mut fx = Fixture::new();
     fx.apply(put(ID, true, every(500)));
     fx.at(1_600).plan(ID);
-    // The clock jumps ten seconds: one run replaces all missed ones, and two more are on time.
+    // The clock jumps ten seconds ahead: the missed occurrences are coalesced into one run, and two
+    // more run on time.
     fx.at(11_600).plan(ID);
     fx.at(12_600).plan(ID);
     assert_eq!(runs(&fx, 11_500, 12_500), [1, 1, 1]);
@@ -123,5 +124,5 @@ fn rewind_dequeues_future_occurrences() {
     fx.at(2_100).plan(ID);
     assert_eq!(fx.run_history(ID).last().unwrap(), "2000 Fired");
     let input = fx.state.planner_input(ID).unwrap();
-    assert_eq!(stretch(&input, Time(2_600), 4).occurrences.len(), 1);
+    assert_eq!(planned_range(&input, Time(2_600), 4).occurrences.len(), 1);
 }

@@ -1,8 +1,8 @@
 //! Tests that the consistency check finds injected faults and that repair events fix them.
 
-use super::schedules::{every, fire, put, stretch};
+use super::schedules::{every, fire, planned_range, put};
 use super::*;
-use crate::state::table::timer_queue::TimerQueue;
+use crate::state::task_table::timer_queue::TimerQueue;
 use crate::state::{CheckBatch, Inconsistency};
 
 impl State {
@@ -75,7 +75,10 @@ impl Fixture {
     /// Applies the planner's next proposal for the schedule.
     fn plan_next(&mut self) {
         let input = self.state.planner_input("shop.report").unwrap();
-        self.apply(fire(self.now, vec![stretch(&input, Time(self.now), 10)]));
+        self.apply(fire(
+            self.now,
+            vec![planned_range(&input, Time(self.now), 10)],
+        ));
     }
 
     fn report_schedule(&self) -> Schedule {

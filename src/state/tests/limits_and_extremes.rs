@@ -1,7 +1,7 @@
 //! Tests for size limits and extreme inputs: the state machine must handle any batch.
 
 use super::*;
-use crate::state::table::timer_queue::TimerQueue;
+use crate::state::task_table::timer_queue::TimerQueue;
 
 #[test]
 fn truncated_history_keeps_first_and_newest_rows() {
@@ -72,7 +72,7 @@ fn burst_triggers_in_order_with_bounded_memory() {
     let submits = (0..BURST).map(|n| submit(&format!("t{n}"), When::At(Time(due(n))), &spec()));
     fx.apply_batch(submits.map(Event::from).collect());
     fx.state.checkpoint_and_evict(|_| true);
-    // The budget is the size of a one-entry queue, plus a little.
+    // Set the memory budget to slightly more than a timer queue with one entry needs.
     let mut baseline = TimerQueue::new();
     baseline.insert(Time(1), Seq(1));
     let baseline = baseline.memory();

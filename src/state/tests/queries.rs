@@ -177,9 +177,10 @@ fn label_index_follows_change_and_purge() {
     }
 }
 
-/// Entries applied between two slices are visible in the rest of the page.
+/// Log entries that are applied between two steps of a list query are visible in the rest of the
+/// page.
 #[test]
-fn page_reflects_changes_between_slices() {
+fn page_reflects_changes_between_steps() {
     let mut fx = Fixture::new();
     for n in 0..9 {
         fx.submit_at(&format!("t{n}"), 9_000);
@@ -189,12 +190,12 @@ fn page_reflects_changes_between_slices() {
     let all = TaskFilter::default();
     let mut scan = ListScan::new(&all, None, 100);
     let mut slices = 1;
-    assert!(!fx.state.list_slice(&mut scan).unwrap());
+    assert!(!fx.state.list_step(&mut scan).unwrap());
     // Change one task that was examined and one that was not, and add a new one.
     fx.apply(cancel("t0"));
     fx.apply(cancel("t8"));
     fx.submit_at("t81", 9_000);
-    while !fx.state.list_slice(&mut scan).unwrap() {
+    while !fx.state.list_step(&mut scan).unwrap() {
         slices += 1;
     }
     assert!(slices >= 3, "{slices} slices");
@@ -209,9 +210,10 @@ fn page_reflects_changes_between_slices() {
     assert_eq!((page.examined, page.next), (10, None));
 }
 
-/// Purged keys are not examined as records, but they still count towards the size of a slice.
+/// Purged keys are not examined as records, but they still count towards the work limit of one
+/// query step.
 #[test]
-fn purged_keys_count_towards_slice() {
+fn purged_keys_count_towards_step_size() {
     let mut fx = Fixture::new();
     for n in 0..30 {
         fx.submit_at(&format!("t{n:02}"), 9_000);
@@ -223,7 +225,7 @@ fn purged_keys_count_towards_slice() {
     let all = TaskFilter::default();
     let mut scan = ListScan::new(&all, None, 100);
     let mut slices = 1;
-    while !fx.state.list_slice(&mut scan).unwrap() {
+    while !fx.state.list_step(&mut scan).unwrap() {
         slices += 1;
     }
     assert!(slices > 5, "{slices} slices");

@@ -1,4 +1,4 @@
-//! Tests for purging finished tasks and unused completion marks.
+//! Tests for purging finished tasks, and completions whose task was never submitted.
 
 use super::*;
 
@@ -40,7 +40,8 @@ fn never_purges_unfinished_tasks() {
     assert_eq!(fx.apply(retire(max, max, 100)), counted(0, false));
 }
 
-/// The frozen and settled layers still list the task as finished.
+/// A task that is rerun during a checkpoint must not be purged, although the older change buffers
+/// still list it as finished.
 #[test]
 fn task_rerun_during_checkpoint_is_not_purged() {
     let mut fx = Fixture::new();

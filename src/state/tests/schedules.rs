@@ -49,7 +49,11 @@ pub(crate) fn run_now(id: &str, tag: &str, planned: &[u64]) -> RunSchedule {
 }
 
 /// Builds the planner's proposal for one schedule: up to `max` occurrences until `horizon`.
-pub(crate) fn stretch(input: &crate::state::PlannerInput, horizon: Time, max: usize) -> Stretch {
+pub(crate) fn planned_range(
+    input: &crate::state::PlannerInput,
+    horizon: Time,
+    max: usize,
+) -> Stretch {
     let period: u64 = input.plan.parse().unwrap();
     let horizon = input.until.map_or(horizon, |until| until.min(horizon));
     let horizon = horizon.max(input.watermark);
@@ -63,7 +67,7 @@ pub(crate) fn stretch(input: &crate::state::PlannerInput, horizon: Time, max: us
     };
     Stretch {
         id: input.id.clone(),
-        born: input.born,
+        born: input.created_index,
         version: input.version,
         after: input.watermark,
         until,
@@ -87,14 +91,14 @@ impl Fixture {
             let Some(input) = self.state.planner_input(id) else {
                 return;
             };
-            let stretch = stretch(&input, Time(self.now), 4);
-            if stretch.occurrences.is_empty()
+            let planned_range = planned_range(&input, Time(self.now), 4);
+            if planned_range.occurrences.is_empty()
                 && !input.has_startable
-                && stretch.until == input.watermark
+                && planned_range.until == input.watermark
             {
                 return;
             }
-            let outcome = self.apply(fire(self.now, vec![stretch]));
+            let outcome = self.apply(fire(self.now, vec![planned_range]));
             assert_eq!(outcome, counted(1, false));
         }
         panic!("planning {id} does not end");
@@ -131,7 +135,7 @@ fn an_occurrence_becomes_a_task_once() {
     fx.apply(put("shop.report", true, every(500)));
     fx.at(1_600);
     let input = fx.state.planner_input("shop.report").unwrap();
-    let once = fire(1_600, vec![stretch(&input, Time(1_600), 10)]);
+    let once = fire(1_600, vec![planned_range(&input, Time(1_600), 10)]);
     assert_eq!(fx.apply(once.clone()), counted(1, false));
     assert_eq!(
         fx.apply(once),
@@ -410,7 +414,7 @@ fn manual_runs_are_idempotent() {
     assert_eq!(summary(fx.apply(run_now("a.b", "r1", &[]))), (false, 1));
     let rejected = fx.apply(run_now("a.b", "r2", &[]));
     assert_eq!(rejected, Outcome::Refused(Refusal::ScheduleRuns));
-    // A backfill is queued instead.
+    // A manual run that overlaps the previous run is rejected, but a backfill is queued.
     assert_eq!(
         summary(fx.apply(run_now("a.b", "b1", &[500, 1_000]))),
         (true, 2)
@@ -449,19 +453,20 @@ fn end_of_version_requests_replanning() {
     };
     fx.apply(put("shop.a", true, policy(1_000, OverlapPolicy::Skip)));
     fx.plan("shop.a");
-    // The watermark lags when the change arrives, as for any schedule that is not due right now.
+    // The change arrives when the schedule has not been planned up to now, which is normal unless
+    // an occurrence is due.
     fx.now += 300;
     fx.apply(put("shop.a", false, policy(2_000, OverlapPolicy::Skip)));
     fx.state.take_replan_ids();
     let input = fx.state.planner_input("shop.a").unwrap();
     assert_eq!((input.version, input.until), (1, Some(Time(fx.now))));
-    let rest = stretch(&input, Time(fx.now), 4);
+    let rest = planned_range(&input, Time(fx.now), 4);
     fx.apply(fire(fx.now, vec![rest]));
     assert!(fx.state.take_replan_ids().contains("shop.a"));
     assert_eq!(fx.state.planner_input("shop.a").unwrap().version, 2);
     // A version that continues needs no replanning.
     fx.now += 100;
     let input = fx.state.planner_input("shop.a").unwrap();
-    fx.apply(fire(fx.now, vec![stretch(&input, Time(fx.now), 4)]));
+    fx.apply(fire(fx.now, vec![planned_range(&input, Time(fx.now), 4)]));
     assert!(fx.state.take_replan_ids().is_empty());
 }

@@ -1,4 +1,5 @@
-//! Tests for submitting tasks: idempotency, immediate triggers and completion marks.
+//! Tests for submitting tasks: idempotency, immediate triggers, and completions that arrive before
+//! the submit.
 
 use super::*;
 

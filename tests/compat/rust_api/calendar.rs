@@ -1,4 +1,4 @@
-//! `horolog::calendar` as released.
+//! Compile-time check that `horolog::calendar` still has its released public API.
 
 use horolog::calendar::*;
 use horolog::model;

@@ -1,4 +1,4 @@
-//! `horolog::model` as released.
+//! Compile-time check that `horolog::model` still has its released public API.
 
 use horolog::model::*;
 use std::borrow::Cow;
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-// Other names of the same types.
+// Aliases under which the release also exported these types.
 #[allow(unused_imports)]
 use horolog::model::{
     AcceptedV1 as _, AgainV1 as _, AssignV1 as _, CancelV1 as _, ChangeTask as _, CompleteV1 as _,

@@ -1,4 +1,5 @@
-//! `horolog::node` as released, with the types that its public fields reach.
+//! Compile-time check that `horolog::node`, and the types of its public fields, still have their
+//! released public API.
 
 use horolog::api;
 use horolog::bridge;

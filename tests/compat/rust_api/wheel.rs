@@ -1,4 +1,4 @@
-//! `horolog::wheel` as released.
+//! Compile-time check that `horolog::wheel` still has its released public API.
 
 use horolog::wheel::*;
 

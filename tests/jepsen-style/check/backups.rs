@@ -4,7 +4,7 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::json_values::{items, number, task_key, text};
+use super::json_helpers::{items, number, task_key, text};
 use super::log_replay::ReplayedLog;
 use super::recorded_run::{RecordedRun, TaskKey, TaskVersion};
 use super::{Findings, Verdict};
@@ -70,7 +70,8 @@ fn compare_with_log(
         let (logged, restored) = (replayed.model.version_at(key, index), tasks.get(key));
         let matches = match (logged, restored) {
             (Some(logged), Some(restored)) if restored.index > index => {
-                // The new cluster triggers and redispatches due tasks; the pause holds them there.
+                // The task changed after the restore. That is allowed only because the new cluster
+                // triggers and redispatches due tasks; its pause keeps them from being delivered.
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
@@ -143,7 +144,7 @@ fn check_paused(restore: &Value, tasks: &BTreeMap<TaskKey, TaskVersion>, finding
 }
 
 /// Checks that the restored cluster's first fencing token exceeds all earlier ones. Both clusters
-/// share the sink, so this also detects deliveries made by the restored cluster.
+/// deliver to the same webhook sink, so this also detects deliveries made by the restored cluster.
 fn check_higher_fences(run: &RecordedRun, restore: &Value, findings: &mut Findings) {
     let leased = run.records("grant").map(|r| number(&r["task"]["fence"]));
     let delivered = run.sink.iter().map(|delivery| delivery.fence);
@@ -156,11 +157,11 @@ fn check_higher_fences(run: &RecordedRun, restore: &Value, findings: &mut Findin
 
 #[cfg(test)]
 mod tests {
-    use super::super::run_builder::{RunBuilder, fence, item, us};
+    use super::super::sample_run_builder::{RunBuilder, fence, item, us};
     use super::NAME;
     use serde_json::{Value, json};
 
-    /// Builds the valid run with a restore at index 6, modified by `change`.
+    /// Builds the valid sample run plus a restore at log index 6, whose record `change` modifies.
     fn run(change: impl FnOnce(&mut Value)) -> RunBuilder {
         let mut restore = json!({
             "sent": us(350), "index": 6, "fence": fence(9, 1).to_string(),

@@ -13,20 +13,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::log_replay::ReplayedLog;
 use super::model::{Attempt, AttemptEnding};
 use super::recorded_run::{Delivery, Op, RecordedRun, TaskKey, TaskVersion};
-use super::{Clock, Findings, Verdict, pauses};
+use super::{Clock, Findings, Verdict, app_pauses};
 
 const NAME: &str = "sink's ledger";
 /// How long a fault can have effects after it ends: the slowest election, lease expiry, and
 /// draining the backlog.
 const FAULT_RECOVERY_US: u64 = 15_000_000;
-/// I-8: a delivery at most this late counts as on time.
+/// A delivery at most this late counts as on time (invariant I-8).
 const ON_TIME_US: u64 = 250_000;
 /// Maximum lateness in the absence of faults, in simulated time.
 const LATE_MAX_US: u64 = 5_000_000;
 /// How early a delivery may appear, by the harness's clock, during a clock fault. A node with a
 /// larger skew detects it.
 const MAX_CLOCK_SKEW_US: u64 = 1_000_000;
-/// How long after a node has read a response the sink may record the end of the delivery.
+/// How long after a node has read a response the webhook sink may record the end of the delivery.
 const SINK_RECORD_DELAY_US: u64 = 250_000;
 /// A delivery that ended this long before the last log entry must have an outcome or an expired
 /// deadline in the log.
@@ -307,8 +307,8 @@ fn check_cancels(
     }
 }
 
-/// Returns whether the entry at `index` starts the delivery's attempt after its last cancel of the
-/// task.
+/// Returns whether the log entry at `index` cancels the task and afterwards triggers the attempt
+/// that `delivery` belongs to.
 fn started_after_cancel(replayed: &ReplayedLog, delivery: &Delivery, index: u64) -> bool {
     let versions = replayed.model.versions.get(&delivery.key);
     let versions: Vec<&TaskVersion> = versions
@@ -334,7 +334,7 @@ fn cancelled_at(op: &Op, replayed: &ReplayedLog) -> u64 {
     reported.unwrap_or(replayed.last_index)
 }
 
-/// Checks that every attempt with a response status in the log reached the sink.
+/// Checks that every attempt with a response status in the log reached the webhook sink.
 fn check_outcomes_arrived(
     replayed: &ReplayedLog,
     by_key: &BTreeMap<&TaskKey, Vec<&Delivery>>,
@@ -381,7 +381,7 @@ fn check_lateness(
         worst = worst.max(late);
         // Skip attempts that fell due during a pause, a fault or the recovery from a fault.
         let until = from_us.max(attempt.at * 1_000) + ON_TIME_US;
-        let paused = pauses::may_have_delayed(replayed, &delivery.key.0, attempt);
+        let paused = app_pauses::may_have_delayed(replayed, &delivery.key.0, attempt);
         if paused
             || run.has_fault_between(
                 (attempt.at * 1_000).saturating_sub(FAULT_RECOVERY_US),

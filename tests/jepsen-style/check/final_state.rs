@@ -14,11 +14,12 @@ pub struct FinalTask {
     /// The time that the task is waiting for, in milliseconds; `None` if the task is final or the
     /// time is unknown.
     pub waits_for: Option<u64>,
-    /// The delivery that the sink must have recorded, if a successful delivery finished the task.
+    /// The delivery that the webhook sink must have recorded, if a successful delivery finished the
+    /// task.
     pub expected_delivery: ExpectedDelivery,
 }
 
-/// Which delivery of a task the sink must have recorded.
+/// Which delivery of a task the webhook sink must have recorded.
 pub enum ExpectedDelivery {
     NotRequired,
     /// At least one delivery of any attempt.

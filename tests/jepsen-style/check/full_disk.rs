@@ -3,7 +3,7 @@
 //! The check uses probe tasks, which nothing else delays: their receiver is healthy, no client
 //! pauses or cancels them, and they fall due while the full disk is the only fault.
 
-use super::json_values::timestamp_ms;
+use super::json_helpers::timestamp_ms;
 use super::recorded_run::{Op, RecordedRun};
 use super::{Clock, Findings, Verdict};
 
@@ -53,7 +53,7 @@ pub(super) fn check(run: &RecordedRun, clock: Clock) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::run_builder::{RunBuilder, fence, ms};
+    use super::super::sample_run_builder::{RunBuilder, fence, ms};
     use super::*;
     use serde_json::json;
 

@@ -1,17 +1,19 @@
-//! The intervals during which workers were entitled to work on tasks, from their own records.
+//! Reconstructs, from the workers' own records, the intervals during which each worker held a lease
+//! ("holds").
 //!
-//! A hold starts when the response to a poll arrives. It ends when the worker starts to settle, is
-//! told that the lease is lost, or the lease expires. Expiry is counted from the moment at which the
-//! poll or extension was *sent*. The server starts the lease later than that, so a hold lies within
-//! its lease whatever the network delay, the load or the nodes' wall clocks.
+//! A hold starts when the response to a poll arrives. It ends when the worker starts to report the
+//! outcome, is told that the lease is lost, or the lease expires. Expiry is counted from the moment
+//! at which the poll or extension was *sent*. The server starts the lease later than that, so a
+//! hold lies within its lease whatever the network delay, the load or the nodes' wall clocks.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::json_values::{duration_ms, number, task_key, text};
+use super::json_helpers::{duration_ms, number, task_key, text};
 use super::recorded_run::{RecordedRun, TaskKey};
 
+/// The interval during which one worker held the lease on one task.
 pub struct LeaseHold<'a> {
     pub worker: &'a str,
     pub task: TaskKey,
@@ -21,11 +23,11 @@ pub struct LeaseHold<'a> {
     pub from_us: u64,
     expires_us: u64,
     stopped_us: u64,
-    /// An extension reported the lease as lost.
+    /// Whether a request to extend the lease reported it as lost.
     pub lost: bool,
     /// The worker sent a successful outcome.
     pub completed: bool,
-    /// The stage in the response to its settlement, or empty.
+    /// The task's stage in the response to the worker's outcome report, or empty.
     pub stage: &'a str,
 }
 
@@ -54,7 +56,7 @@ pub fn settings(run: &RecordedRun) -> BTreeMap<&str, &Value> {
         .collect()
 }
 
-/// Returns all holds, ordered by start time.
+/// Returns every interval during which a worker held a lease, ordered by start time.
 pub fn all(run: &RecordedRun) -> Vec<LeaseHold<'_>> {
     let settings = settings(run);
     let mut holds: Vec<LeaseHold<'_>> = Vec::new();
@@ -100,7 +102,8 @@ pub fn all(run: &RecordedRun) -> Vec<LeaseHold<'_>> {
     holds
 }
 
-/// Visits the start of each hold, with the other holds that were in effect at that moment.
+/// Calls `visit` for each lease interval, with the other leases that were held at the moment when
+/// it started.
 pub fn sweep<'a>(
     holds: &[LeaseHold<'a>],
     mut visit: impl FnMut(&LeaseHold<'a>, &[&LeaseHold<'a>]),
@@ -116,15 +119,15 @@ pub fn sweep<'a>(
 
 #[cfg(test)]
 pub mod fixture {
-    use super::super::run_builder::{RunBuilder, at, fence, submit, us};
+    use super::super::sample_run_builder::{RunBuilder, at, fence, submit, us};
     use serde_json::{Value, json};
 
     /// The sequence number of the task `q0`.
     pub const FIRST_SEQ: u64 = 6;
 
     impl RunBuilder {
-        /// Returns the valid run plus tasks `q0`, `q1`, … with these keys, due at 4 s. Their queue
-        /// allows two concurrent leases, and one per key.
+        /// Returns the valid sample run plus queue tasks `q0`, `q1`, … with these concurrency keys,
+        /// due at 4 s. Their queue allows two concurrent leases, and one per key.
         pub fn queued(keys: &[&str]) -> RunBuilder {
             let mut b = RunBuilder::valid();
             let settings =

@@ -1,7 +1,8 @@
-//! I-38: a task has one lease holder at a time.
+//! Checks that a task has one lease holder at a time (invariant I-38).
 //!
-//! The workers' records alone show a fencing token that was granted twice, or overlapping holds. If
-//! the log is complete, it must also have granted each lease, and agree with each settlement.
+//! The workers' records alone reveal a fencing token that was granted twice, or two workers that
+//! held a task at once. If the log is complete, it must also have granted each lease, and agree
+//! with each outcome that a worker reported.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +73,8 @@ fn compare_with_log(
             format!("I-7: {hold}, but it was due at {} ms", attempt.at)
         });
     }
-    // The response has the task's current stage, so a slow one to a failure may show a later success.
+    // The response to an outcome report has the task's current stage. A slow response to a reported
+    // failure may therefore show the success of a later lease.
     let later = (hold.task.clone(), hold.fence + 1)..=(hold.task.clone(), u64::MAX);
     let mut later = replayed
         .model
@@ -89,11 +91,11 @@ fn compare_with_log(
 #[cfg(test)]
 mod tests {
     use super::super::lease_intervals::fixture::FIRST_SEQ;
-    use super::super::run_builder::{RunBuilder, fence, outcome, us};
+    use super::super::sample_run_builder::{RunBuilder, fence, outcome, us};
     use super::NAME;
     use serde_json::json;
 
-    /// Worker `a` holds `q0` from 5 s to 10 s.
+    /// Builds a run in which worker `a` holds the lease on task `q0` from 5 s to 10 s.
     fn leased() -> RunBuilder {
         let mut b = RunBuilder::queued(&["k"]);
         b.grant("a", (0, 1), "k", 5_000);

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Findings;
-use super::json_values::timestamp_ms;
+use super::json_helpers::timestamp_ms;
 use super::model::{EntryInfo, Model};
 use super::recorded_run::{LogLine, RecordedRun};
 

@@ -1,4 +1,5 @@
-//! The checkers, which verify the files of a recorded run against the documented guarantees.
+//! The checkers, which verify the files of a recorded run against the documented guarantees. Labels
+//! such as I-7 refer to the invariants in docs/testing.md.
 //!
 //! Checking is a pure function from a run directory to verdicts. The checkers share no code with
 //! the product. `model/` is an independent reference model, written from docs/api.md and
@@ -9,17 +10,17 @@
 //!
 //! | checker | property |
 //! |---|---|
-//! | `responses.rs` | every response agrees with the log |
+//! | `api_responses.rs` | every response agrees with the log |
 //! | `linearizability/` | the operations on each task are linearizable |
-//! | `listing.rs` | a listing has each task exactly once |
-//! | `total_queue.rs` | no task is lost, and none appears from nowhere |
+//! | `task_listings.rs` | a listing has each task exactly once |
+//! | `lost_tasks.rs` | no task is lost, and none appears from nowhere |
 //! | `schedules.rs` | every occurrence has exactly one outcome, and the correct one |
 //! | `deliveries.rs` | the log explains every delivery |
-//! | `pauses.rs` | a paused application gets no deliveries |
-//! | `shard_sets.rs` | each shard of a set is popped once |
+//! | `app_pauses.rs` | a paused application gets no deliveries |
+//! | `consumer_partitions.rs` | each partition of a shard set goes to one consumer per round |
 //! | `leases.rs` | a task has one lease holder at a time |
 //! | `queue_limits.rs` | the concurrency limits of queues and keys hold |
-//! | `feed.rs` | the change feed has no gap, duplicate or disagreement |
+//! | `change_feed.rs` | the change feed has no gap, duplicate or disagreement |
 //! | `backups.rs` | a restore yields the state at the backup's index |
 //! | `full_disk.rs` | deliveries continue while one disk is full |
 //!
@@ -52,30 +53,30 @@
 //! An operation without a response is `unknown` or has no completion line. The fault `none` has no
 //! effect.
 
+mod api_responses;
+mod app_pauses;
 mod backups;
+mod change_feed;
+mod consumer_partitions;
 mod deliveries;
-mod feed;
 mod final_state;
 pub mod full_disk;
-mod json_values;
+mod json_helpers;
 mod lease_intervals;
 mod leases;
 mod linearizability;
-mod listing;
 mod log_replay;
+mod lost_tasks;
 mod model;
-mod occurrences;
-mod pauses;
 mod queue_limits;
 mod recorded_run;
-mod responses;
 mod retry_policy;
+mod schedule_occurrences;
 mod schedules;
-mod shard_sets;
-mod total_queue;
+mod task_listings;
 
 #[cfg(test)]
-mod run_builder;
+mod sample_run_builder;
 
 use std::path::Path;
 
@@ -169,20 +170,20 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     let replayed = log_replay::replay(&run);
     let mut verdicts = vec![
         findings.verdict("well-formed"),
-        responses::check(&run, &replayed),
+        api_responses::check(&run, &replayed),
         linearizability::check(&run),
-        listing::check(&run, &replayed),
-        total_queue::check(&run, &replayed),
+        task_listings::check(&run, &replayed),
+        lost_tasks::check(&run, &replayed),
         deliveries::check(&run, &replayed, clock),
     ];
     if schedules::applies_to(&run) {
         verdicts.push(schedules::check(&run, &replayed, clock));
     }
-    if pauses::applies_to(&replayed) {
-        verdicts.push(pauses::check(&run, &replayed));
+    if app_pauses::applies_to(&replayed) {
+        verdicts.push(app_pauses::check(&run, &replayed));
     }
-    if shard_sets::applies_to(&run) {
-        verdicts.push(shard_sets::check(&run, &replayed));
+    if consumer_partitions::applies_to(&run) {
+        verdicts.push(consumer_partitions::check(&run, &replayed));
     }
     let has = |kind| run.records(kind).next().is_some();
     if has("grant") {
@@ -190,7 +191,7 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
         verdicts.push(queue_limits::check(&run, &replayed));
     }
     if has("feed") || has("feed-stuck") {
-        verdicts.push(feed::check(&run, &replayed));
+        verdicts.push(change_feed::check(&run, &replayed));
     }
     if has("restore") {
         verdicts.push(backups::check(&run, &replayed));

@@ -1,7 +1,8 @@
-//! I-39: the concurrency limits of queues and keys hold.
+//! Checks that the concurrency limits of queues and keys hold (invariant I-39).
 //!
-//! The checker counts running tasks in log order, and the workers' lease holds in real time. Only
-//! the second count includes a worker that has not yet learnt that its task was cancelled.
+//! The checker counts twice: running tasks in log order, and the leases that workers held in real
+//! time. Only the second count includes a worker that has not yet learnt that its task was
+//! cancelled.
 
 use super::log_replay::ReplayedLog;
 use super::recorded_run::RecordedRun;
@@ -46,7 +47,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::run_builder::{RunBuilder, task_event};
+    use super::super::sample_run_builder::{RunBuilder, task_event};
     use super::NAME;
     use serde_json::json;
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use super::Findings;
-use super::json_values::timestamp_ms;
+use super::json_helpers::timestamp_ms;
 
 /// A task's application and id.
 pub type TaskKey = (String, String);
@@ -24,14 +24,14 @@ pub enum Completion {
 pub struct Op {
     pub n: u64,
     pub f: String,
-    /// Absent for lists and bulk changes.
+    /// The task that the operation addresses; `None` for lists and bulk changes.
     pub key: Option<TaskKey>,
     /// `None` if the operation applies to all applications.
     pub app: Option<String>,
     pub request: Value,
     pub invoked_us: u64,
     pub end: Completion,
-    /// `u64::MAX` if the outcome is unknown.
+    /// When the operation completed; `u64::MAX` if its outcome is unknown.
     pub completed_us: u64,
     pub response: Value,
 }
@@ -86,7 +86,7 @@ impl TaskVersion {
     }
 }
 
-/// A delivery that the sink received.
+/// A delivery that the webhook sink received.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     pub key: TaskKey,

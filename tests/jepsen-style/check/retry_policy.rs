@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::json_values::{duration_ms, timestamp_ms};
+use super::json_helpers::{duration_ms, timestamp_ms};
 
 /// Upper bound of a back-off delay: 100 years.
 const DELAY_MAX_MS: u64 = 36_525 * 86_400_000;
@@ -19,8 +19,9 @@ pub struct TaskPolicy {
     pub timeout: u64,
     pub accept_timeout: u64,
     pub expires_at: Option<u64>,
-    /// The queue and the key of a task that workers lease.
+    /// The task's queue, if workers lease it.
     pub queue: Option<String>,
+    /// The task's concurrency key within its queue.
     pub queue_key: Option<String>,
 }
 

@@ -1,18 +1,19 @@
 //! Checks that every occurrence of every schedule has exactly one outcome, and the correct one.
 //!
 //! The expected occurrences are computed from the definitions in the log and the time ranges of
-//! their versions (`occurrences.rs`). The expected outcomes come from the reference model
+//! their versions (`schedule_occurrences.rs`). The expected outcomes come from the reference model
 //! (`model/schedules.rs`). They are compared with the run histories and audit results that the
-//! nodes reported at the end, the jitter in the log, and the deliveries that the sink recorded.
+//! nodes reported at the end, the jitter in the log, and the deliveries that the webhook sink
+//! recorded.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::json_values::{duration_ms, timestamp_ms};
+use super::json_helpers::{duration_ms, timestamp_ms};
 use super::log_replay::ReplayedLog;
 use super::model::{AttemptEnding, RunHistoryEntry, Schedule};
-use super::occurrences::occurrences_between;
 use super::recorded_run::{Delivery, RecordedRun, TaskKey};
+use super::schedule_occurrences::occurrences_between;
 use super::{Clock, Findings, Verdict};
 
 const NAME: &str = "schedules";
@@ -22,7 +23,7 @@ const MAX_OUTCOME_DELAY_MS: u64 = 5_000;
 const FINAL_CLOCK_SKEW_MS: u64 = 2_000;
 /// How long a fault can have effects after it ends.
 const FAULT_RECOVERY_US: u64 = 15_000_000;
-/// How long after a node has read a response the sink may record the end of the delivery.
+/// How long after a node has read a response the webhook sink may record the end of the delivery.
 const SINK_RECORD_DELAY_US: u64 = 250_000;
 
 /// Returns whether the run used any schedules.

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::queues::{APP, QUEUES};
+use super::queue_workers::{APP, QUEUES};
 use super::{Env, Phase, Request};
 
 pub const PATH: &str = "/v1/backup";
@@ -35,7 +35,7 @@ impl Backup {
     }
 }
 
-/// Returns the last backup and a uniformly chosen earlier one.
+/// Takes backups during the run. Returns the last one and a randomly chosen earlier one.
 pub(super) async fn take(env: &mut impl Env) -> Vec<Backup> {
     let (mut earlier, mut last, mut count) = (None, None, 0);
     env.sleep_between(3_000, 7_000).await;
@@ -60,8 +60,11 @@ pub(super) async fn take(env: &mut impl Env) -> Vec<Backup> {
     earlier.into_iter().chain(last).collect()
 }
 
-/// Reads the `tasks`, paused `apps` and `schedules` of a restored cluster, the tasks that it
-/// `leased` while paused, and the `fence` of a new task after a resume.
+/// Inspects a restored cluster, and returns an object with these fields:
+///
+/// * `tasks`, `apps`, `schedules`: its tasks, paused applications and schedules.
+/// * `leased`: the tasks that it leased while paused.
+/// * `fence`: the fencing token of a new task after a resume.
 ///
 /// # Errors
 /// Names the request that did not succeed within the timeout.

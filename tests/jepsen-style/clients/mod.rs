@@ -5,8 +5,8 @@
 //! The checkers `leases`, `queue_limits`, `feed` and `backups` read those records.
 
 pub mod backup;
-mod feed;
-mod queues;
+mod feed_consumer;
+mod queue_workers;
 
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ pub enum Phase {
     Load,
     /// Faults have ended, and workers complete the remaining tasks.
     Drain,
-    /// Clients return.
+    /// Clients exit.
     Stop,
 }
 
@@ -69,17 +69,17 @@ impl Response {
 /// A client's clock, randomness and network: real in the harness, simulated in the simulator.
 pub trait Env {
     fn phase(&self) -> Phase;
-    /// Microseconds since 1970, on the clock of the history.
+    /// Microseconds since 1970, on the clock that timestamps the recorded history.
     fn now_us(&self) -> u64;
     /// A random number in `0..end`.
     fn below(&mut self, end: u64) -> u64;
-    /// May return early when the phase changes.
+    /// Sleeps for `ms`, but may return early when the run's phase changes.
     async fn sleep(&mut self, ms: u64);
     /// Sends a request to a random node. `None` if no complete response arrived.
     async fn send(&mut self, request: Request) -> Option<Response>;
-    /// Submits a task as an operation of the history.
+    /// Submits a task, and records the operation in the history.
     fn submit(&mut self, task: Value);
-    /// Cancels a task as an operation of the history.
+    /// Cancels a task, and records the operation in the history.
     fn cancel(&mut self, app: &str, id: &str);
     /// Appends a record to `clients.ndjson`, adding the current time as `t`.
     fn record(&mut self, record: Value);
@@ -124,9 +124,9 @@ impl Role {
     /// Runs until [`Phase::Stop`] at the latest. Returns the backups to restore after the run.
     pub async fn run(self, mut env: impl Env) -> Vec<backup::Backup> {
         match self {
-            Role::Producer => queues::produce(&mut env).await,
-            Role::Worker(name) => queues::work(&mut env, name).await,
-            Role::Consumer(interval_ms) => feed::consume(&mut env, interval_ms).await,
+            Role::Producer => queue_workers::produce(&mut env).await,
+            Role::Worker(name) => queue_workers::work(&mut env, name).await,
+            Role::Consumer(interval_ms) => feed_consumer::consume(&mut env, interval_ms).await,
             Role::Backup => return backup::take(&mut env).await,
         }
         Vec::new()

@@ -11,7 +11,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::partition::isolating_links;
+use super::network_partition::isolating_links;
 use super::{ActiveFault, FaultError};
 use crate::rng::Rng;
 use crate::support::node::binary;

@@ -7,7 +7,8 @@ use crate::rng::Rng;
 use crate::tcp_proxy::{CLIENTS, LinkMode};
 use crate::test_cluster::TestCluster;
 
-/// Sets the mode of `links`. Ending the fault fails if no data was affected.
+/// Makes the proxies apply `mode` to `links`. When the fault ends, it is an error if no data was
+/// affected.
 fn inject(
     cluster: &mut TestCluster,
     nodes: Vec<u64>,
@@ -33,7 +34,7 @@ fn on_one_node(
     mode: LinkMode,
 ) -> Result<ActiveFault, FaultError> {
     let victim = cluster.choose_target(rng);
-    let links = super::partition::isolating_links(cluster, victim);
+    let links = super::network_partition::isolating_links(cluster, victim);
     inject(cluster, vec![victim], links, mode)
 }
 
@@ -78,7 +79,7 @@ fn on_client_links(
     nodes.truncate(rng.between(1, 2) as usize);
     let responses_only = rng.percent(30);
     let links = nodes.iter().flat_map(|id| match responses_only {
-        // Requests arrive, but responses are affected.
+        // Requests arrive intact, and only the responses are affected.
         true => vec![(*id, CLIENTS)],
         false => vec![(*id, CLIENTS), (CLIENTS, *id)],
     });

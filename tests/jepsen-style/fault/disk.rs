@@ -1,4 +1,4 @@
-//! Disk faults: full, stalled, failing, and power loss. `loop_disk.rs` provides the disks.
+//! Disk faults: full, stalled, failing, and power loss. `loop_device_disk.rs` provides the disks.
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
@@ -7,11 +7,11 @@ use std::fs::File;
 use std::path::Path;
 
 use super::{ActiveFault, FaultError};
-use crate::loop_disk::LoopDisk;
+use crate::loop_device_disk::LoopDisk;
 use crate::rng::Rng;
 use crate::test_cluster::TestCluster;
 
-/// Largest and smallest allocation when filling a disk, in bytes.
+/// Largest allocation when filling a disk, in bytes.
 const MAX_FILL_CHUNK: u64 = 64 << 20;
 const MIN_FILL_CHUNK: u64 = 1 << 10;
 pub(super) const FILLER: &str = "filler";

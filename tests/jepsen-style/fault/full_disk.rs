@@ -16,7 +16,8 @@ const PROBES: u32 = 16;
 /// How long to wait until every node owns shards. On an overloaded machine the leader keeps them all.
 const SPREAD_WAIT_MS: u64 = 10_000;
 const BALLAST_BYTES: u64 = 256 << 10;
-/// More than a follower applies from memory while its writes block.
+/// Log data to write: more than a follower will apply from memory while its disk writes are
+/// blocked.
 const UNSYNCED_BYTES: u64 = 5 * BALLAST_BYTES;
 
 pub fn stays_full(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {

@@ -10,13 +10,13 @@ pub mod clock;
 mod connections;
 mod disk;
 mod full_disk;
-mod load;
+mod kill_and_pause;
 mod lost_files;
 mod membership;
-mod netns;
-mod partition;
-mod processes;
-mod receiver;
+mod network_partition;
+mod overload;
+mod packet_loss;
+mod webhook_receiver;
 
 use serde_json::Value;
 
@@ -90,7 +90,7 @@ type InjectFault = fn(&mut TestCluster, &mut Rng) -> Result<ActiveFault, FaultEr
 
 /// A kind of fault that a plan can schedule.
 pub struct FaultKind {
-    /// The name that `--nemesis` selects it by.
+    /// The name by which `--nemesis` selects this fault.
     pub family: &'static str,
     pub variant: &'static str,
     /// Minimum and maximum duration, in milliseconds.
@@ -116,12 +116,12 @@ impl FaultKind {
 
 const BRIEF: (u64, u64) = (100, 500);
 const SHORT: (u64, u64) = (1_000, 3_000);
-/// Longer than a leader election with the `fast` timing.
+/// A fault duration range (ms) that outlasts a leader election with the `fast` Raft timing.
 const MEDIUM: (u64, u64) = (1_500, 4_000);
-/// Longer than a clock jump must persist before a node accepts it.
+/// A fault duration range (ms) long enough for a node to accept a clock jump as permanent.
 const LONG: (u64, u64) = (4_500, 6_000);
 
-/// Longer than all leases and timeouts.
+/// A fault duration range (ms) that outlasts all leases and timeouts.
 const VERY_LONG: (u64, u64) = (8_000, 25_000);
 
 const fn kind(
@@ -149,29 +149,34 @@ pub const PROXY_FAMILIES: [&str; 2] = ["partition", "wire"];
 
 /// Every kind of fault, grouped by family.
 pub const FAULTS: &[FaultKind] = &[
-    kind("none", "quiet", SHORT, load::no_fault),
-    kind("kill", "one", SHORT, processes::kill_one),
-    kind("kill", "minority", MEDIUM, processes::kill_minority),
-    kind("kill", "all", SHORT, processes::kill_all),
-    kind("restart", "after-lease", BRIEF, processes::kill_after_lease),
-    kind("pause", "leader", MEDIUM, processes::pause_leader),
-    kind("pause", "any", MEDIUM, processes::pause_any),
+    kind("none", "quiet", SHORT, overload::no_fault),
+    kind("kill", "one", SHORT, kill_and_pause::kill_one),
+    kind("kill", "minority", MEDIUM, kill_and_pause::kill_minority),
+    kind("kill", "all", SHORT, kill_and_pause::kill_all),
+    kind(
+        "restart",
+        "after-lease",
+        BRIEF,
+        kill_and_pause::kill_after_lease,
+    ),
+    kind("pause", "leader", MEDIUM, kill_and_pause::pause_leader),
+    kind("pause", "any", MEDIUM, kill_and_pause::pause_any),
     FaultKind {
         slow: true,
-        ..kind("pause", "long", VERY_LONG, processes::pause_any)
+        ..kind("pause", "long", VERY_LONG, kill_and_pause::pause_any)
     },
-    kind("partition", "halves", MEDIUM, partition::halves),
-    kind("partition", "ring", MEDIUM, partition::ring),
-    kind("partition", "one-way", MEDIUM, partition::one_way),
-    kind("partition", "leader", MEDIUM, partition::leader),
-    kind("partition", "bridge", MEDIUM, partition::bridge),
-    kind(NETNS, "halves", MEDIUM, netns::halves),
-    kind(NETNS, "ring", MEDIUM, netns::ring),
-    kind(NETNS, "one-way", MEDIUM, netns::one_way),
-    kind(NETNS, "leader", MEDIUM, netns::leader),
-    kind(NETNS, "bridge", MEDIUM, netns::bridge),
-    kind(NETNS, "unplugged", MEDIUM, netns::unplugged),
-    kind(NETNS, "narrow", MEDIUM, netns::narrow),
+    kind("partition", "halves", MEDIUM, network_partition::halves),
+    kind("partition", "ring", MEDIUM, network_partition::ring),
+    kind("partition", "one-way", MEDIUM, network_partition::one_way),
+    kind("partition", "leader", MEDIUM, network_partition::leader),
+    kind("partition", "bridge", MEDIUM, network_partition::bridge),
+    kind(NETNS, "halves", MEDIUM, packet_loss::halves),
+    kind(NETNS, "ring", MEDIUM, packet_loss::ring),
+    kind(NETNS, "one-way", MEDIUM, packet_loss::one_way),
+    kind(NETNS, "leader", MEDIUM, packet_loss::leader),
+    kind(NETNS, "bridge", MEDIUM, packet_loss::bridge),
+    kind(NETNS, "unplugged", MEDIUM, packet_loss::unplugged),
+    kind(NETNS, "narrow", MEDIUM, packet_loss::narrow),
     kind("wire", "delay", MEDIUM, connections::delay),
     kind("wire", "half-open", MEDIUM, connections::half_open),
     kind("wire", "truncate", MEDIUM, connections::truncate),
@@ -189,7 +194,7 @@ pub const FAULTS: &[FaultKind] = &[
     kind("disk", "full", MEDIUM, disk::full),
     kind("disk", "stalled", MEDIUM, disk::stalled),
     kind("disk", "errors", MEDIUM, disk::errors),
-    // Each injection doubles the size of the log.
+    // Inject this fault only once, because each injection doubles the size of the log.
     FaultKind {
         once: true,
         ..kind(FULL_DISK, "stays", BRIEF, full_disk::stays_full)
@@ -198,11 +203,11 @@ pub const FAULTS: &[FaultKind] = &[
     kind("files", "any", BRIEF, lost_files::any),
     kind("power", "one", SHORT, disk::power_one),
     kind("power", "all", SHORT, disk::power_all),
-    kind("receiver", "evil", MEDIUM, receiver::misbehaving),
-    kind("receiver", "hanging", SHORT, receiver::hanging),
-    kind("overload", "tenfold", SHORT, load::tenfold),
-    kind("overload", "greedy", MEDIUM, load::greedy),
-    kind("snapshot", "lagging", MEDIUM, load::lagging),
+    kind("receiver", "evil", MEDIUM, webhook_receiver::misbehaving),
+    kind("receiver", "hanging", SHORT, webhook_receiver::hanging),
+    kind("overload", "tenfold", SHORT, overload::tenfold),
+    kind("overload", "greedy", MEDIUM, overload::greedy),
+    kind("snapshot", "lagging", MEDIUM, overload::lagging),
     kind("lead", "moved", SHORT, membership::transfer_leadership),
     kind("drain", "drained", MEDIUM, membership::drain),
     FaultKind {

@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 
 use super::client::{Request, classify};
 use super::{WorkloadClient, task};
-use crate::recording::{Completion, OpInfo};
+use crate::history_recorder::{Completion, OpInfo};
 use crate::support::http::HttpResponse;
 use crate::support::now_ms;
 
 const APP: &str = "herd";
-/// First process number for batch lines. Each line is a separate operation with its own process.
+/// First Jepsen process id for tasks submitted in a batch. Each task is a separate operation with
+/// its own process id.
 const FIRST_PROCESS: u64 = 1_000_000_000;
 
 pub fn run(client: &mut WorkloadClient) {

@@ -1,5 +1,5 @@
 //! The workload's HTTP client. It sends each operation once and records its completion as ok, fail
-//! or unknown, as classified by `support/told.rs`.
+//! or unknown, as classified by `support/op_result.rs`.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::WorkloadState;
 use super::contended_tasks::HotTasks;
-use crate::recording::{Completion, OpInfo};
+use crate::history_recorder::{Completion, OpInfo};
 use crate::rng::Rng;
 use crate::support::http::{Client, HttpResponse};
 use crate::support::op_result::classify_response;
@@ -18,7 +18,8 @@ pub use crate::support::op_result::checked_fields;
 
 /// Time after which a request is abandoned, and its outcome is unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Added to a client's process number after an operation with an unknown outcome.
+/// Added to a client's Jepsen process id after an operation with an unknown outcome, because that
+/// id must not be reused.
 const PROCESS_INCREMENT: u64 = 1_000;
 
 /// A client that runs on one thread, acts as one Jepsen process at a time, and keeps a connection

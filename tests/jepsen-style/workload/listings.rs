@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::WorkloadClient;
 use super::client::{Request, checked_fields, classify};
-use crate::recording::{Completion, OpInfo};
+use crate::history_recorder::{Completion, OpInfo};
 
 const FILTERS: [(&str, &str); 5] = [
     ("plain", ""),

@@ -3,17 +3,17 @@
 
 mod app_pauses;
 mod async_completion;
-mod bulk;
+mod bulk_actions;
 mod bursts;
 mod client;
+mod consumer_partitions;
 mod contended_tasks;
 mod far_future;
-mod greedy_app;
+mod flooding_app;
 mod listings;
 mod reads;
 mod retries;
 mod schedules;
-mod shard_sets;
 mod submits;
 
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::recording::History;
+use crate::history_recorder::History;
 use crate::rng::Rng;
 use crate::support::{now_ms, sleep_for};
 use crate::test_cluster::Endpoints;
@@ -34,7 +34,8 @@ pub use client::{OpResult, Request, WorkloadClient};
 pub use listings::list_all;
 pub use schedules::{fetch_schedule_report, perform_schedule_op};
 
-/// Number of recently acknowledged tasks, and of recent labels, that are kept for the readers.
+/// How many recently acknowledged tasks, and how many recent labels, are remembered for the clients
+/// that read and list tasks.
 const RECENT_MAX: usize = 400;
 /// Interval at which a sleeping client checks the stop flag.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -49,8 +50,9 @@ pub struct LoadControl {
     greedy: AtomicBool,
     /// Whether clients pause between rounds.
     throttled: AtomicBool,
-    /// Number of the greedy application's tasks that were accepted; `rejected` counts the others.
+    /// Number of the flooding application's tasks that were accepted.
     pub accepted: AtomicU64,
+    /// Number of the flooding application's tasks that were rejected.
     pub rejected: AtomicU64,
 }
 
@@ -193,12 +195,12 @@ const CLIENTS: [(&str, usize, ClientRound); 13] = [
     ("retries", 1, retries::run),
     ("herds", 1, bursts::run),
     ("lists", 1, listings::run),
-    ("bulk", 1, bulk::run),
+    ("bulk", 1, bulk_actions::run),
     ("reads", 2, reads::run),
     ("schedules", 1, schedules::run),
     ("pauses", 1, app_pauses::run),
-    ("greedy", 1, greedy_app::run),
-    ("sets", 2, shard_sets::run),
+    ("greedy", 1, flooding_app::run),
+    ("sets", 2, consumer_partitions::run),
 ];
 
 /// The running workload threads.

@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 use std::path::Path;
 
-use super::dst_tables::{DstTable, EXPRESSIONS, POLICIES, dst_tables};
+use super::dst_table_parser::{DstTable, EXPRESSIONS, POLICIES, dst_tables};
 use crate::support::cluster::Cluster;
 use crate::support::fake_clock::{faketime, set_fake_clock};
 use crate::support::receiver::Receiver;
-use crate::support::run_history::{RunEntry, create, planned_runs, wait_clean_audit, with};
+use crate::support::schedule_helpers::{RunEntry, create, planned_runs, wait_clean_audit, with};
 use crate::support::{now_ms, sleep_for, wait_for};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -178,7 +178,7 @@ fn run_through_transition(night: &DstTable, library: &Path) {
         night.date,
         night.zone
     );
-    // The fake clock's offset is a whole number of seconds.
+    // No task fires early by the nodes' fake clock, which is shifted by a whole number of seconds.
     assert!(delays.iter().all(|late| *late >= 0), "{delays:?}");
     println!(
         "{} {}: {at_jump} fired at the jump, {delays:?} ms after it",

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use crate::support::cluster::Cluster;
-use crate::support::consistency::assert_same_state;
 use crate::support::receiver::Receiver;
-use crate::support::run_history::{create, definition, ok, planned_runs, wait_clean_audit};
+use crate::support::replica_consistency::assert_same_state;
+use crate::support::schedule_helpers::{create, definition, ok, planned_runs, wait_clean_audit};
 use crate::support::{now_ms, sleep_until, wait_for};
 
 const OUTAGE_MS: u64 = 600_000;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::receiver::Receiver;
-use crate::support::run_history::{
+use crate::support::schedule_helpers::{
     assert_repeats_explained, create, definition, ok, timestamp_ms, wait_clean_audit,
 };
 use crate::support::{now_ms, sleep_until, wait_for};

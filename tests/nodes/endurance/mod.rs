@@ -5,7 +5,7 @@
 //! endurance` runs them all and prints their measurements, and `just endurance long_outage` runs
 //! one.
 
-mod dst_tables;
+mod dst_table_parser;
 mod dst_transitions;
 mod long_outage;
 mod many_schedules;

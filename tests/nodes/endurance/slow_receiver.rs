@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::support::cluster::Cluster;
 use crate::support::receiver::{ANY_TASK, Arrival, Receiver, Reply};
-use crate::support::run_history::{
+use crate::support::schedule_helpers::{
     assert_repeats_explained, counts, create, definition, planned_runs, wait_clean_audit,
 };
 use crate::support::{now_ms, seconds, sleep_until};
@@ -60,7 +60,8 @@ fn soak_runs_that_take_three_periods_never_overlap() {
             lines.len(),
             "{name}: each occurrence ran or was skipped: {counts:?}"
         );
-        // Every fourth occurrence finds the receiver idle. The leader failure costs a few more.
+        // At most every fourth occurrence finds the receiver idle and runs. The leader failure
+        // causes a few more to be skipped.
         let max_runs = lines.len() / 4 + 1;
         assert!(
             (2..=max_runs).contains(&ran),

@@ -95,7 +95,8 @@ fn abandoned_polls_receive_no_tasks() {
         let queues = QUEUES.map(|queue| format!("{how}-{queue}"));
         let mut polls = Vec::new();
         for queue in &queues {
-            // A lease that went to the abandoned poll would outlast the test.
+            // Use long leases, so that a task wrongly leased to the abandoned poll stays leased
+            // until the test ends.
             configure(cluster.node(leader), queue, "1h");
             polls.push(open_poll(cluster.node(polled), queue));
         }
@@ -228,7 +229,8 @@ fn repeated_request_returns_its_lease_from_any_owner() {
             submit(node, queue, &format!("{queue}-{n}"));
         }
     }
-    // Each poll asks the owners in a random order, and all of them have more tasks.
+    // A repeated poll must return the same lease, although it asks the queue owners in a random
+    // order and all of them have more tasks.
     for n in 0..20 {
         let poll = json!({ "worker": "w", "queues": QUEUES, "request": n.to_string() });
         let fetch = || request(node, "POST", "/v1/leases", &poll)["tasks"][0]["lease"].take();

@@ -70,7 +70,8 @@ fn task(queue: &str, id: usize, delay_ms: usize) -> Value {
         "target": { "queue": queue }, "retry": { "attempts": 1 } })
 }
 
-/// Alternates SIGKILL and SIGTERM, of all nodes and of one, each right after a lease.
+/// Restarts nodes right after a lease is granted, alternating between SIGKILL and SIGTERM, and
+/// between all nodes and one.
 fn restart_after_leases(nodes: u64, restarts: usize) {
     let mut cluster = Cluster::new(nodes).start();
     let queues = &QUEUES[..3];
@@ -107,7 +108,8 @@ fn restart_after_leases(nodes: u64, restarts: usize) {
     assert_eq!(workers.wait_for_leases(restarts).len(), restarts);
 }
 
-/// Tasks fall due throughout. Each has one attempt and a lease of an hour, so a lost lease fails the test.
+/// Restarts the nodes in turn while tasks keep falling due. Each task has one attempt and a lease
+/// of an hour, so a lost lease fails the test.
 fn rolling_restart(restarts: usize) {
     const TASKS_PER_RESTART: usize = 40;
     let mut cluster = Cluster::new(3).start();

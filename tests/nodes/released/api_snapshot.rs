@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 use crate::support::http::Client;
-use crate::support::run_history::ok;
+use crate::support::schedule_helpers::ok;
 
 /// Response bodies by URL path.
 pub type ApiSnapshot = BTreeMap<String, Value>;

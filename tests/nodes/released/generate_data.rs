@@ -9,7 +9,7 @@ use super::{RECEIVER, cluster_without_purge, folder, verify_log};
 use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::receiver::{Receiver, Reply};
-use crate::support::run_history::{create, definition, ok, wait_clean_audit, with};
+use crate::support::schedule_helpers::{create, definition, ok, wait_clean_audit, with};
 use crate::support::{now_ms, seconds, sleep_for, wait_for};
 
 const FAR: &str = "2090-01-01T00:00:00Z";
@@ -34,7 +34,7 @@ fn generate() {
 
     let client = &mut cluster.client(1);
     create_schedules(client);
-    // Runs are planned slightly ahead.
+    // Allow extra time, because schedule runs are planned slightly before they are due.
     let fired = now_ms() + 3_000;
     create_tasks(client);
     create_chains(client);
@@ -280,7 +280,8 @@ fn create_shard_sets(client: &mut Client) {
     total(client, "idle", 3);
     ok(client.post("/v1/shards/consumers/fill", &json!({ "window": LONG })));
     (0..3).for_each(|_| drop(ok(client.post("/v1/shards/consumers/pop", &json!({})))));
-    // The new size applies from the next fill.
+    // Resize the shard set in mid-round. The new number of partitions applies only from the next
+    // round.
     total(client, "consumers", 7);
 }
 

@@ -9,7 +9,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http::Client;
 use crate::support::node::binary;
 use crate::support::receiver::Receiver;
-use crate::support::run_history::ok;
+use crate::support::schedule_helpers::ok;
 use crate::support::wait_for;
 use api_snapshot::{ApiSnapshot, differences, read_snapshot};
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 //!
 //! Each test prints its measurements: `cargo test --test nodes shard_ownership:: -- --nocapture`.
 
-mod placement;
+mod attempt_placement;
+use crate::support::background_load::{FULL, Load, LoadSize, SMALL};
 use crate::support::cluster::Cluster;
-use crate::support::load::{FULL, Load, LoadSize, SMALL};
 use crate::support::receiver::Receiver;
 use crate::support::tasks::task;
 use crate::support::{now_ms, wait_for};
@@ -137,7 +137,8 @@ fn stop_owner(size: LoadSize) {
     let leader = cluster.wait_ready();
     let follower = leader % 3 + 1;
     assert_eq!(cluster.node(follower).terminate().code(), Some(0));
-    // The node exits only after the move has committed; a linearizable read makes it visible.
+    // The node exits only after the move of its shards has committed; a linearizable read makes the
+    // move visible.
     cluster.client(leader).query("/v1/stats");
     let owners = owned(&cluster, leader);
     assert!(!owners.contains_key(&follower), "{owners:?}");

@@ -103,7 +103,7 @@ mod tests {
             let task = Task {
                 stage: Stage::Triggered,
                 at: Time(10_000),
-                ..crate::api::base::task_response::tests::task(&text)
+                ..crate::api::wire_format::task_response::tests::task(&text)
             };
             explanation(&task, &rows)
         };
@@ -115,7 +115,7 @@ mod tests {
         let handled = Task {
             stage: Stage::Triggered,
             at: Time(10_000),
-            ..crate::api::base::task_response::tests::task(
+            ..crate::api::wire_format::task_response::tests::task(
                 r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"invoke":"demo.run(1)"}}"#,
             )
         };
@@ -129,7 +129,7 @@ mod tests {
         let expiring = Task {
             stage: Stage::Scheduled,
             at: Time(1_900_000_000_000),
-            ..crate::api::base::task_response::tests::task(json)
+            ..crate::api::wire_format::task_response::tests::task(json)
         };
         let rows = [row(1, 1_000, RowKind::Submitted, 0, expiring.at.0)];
         assert!(explanation(&expiring, &rows).contains("It will not run"));

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::phrases::{DelayCause, ExecutorKind, describe_result};
-use crate::api::base::lenient::unbounded_span;
-use crate::api::base::stored_text::display_text;
 use crate::api::tasks::explain::attempt_lateness;
+use crate::api::wire_format::lenient::unbounded_span;
+use crate::api::wire_format::stored_text::display_text;
 use crate::executor::target_of;
 use crate::model::limits::LATE_AFTER;
 use crate::model::{NodeId, Row, RowKind, Span, Spec, Stage, Time};
@@ -40,7 +40,7 @@ struct IncidentGroup {
     last: Time,
     /// The longest delay among the late attempts.
     worst: Span,
-    /// The number of affected tasks that are now done, dead or cancelled, and unfinished.
+    /// The number of affected tasks by current state: `[done, dead or cancelled, unfinished]`.
     tasks: [usize; 3],
     examples: Vec<String>,
 }
@@ -69,18 +69,19 @@ pub struct IncidentView {
 
 /// Accumulates the incidents in a time window.
 #[derive(Debug)]
-pub struct IncidentTally {
+pub struct IncidentCollector {
     from: Time,
     to: Time,
     groups: BTreeMap<(String, Incident), IncidentGroup>,
-    /// The number of attempts that ended in the window; `healthy` counts those without problems.
+    /// The number of attempts that ended in the window.
     ended: usize,
+    /// The number of attempts that ended in the window without any problem.
     healthy: usize,
 }
 
-impl IncidentTally {
-    pub fn new(from: Time, to: Time) -> IncidentTally {
-        IncidentTally {
+impl IncidentCollector {
+    pub fn new(from: Time, to: Time) -> IncidentCollector {
+        IncidentCollector {
             from,
             to,
             groups: BTreeMap::new(),

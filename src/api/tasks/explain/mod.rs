@@ -1,8 +1,8 @@
 //! Explains a task's history in plain language.
 //!
-//! The explanation is a pure function of the task's history rows, so it is the same on every node
-//! and after every replay. Lateness is broken down by cause, because users need to know which
-//! component delayed a task.
+//! The explanation is a pure function of the task's history entries (`Row`), so it is the same on
+//! every node and after every replay. Lateness is broken down by cause, because users need to know
+//! which component delayed a task.
 
 mod current_status;
 pub(crate) mod incidents;
@@ -15,7 +15,7 @@ use self::current_status::describe_current_status;
 use self::phrases::{
     ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
 };
-use crate::api::base::stored_text::display_text;
+use crate::api::wire_format::stored_text::display_text;
 use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
@@ -27,7 +27,7 @@ pub fn explain(task: &Task, rows: &[Row], now: Time) -> Vec<String> {
     sentences
 }
 
-/// Returns the lateness of each finished attempt, with the row that ended it.
+/// Returns the lateness of each finished attempt, with the history entry that ended it.
 pub fn attempt_lateness<'a>(task: &'a Task, rows: &'a [Row]) -> Vec<(&'a Row, LatenessBreakdown)> {
     Narrator::from_rows(task, rows).attempts
 }
@@ -39,9 +39,9 @@ struct Narrator<'a> {
     /// The due time that the next attempt's lateness is measured from.
     due: Time,
     submitted: Time,
-    /// When the current attempt's trigger was applied.
+    /// When the current attempt was triggered (assigned to a node for delivery).
     triggered: Option<Time>,
-    /// When the first attempt in a chain of redispatches was dispatched.
+    /// When the attempt was first dispatched, before any redispatch to another node or worker.
     first_dispatched: Option<Time>,
     /// The cause of the most recent redispatch.
     redispatch_cause: RedispatchCause,
@@ -197,7 +197,7 @@ impl<'a> Narrator<'a> {
         let first_dispatched = self.first_dispatched.unwrap_or(row.at);
         self.triggered = Some(row.at);
         self.first_dispatched = Some(first_dispatched);
-        // In a redispatch row, `by` holds the cause instead of a principal.
+        // In the history entry for a redispatch, `by` holds the cause instead of a principal.
         let cause = row.by.as_deref().unwrap_or("no cause given");
         let (redispatch_cause, summary) = match cause {
             WATCHDOG => (RedispatchCause::Lost, "Its attempt was lost"),
@@ -320,7 +320,7 @@ mod tests {
     use crate::model::{AttemptEnd, Epoch, Fence, Span};
 
     pub fn task(stage: Stage, at: u64) -> Task {
-        let mut task = crate::api::base::task_response::tests::task(
+        let mut task = crate::api::wire_format::task_response::tests::task(
             r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}},"retry":{"attempts":2}}"#,
         );
         (task.stage, task.at, task.owner) = (stage, Time(at), 2);

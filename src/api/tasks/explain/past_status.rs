@@ -1,13 +1,13 @@
-//! Describes a task's status at a past time, using only its history rows.
+//! Describes a task's status at a past time, using only its history entries.
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
-use crate::api::base::stored_text::display_text;
+use crate::api::wire_format::stored_text::display_text;
 use crate::model::{Row, RowKind, Span, Spec, Stage, Task, Time};
 
 /// Describes what the task was doing at time `at`.
 pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
     let (before, after) = rows.split_at(rows.partition_point(|row| row.at <= at));
-    // These rows are informational and do not change the task's stage.
+    // Skip history entries that are only informational and do not change the task's stage.
     let changes_stage = |row: &&Row| {
         let informational = [
             RowKind::Stale,
@@ -64,8 +64,8 @@ fn describe_waiting(last: &Row, at: Time) -> String {
     }
 }
 
-/// Describes an attempt that was assigned to a node at time `at`, using its end row for the
-/// outcome.
+/// Describes an attempt that was assigned to a node at time `at`. The outcome comes from the
+/// history entry that ended the attempt.
 fn describe_attempt(last: &Row, after: &[Row], at: Time, executor: ExecutorKind) -> String {
     let (attempt, node) = (last.fence.attempt, last.node);
     let end_row = after
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn queue_task_that_reported_progress_is_still_running() {
-        let task = crate::api::base::task_response::tests::task(
+        let task = crate::api::wire_format::task_response::tests::task(
             r#"{"app":"a","target":{"queue":"mail"}}"#,
         );
         let mut rows = rows();
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn describes_each_phase_of_a_task() {
-        let mut task = crate::api::base::task_response::tests::task(
+        let mut task = crate::api::wire_format::task_response::tests::task(
             r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}}}"#,
         );
         task.stage = Stage::Done;

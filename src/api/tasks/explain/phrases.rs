@@ -1,6 +1,6 @@
 //! Phrases shared by explanations: lateness by cause, attempt outcomes and principals.
 
-use crate::api::base::stored_text::display_text;
+use crate::api::wire_format::stored_text::display_text;
 use crate::model::{AttemptEnd, Paused, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
@@ -11,11 +11,11 @@ const ON_TIME: Span = Span::millis(20);
 pub struct LatenessBreakdown {
     pub due: Time,
     pub submitted: Time,
-    /// When the attempt was first dispatched to an owner.
+    /// When the attempt was first dispatched to a node.
     pub first_dispatched: Option<Time>,
-    /// When the attempt was dispatched to the owner that executed it.
+    /// When the attempt was dispatched to the node that executed it.
     pub triggered: Option<Time>,
-    /// Why the attempt was redispatched between those two times.
+    /// Why the attempt was redispatched between `first_dispatched` and `triggered`.
     pub redispatch_cause: RedispatchCause,
     pub started: Time,
     pub queued: Span,
@@ -26,11 +26,11 @@ pub struct LatenessBreakdown {
 /// Why an attempt was redispatched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RedispatchCause {
-    /// Its shard moved to another node.
+    /// The task's shard moved to another node.
     ShardMoved,
-    /// The remote executor never responded.
+    /// The node that was to deliver the attempt on the shard owner's behalf never responded.
     NoResponse,
-    /// Its worker released the lease.
+    /// The worker released its lease on the task.
     Released,
     Lost,
 }
@@ -248,7 +248,7 @@ pub fn describe_result(end: &AttemptEnd, executor: ExecutorKind) -> String {
     }
 }
 
-/// Returns a suffix such as ` by token`, or an empty string if the row has no principal.
+/// Returns a suffix such as ` by token`, or an empty string if the history entry has no principal.
 pub fn by_suffix(row: &Row) -> String {
     row.by
         .as_deref()

@@ -11,15 +11,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::incidents::{IncidentTally, IncidentView, describe_cluster_events};
+use super::incidents::{IncidentCollector, IncidentView, describe_cluster_events};
 use super::local_time::LocalTimeFormat;
 use super::past_status::{describe_status_at, distance_to_activity};
-use crate::api::base::problem::{ApiResult, Problem};
-use crate::api::base::url_params::Params;
 use crate::api::request::Api;
-use crate::api::request::propose::{json, unexpected_outcome};
+use crate::api::request::propose_events::{json, unexpected_outcome};
 use crate::api::tasks::explain::explain;
 use crate::api::tasks::list::TaskFilterDto;
+use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::url_params::Params;
 use crate::executor::BreakerState;
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Span, Time};
@@ -29,7 +29,7 @@ use crate::state::{TaskFilter, TaskHistory, TimeWindowScan};
 /// Default window before and after the requested time.
 const DEFAULT_WINDOW: Span = Span::minutes(1);
 const MAX_WINDOW: Span = Span::hours(1);
-/// The window is never narrowed below this.
+/// Lower limit for the window, which is narrowed when it contains too many events to scan.
 const MIN_WINDOW: Span = Span::seconds(1);
 /// Maximum number of tasks explained in full, nearest first.
 const MAX_EXPLAINED_TASKS: usize = 10;
@@ -42,15 +42,16 @@ const RECENT: Span = Span::minutes(1);
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ExplanationAt)]
 pub struct WindowExplanation {
-    /// The start of the examined window; `to` is its end.
+    /// The start of the examined window.
     pub from: Time,
     pub to: Time,
     /// The explanation. Times use the UTC offset of the `at` parameter.
     pub sentences: Vec<String>,
-    /// With a label: the matching tasks, nearest in time first.
+    /// If the request has a label filter: the matching tasks, nearest in time first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<TaskAtTime>,
-    /// Without a label: the incidents.
+    /// If the request has no label filter: the failures and delays in the window, grouped by target
+    /// and cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<IncidentView>,
     /// Whether all available data for the window was examined.
@@ -293,7 +294,7 @@ impl ExplainQuery {
     ) -> Result<WindowExplanation, Problem> {
         let requested = self.within;
         let (tally, scan) = loop {
-            let mut tally = IncidentTally::new(self.from, self.to);
+            let mut tally = IncidentCollector::new(self.from, self.to);
             let mut scan = TimeWindowScan::new(self.from, self.to, self.filter.app.as_deref());
             cluster.around(&mut scan, &mut |history| tally.add(history))?;
             let missed = scan.truncated_at.is_some_and(|reached| reached < self.at);

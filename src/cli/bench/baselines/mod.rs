@@ -1,27 +1,28 @@
 //! `horolog bench baselines`: measures the best results that this machine allows.
 
-pub mod apply_and_append;
-pub mod bare_client;
-pub mod bare_server;
-pub mod disk;
-pub mod jitter;
+pub mod disk_fsync;
+pub mod http_client;
+pub mod minimal_http_server;
+pub mod state_and_log;
 mod state_fixture;
+pub mod timer_jitter;
 
 use anyhow::Result;
 use std::time::Duration;
 
-use self::bare_server::BareServer;
-use super::load::request::{RequestSpec, UNREACHABLE_URL};
-use super::load::{Load, LoadStats};
+use self::minimal_http_server::BareServer;
+use super::load_generator::request_template::{RequestSpec, UNREACHABLE_URL};
+use super::load_generator::{Load, LoadStats};
 use super::report::Measurement;
 use super::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
 
-/// Batch size for baseline Hb.
+/// Batch size when measuring batch submits to the baseline HTTP server.
 const BATCH_LINES: usize = 1_000;
-/// Concurrent requests for baseline X. A node allows more per target by default.
+/// Concurrent requests when measuring the HTTP client on its own. By default, a node allows more
+/// than this per target.
 const CLIENT_CONCURRENCY: usize = 64;
-/// Longer disk measurements would only add wear.
+/// Maximum duration of a disk measurement; a longer one would only add wear.
 const DISK_DURATION_MAX: Duration = Duration::from_secs(2);
 
 /// Measures all baselines.
@@ -29,7 +30,7 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
     let connections = bench.connections(&[1, 64, 256]);
     bench.progress.add_steps(10 + connections.len());
     for files in [1, 3] {
-        for size in disk::SIZES {
+        for size in disk_fsync::SIZES {
             measure_fsync(bench, size, files)?;
         }
     }
@@ -44,12 +45,13 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
     Ok(())
 }
 
-/// Measures baseline f (append and fsync) for one size. Returns the median latency in microseconds.
+/// Measures append plus fsync for one block size (baseline `f`). Returns the median latency in
+/// microseconds.
 pub fn measure_fsync(bench: &mut BenchRun, size: usize, files: usize) -> Result<u64> {
     let label = format!("append and fsync {} KiB, {files} in parallel", size >> 10);
     bench.progress.step(&label);
     let span = bench.duration().min(DISK_DURATION_MAX);
-    let appends = disk::measure(&bench.dir, size, files, span)?;
+    let appends = disk_fsync::measure(&bench.dir, size, files, span)?;
     let p50 = appends.latency.value_at_quantile(0.5);
     let mib = appends.bytes_per_second / f64::from(1 << 20);
     bench.report.add(
@@ -60,23 +62,23 @@ pub fn measure_fsync(bench: &mut BenchRun, size: usize, files: usize) -> Result<
     Ok(p50)
 }
 
-/// Measures baseline H: single submits to the bare server.
+/// Measures single submits to a minimal HTTP server that stores nothing (baseline `H`).
 pub fn measure_single_submits(bench: &mut BenchRun, connections: usize) -> Result<LoadStats> {
     bench.progress.step(format!("H({connections})"));
     let label = format!("bare server, submits, {connections} connections");
     measure_bare_server(bench, "H", label, None, connections)
 }
 
-/// Measures baseline Hb: batch submits to the bare server. Returns tasks per second.
+/// Measures batch submits to a minimal HTTP server that stores nothing (baseline `Hb`). Returns
+/// tasks per second.
 pub fn measure_batch_submits(
     bench: &mut BenchRun,
-    measure_batch_submits: usize,
+    batch_size: usize,
     connections: usize,
 ) -> Result<f64> {
-    bench.progress.step(format!("Hb({measure_batch_submits})"));
-    let label =
-        format!("bare server, batches of {measure_batch_submits}, {connections} connections");
-    Ok(measure_bare_server(bench, "Hb", label, Some(measure_batch_submits), connections)?.rate())
+    bench.progress.step(format!("Hb({batch_size})"));
+    let label = format!("bare server, batches of {batch_size}, {connections} connections");
+    Ok(measure_bare_server(bench, "Hb", label, Some(batch_size), connections)?.rate())
 }
 
 fn measure_bare_server(
@@ -106,7 +108,7 @@ fn measure_bare_server(
 
 fn measure_http_client(bench: &mut BenchRun) -> Result<()> {
     bench.progress.step("X");
-    let calls = bare_client::measure(CLIENT_CONCURRENCY, bench.duration())?;
+    let calls = http_client::measure(CLIENT_CONCURRENCY, bench.duration())?;
     bench.report.add(
         Measurement::new(
             "X",
@@ -118,10 +120,10 @@ fn measure_http_client(bench: &mut BenchRun) -> Result<()> {
     Ok(())
 }
 
-/// Measures baseline j (timer jitter). Returns p50 and p99 in microseconds.
+/// Measures timer jitter (baseline `j`). Returns p50 and p99 in microseconds.
 pub fn measure_jitter(bench: &mut BenchRun) -> Result<(u64, u64)> {
     bench.progress.step("j");
-    let late = jitter::measure(bench.duration());
+    let late = timer_jitter::measure(bench.duration());
     bench
         .report
         .add(Measurement::new("j", "thread wake-up delay").latency(&late));
@@ -130,7 +132,7 @@ pub fn measure_jitter(bench: &mut BenchRun) -> Result<(u64, u64)> {
 
 fn measure_state_machine(bench: &mut BenchRun) -> Result<()> {
     bench.progress.step("A");
-    let rates = apply_and_append::measure_apply(bench.duration())?;
+    let rates = state_and_log::measure_apply(bench.duration())?;
     for (label, rate) in [
         ("state machine in memory, submits", rates.submits),
         ("state machine in memory, submit to done", rates.lifecycles),
@@ -142,11 +144,11 @@ fn measure_state_machine(bench: &mut BenchRun) -> Result<()> {
     Ok(())
 }
 
-/// Measures baseline W (durable log appends). Returns submits per second.
+/// Measures durable log appends (baseline `W`). Returns submits per second.
 pub fn measure_log_appends(bench: &mut BenchRun) -> Result<f64> {
     bench.progress.step("W");
     let dir = bench.dir.join("floor-log");
-    let rate = apply_and_append::measure_log(&dir, bench.duration())?;
+    let rate = state_and_log::measure_log(&dir, bench.duration())?;
     std::fs::remove_dir_all(&dir)?;
     bench.report.add(
         Measurement::new("W", "submits written to the log and synced")

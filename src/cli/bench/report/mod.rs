@@ -1,17 +1,17 @@
 //! The benchmark report: tables, JSON output, and the validity of the run.
 
-pub mod accounting;
-pub mod progress;
+pub mod progress_bar;
 pub mod system_info;
+pub mod task_accounting;
 
 use serde::Serialize;
 use std::path::Path;
 
-use self::accounting::TaskAccounting;
 use self::system_info::SystemInfo;
-use super::latency::{LatencyHistogram, Quantiles, format_latency, render_chart};
-use super::load::LoadStats;
-use crate::cli::output::{print_line, print_table};
+use self::task_accounting::TaskAccounting;
+use super::latency_histogram::{LatencyHistogram, Quantiles, format_latency, render_chart};
+use super::load_generator::LoadStats;
+use crate::cli::terminal_output::{print_line, print_table};
 
 /// All results of a benchmark run.
 #[derive(Debug, Serialize)]
@@ -31,7 +31,8 @@ pub struct BenchReport {
 /// One result: a row of the report's table.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Measurement {
-    /// `f`, `H`, … for baselines; `S1`, … or the scenario's name for the rest.
+    /// The row's short label: a baseline's letter (such as `f` or `H`), or a scenario's code (such
+    /// as `S1`) or name.
     pub id: &'static str,
     pub what: String,
     pub value: Option<f64>,
@@ -39,7 +40,7 @@ pub struct Measurement {
     pub latency: Option<Quantiles>,
     /// CPU time of the nodes per task, in microseconds.
     pub cpu_us: Option<f64>,
-    /// Where tasks are fsynced before the response: D2 is one disk, D3 is a quorum.
+    /// Where a task is fsynced before it is acknowledged: `D2` means one disk, `D3` a quorum.
     pub durability: Option<&'static str>,
     pub against: Option<BaselineComparison>,
     pub goal: Option<Goal>,
@@ -171,8 +172,8 @@ impl BenchReport {
         self.figures.push(measurement);
     }
 
-    /// Invalidates the run if an open loop fell behind, because the results would then measure the
-    /// generator and not the server.
+    /// Invalidates the run if a fixed-rate load fell behind, because the results would then measure
+    /// the load generator and not the server.
     pub fn check_kept_up(&mut self, what: &str, stats: &LoadStats) {
         if !stats.kept_up() {
             self.problems.push(format!(
@@ -280,7 +281,7 @@ fn format_number(value: f64, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::latency::new_histogram;
+    use crate::cli::bench::latency_histogram::new_histogram;
 
     fn figure(value: f64) -> Measurement {
         Measurement::new("S1", "64 connections")

@@ -11,7 +11,7 @@ use crate::node::SystemClock;
 #[derive(Clone, Debug, Serialize)]
 pub struct SystemInfo {
     pub version: &'static str,
-    /// Debug builds are ten times slower.
+    /// The build profile. It is reported because debug builds are ten times slower.
     pub build: &'static str,
     pub at: Time,
     pub cores: usize,

@@ -9,16 +9,16 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::backlog::{BacklogCluster, backlog_sizes};
+use super::backlog_growth::{BacklogCluster, backlog_sizes};
 use crate::api::models::TaskPage;
 use crate::api::to_cursor;
-use crate::cli::bench::load::request::{UNREACHABLE_URL, task_id, task_json};
-use crate::cli::bench::poll::sleep_until;
+use crate::cli::api_client::{ApiClient, api_path};
+use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_id, task_json};
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::sink::BenchReceiver;
+use crate::cli::bench::wait_until::sleep_until;
+use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::bench::{BenchRun, HOUR_MS};
 use crate::cli::block_on;
-use crate::cli::client::{ApiClient, api_path};
 use crate::model::{Clock as _, Key};
 use crate::node::SystemClock;
 
@@ -27,17 +27,19 @@ const CLIENTS: u64 = 8;
 const LOAD_DURATION: Duration = Duration::from_secs(3);
 /// Time allowed, before the clients start, for submitting the tasks that will be overdue.
 const PREPARE_DURATION: Duration = Duration::from_secs(4);
-/// After the restart, `SAMPLE_SIZE` tasks are read back from each of this many positions in the
-/// task list.
+/// Number of positions in the task list from which tasks are read back after the restart.
 const SAMPLE_POSITIONS: u64 = 100;
+/// Number of tasks read back from each position.
 const SAMPLE_SIZE: usize = 100;
-/// Number of tasks that become due while the node is down, `OVERDUE_AFTER` after the kill.
+/// Number of tasks that become due while the node is down.
 const OVERDUE: u64 = 500;
+/// Time from the kill until the [`OVERDUE`] tasks become due.
 const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 /// Overdue tasks that arrive later than this count as lost.
 const OVERDUE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Goals: from the kill until the node is ready, and from then until the last overdue task arrives.
+/// Goal for the time from the kill until the node is ready.
 const GOAL: Duration = Duration::from_secs(2);
+/// Goal for the time from readiness until the last overdue task arrives.
 const GOAL_OVERDUE: Duration = Duration::from_secs(1);
 
 pub fn run(bench: &mut BenchRun) -> Result<()> {
@@ -107,8 +109,8 @@ async fn run_round(
     let mut acknowledged = 0;
     while let Some(result) = clients.join_next().await {
         let (submitter, count) = result?;
-        // The outcome of the first unacknowledged submit is unknown. An idempotent retry settles
-        // it.
+        // The outcome of the first unacknowledged submit is unknown. Submit it again, which is
+        // idempotent, so that the task definitely exists.
         submitter.send(&backlog.target.server, count).await?;
         backlog.accounting.submitted += count + 1;
         acknowledged += count;

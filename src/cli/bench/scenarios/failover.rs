@@ -14,12 +14,12 @@ use tokio::time::Instant;
 
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::latency::{LatencyHistogram, new_histogram, record_duration};
-use crate::cli::bench::load::{DueTimes, Load};
-use crate::cli::bench::poll::{poll_until, sleep_until};
+use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::load_generator::{DueTimes, Load};
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::accounting::TaskAccounting;
-use crate::cli::bench::sink::BenchReceiver;
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::wait_until::{poll_until, sleep_until};
+use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::block_on;
 use crate::raft::Timing;
 
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time allowed for every node to own shards again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Goals for the median and maximum delivery gap with `fast` timing.
+/// Goals for the median and maximum gap between deliveries when `raft.timing` is `fast`.
 const GOAL_FAST: (Duration, Duration) = (Duration::from_millis(700), Duration::from_millis(1_500));
 /// Goal for the median delivery gap during a leadership transfer.
 const GOAL_TRANSFER: Duration = Duration::from_millis(50);
@@ -76,7 +76,7 @@ struct FaultTrial {
     max_lateness: LatencyHistogram,
 }
 
-/// Measures each kind of fault with each timing.
+/// Measures each kind of leader fault with each value of `raft.timing`.
 pub fn run(bench: &mut BenchRun) -> Result<()> {
     let timings = bench.args.timing.clone();
     let known = timings.iter().all(|name| Timing::parse(name).is_some());

@@ -8,17 +8,18 @@ use anyhow::Result;
 
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load::{DueTimes, Load, LoadStats};
+use crate::cli::bench::load_generator::{DueTimes, Load, LoadStats};
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::accounting::TaskAccounting;
-use crate::cli::bench::sink::{Arrivals, BenchReceiver};
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::webhook_receiver::{Arrivals, BenchReceiver};
 use crate::cli::block_on;
 
 /// Default rate limit of each application, in tasks per second.
 const LIMIT: f64 = 500.0;
-/// Rate of the quiet application, as a fraction of the limit.
+/// Submit rate of the well-behaved ("quiet") application, as a fraction of the rate limit.
 const QUIET_FRACTION: f64 = 0.5;
-/// Rate of the noisy application, as a multiple of the limit. It submits in batches.
+/// Submit rate of the overloading ("noisy") application, as a multiple of the rate limit. It
+/// submits in batches.
 const NOISY_FACTOR: f64 = 10.0;
 const NOISY_BATCH_SIZE: usize = 50;
 /// Default number of connections per application.
@@ -27,8 +28,8 @@ const CONNECTIONS: usize = 8;
 const DUE_MS: (u64, u64) = (500, 1_500);
 /// Goal: the most that the noisy application may add to p99 lateness, in microseconds.
 const GOAL_US: u64 = 5_000;
-/// Goal for the fraction of noisy submits that are rejected. 90% exceed the limit, but a burst is
-/// allowed.
+/// Goal for the fraction of the overloading application's submits that are rejected. 90% exceed the
+/// rate limit, but the limiter allows a burst.
 const GOAL_REJECTED: f64 = 0.8;
 
 pub fn run(bench: &mut BenchRun) -> Result<()> {
@@ -83,7 +84,7 @@ fn load(bench: &BenchRun, target: &BenchCluster, app: &str, sink: &BenchReceiver
     }
 }
 
-/// Runs the quiet application for one measurement period.
+/// Submits and delivers the well-behaved application's tasks for one measurement period.
 async fn run_quiet_app(
     bench: &mut BenchRun,
     target: &BenchCluster,

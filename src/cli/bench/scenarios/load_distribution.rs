@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::latency::single_value;
-use crate::cli::bench::load::DueTimes;
-use crate::cli::bench::poll::{poll_until, sleep_until};
+use crate::cli::bench::latency_histogram::single_value;
+use crate::cli::bench::load_generator::DueTimes;
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::accounting::TaskAccounting;
-use crate::cli::bench::sink::{Arrivals, BenchReceiver};
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::wait_until::{poll_until, sleep_until};
+use crate::cli::bench::webhook_receiver::{Arrivals, BenchReceiver};
 use crate::cli::block_on;
 
 /// Default rate at which tasks become due, per second.

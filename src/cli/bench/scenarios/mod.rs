@@ -1,16 +1,16 @@
 //! Benchmark scenarios: typical workloads and failures.
 
-pub mod backlog;
-pub mod batch;
+mod background_traffic;
+pub mod backlog_growth;
+pub mod batch_submit;
 pub mod crash_recovery;
+pub mod delivery_lateness;
 pub mod failover;
 pub mod fairness;
-pub mod lateness;
 pub mod load_distribution;
-pub mod queue;
 pub mod resource_cost;
 pub mod scale_out;
+pub mod single_submit;
 pub mod steady_state;
-pub mod submit;
-mod submit_probe;
 pub mod thundering_herd;
+pub mod worker_queue;

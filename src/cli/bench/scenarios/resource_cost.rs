@@ -4,11 +4,11 @@ use anyhow::Result;
 
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load::{DueTimes, Load};
+use crate::cli::bench::load_generator::{DueTimes, Load};
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::accounting::TaskAccounting;
 use crate::cli::bench::report::system_info::ResourceUsage;
-use crate::cli::bench::sink::BenchReceiver;
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::block_on;
 
 /// Default rates, in tasks per second.

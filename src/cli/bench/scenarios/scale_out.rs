@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::backlog::BacklogCluster;
+use super::background_traffic::{ProbeResult, SubmitProbe};
+use super::backlog_growth::BacklogCluster;
 use super::load_distribution::wait_until_balanced;
-use super::submit_probe::{ProbeResult, SubmitProbe};
 use crate::api::models::ClusterDto;
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster_under_test;
-use crate::cli::bench::latency::single_value;
-use crate::cli::bench::poll::poll_until;
+use crate::cli::bench::latency_histogram::single_value;
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::accounting::TaskAccounting;
 use crate::cli::bench::report::system_info::free_bytes;
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::wait_until::poll_until;
 use crate::cli::block_on;
-use crate::cli::output::print_note;
+use crate::cli::terminal_output::print_note;
 use crate::model::Span;
 
 /// Default number of pending tasks.
@@ -215,7 +215,7 @@ async fn compare_states(backlog: &BacklogCluster) -> Result<usize> {
     })
 }
 
-/// Reconciles the tasks of the background traffic.
+/// Checks that every task submitted by the background traffic is accounted for.
 async fn reconcile_probe(
     bench: &mut BenchRun,
     backlog: &BacklogCluster,

@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load::{DueTimes, Load, LoadStats};
+use crate::cli::bench::load_generator::{DueTimes, Load, LoadStats};
 use crate::cli::bench::metrics_parser::gauge;
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::system_info::{dir_size, resident_bytes};
-use crate::cli::bench::sink::BenchReceiver;
+use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::bench::{BenchRun, MIB, cpu_per_task};
 use crate::cli::block_on;
-use crate::cli::output::print_note;
+use crate::cli::terminal_output::print_note;
 use crate::model::Span;
 
 /// Default rate, in tasks per second.
@@ -27,12 +27,13 @@ const RATE: f64 = 2_000.0;
 const CONNECTIONS: usize = 16;
 /// Delay from submit to due time, in milliseconds.
 const DELAY_MS: u64 = 1_000;
-/// Sampling interval; shorter than a checkpoint.
+/// How often resource usage is sampled; more often than checkpoints are written.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const MINUTE: Duration = Duration::from_secs(60);
 /// How long the last tasks may take to arrive.
 const GRACE: Duration = Duration::from_secs(15);
-/// Goal: the maximum of the last third as a multiple of that of the middle third.
+/// Goal: peak usage in the last third of the run may be at most this multiple of the peak in the
+/// middle third.
 const GOAL: f64 = 1.10;
 /// Minimum number of checkpoints in each third of the run. Only checkpoints free space.
 const CHECKPOINTS: u32 = 4;
@@ -139,7 +140,8 @@ fn format_sample(sample: &UsageSample) -> String {
     each.collect::<Vec<_>>().join(", ")
 }
 
-/// Reconciles against the receiver, because the server has already purged the earliest tasks.
+/// Checks the number of submitted tasks against the receiver's count. The server's count is
+/// unusable, because it has already purged the earliest tasks.
 fn reconcile(bench: &mut BenchRun, stats: &LoadStats, sink: &BenchReceiver) {
     bench.report.check_kept_up("plateau", stats);
     let arrivals = sink.arrivals();
@@ -198,8 +200,9 @@ fn growth_ratio(samples: &[UsageSample], n: usize) -> f64 {
     highest(last, n) as f64 / highest(before, n) as f64
 }
 
-/// Defaults of `--retention` and `--history`.
+/// Default of `--retention`.
 pub const RETENTION: &str = "1m";
+/// Default of `--history`.
 pub const HISTORY: &str = "2m";
 
 #[cfg(test)]

@@ -10,17 +10,17 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::cli::api_client::{ApiClient, ApiRequest, api_path};
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::latency::{LatencyHistogram, new_histogram, record_duration};
-use crate::cli::bench::load::DueTimes;
-use crate::cli::bench::load::pacer::{Pacer, offset};
-use crate::cli::bench::load::request::{UNREACHABLE_URL, task_id, task_json};
+use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::load_generator::DueTimes;
+use crate::cli::bench::load_generator::precise_timer::{Pacer, offset};
+use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_id, task_json};
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::accounting::TaskAccounting;
-use crate::cli::bench::sink::BenchReceiver;
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::bench::{BenchRun, HOUR_MS, cpu_per_task};
 use crate::cli::block_on;
-use crate::cli::client::{ApiClient, ApiRequest, api_path};
 use crate::model::Clock as _;
 use crate::node::SystemClock;
 
@@ -28,8 +28,9 @@ use crate::node::SystemClock;
 const TASKS: u64 = 1_000_000;
 /// Default rate of background reads, and of background submits, per second.
 const RATE: f64 = 50.0;
-/// The time budget for submitting the tasks assumes this rate, plus `SUBMIT_MARGIN_MS`.
+/// Assumed submit rate, used to estimate how long submitting all tasks takes.
 const SUBMITS_PER_SECOND: u64 = 8_000;
+/// Safety margin added to the estimated time for submitting all tasks.
 const SUBMIT_MARGIN_MS: u64 = 15_000;
 /// Background traffic starts this long before the tasks are due.
 const HEAD_START: Duration = Duration::from_secs(1);

@@ -156,7 +156,8 @@ impl Ring {
             .map_or(0, |last| (last + 1) * BLOCK_BYTES)
             .min(chunk.len());
         for (at, byte) in chunk[..used].iter().enumerate() {
-            // A record starts with its position, whose low byte equals that of its offset.
+            // Cheap pre-filter: a record starts with its own stream position, whose low byte equals
+            // the low byte of its offset in the chunk.
             if *byte != at as u8 {
                 continue;
             }
@@ -189,7 +190,8 @@ impl Ring {
             self.backend.read(offset, &mut block)?;
             self.backend.write(offset, &block)?;
         }
-        // The header of a partly allocated slot must not reappear when the file grows.
+        // If the file ends in a partly allocated slot, remove it, so that its old header cannot
+        // reappear when the file grows.
         let length = self.slot_offset(lock(&self.slots).total);
         if self.backend.len()? > length {
             self.backend.set_len(length)?;

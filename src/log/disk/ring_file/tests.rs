@@ -207,8 +207,8 @@ fn rejects_truncated_slot_with_records() {
     assert!(disk.bytes() == before);
 }
 
-/// Returns a payload for the record at `position` that imitates empty records `chunks` chunks
-/// further on.
+/// Returns a payload for the record at `position` whose bytes look like valid empty records
+/// `chunks` chunks later in the stream. Recovery must not mistake them for real ones.
 fn imitation(ring: &Ring, position: u64, chunks: u64) -> Vec<u8> {
     let header = |n| {
         encode_record_header(
@@ -221,7 +221,8 @@ fn imitation(ring: &Ring, position: u64, chunks: u64) -> Vec<u8> {
 
 #[test]
 fn content_that_imitates_records_never_blocks_an_intact_log() {
-    // Some of these distances match the chunk that reuses the slot.
+    // For some of these distances, the fake records claim to be in the chunk that later reuses
+    // their slot.
     for chunks in [0, 1, 2, 3, 1_000_000] {
         let disk = SimDisk::new();
         let ring = open_small(&disk).unwrap().0;

@@ -1,21 +1,11 @@
 //! Sample events of every kind, for the golden encoding tests.
 
-use crate::model::base::duration::Span;
-use crate::model::base::ids::{By, Epoch, Fence, Key, Seq, Shard};
-use crate::model::base::time::Time;
-use crate::model::content::chaining::{Next, Template};
-use crate::model::content::http::{Body, Http};
-use crate::model::content::placement::Placement;
-use crate::model::content::queue_target::Work;
-use crate::model::content::retry::{Backoff, Retry};
-use crate::model::content::spec::{Spec, When};
-use crate::model::content::target::{Cause, Handled, RunOf, Target};
 use crate::model::events::cluster::{
     AgainV1, AssignV1, FillSetsV1, KeepMemoV1, MakeSetV1, MendV1, PopShardV1, RaiseV1, RetireV1,
 };
+use crate::model::events::consistency_repair::Repair;
 use crate::model::events::event::Event;
 use crate::model::events::feature_level::Level;
-use crate::model::events::repair::Repair;
 use crate::model::events::schedules::{
     Ahead, DeleteScheduleV1, Excluded, FireV1, FireV2, Instead, Observed, PauseScheduleV1,
     PutScheduleV1, RewindV1, RunScheduleV1, Stretch,
@@ -24,7 +14,17 @@ use crate::model::events::tasks::{
     AcceptedV1, CancelV1, ChangeV1, CompleteV1, DoneV1, FailedV1, LeaseV1, PauseV1, ProgressV1,
     ReplaceV1, ResumeV1, RunV1, StartedV1, SubmitV1, TriggerV1, Verdict,
 };
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::{By, Epoch, Fence, Key, Seq, Shard};
+use crate::model::primitives::time::Time;
 use crate::model::schedules::definition::{CatchUp, Definition, OverlapPolicy};
+use crate::model::task_spec::chains_and_groups::{Next, Template};
+use crate::model::task_spec::http_target::{Body, Http};
+use crate::model::task_spec::node_placement::Placement;
+use crate::model::task_spec::queue_target::Work;
+use crate::model::task_spec::retry::{Backoff, Retry};
+use crate::model::task_spec::spec::{Spec, When};
+use crate::model::task_spec::target::{Cause, Handled, RunOf, Target};
 use crate::model::tasks::history::{AttemptEnd, Wait};
 
 fn attempt_end() -> AttemptEnd {

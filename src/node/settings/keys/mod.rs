@@ -1,9 +1,9 @@
 //! Metadata of the setting keys, which drives the parsing of file and environment, and generates
 //! `docs/settings.md`.
 
-mod table;
+mod all_settings;
 
-pub use table::KEYS;
+pub use all_settings::KEYS;
 
 /// The type of a setting, which determines how its text form is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,15 +11,15 @@ pub enum Kind {
     Text,
     Number,
     Span,
-    /// `a,b,c`
+    /// A comma-separated list, such as `a,b,c`.
     List,
-    /// `a=1,b=2`
+    /// Comma-separated name-value pairs, such as `a=1,b=2`.
     Pairs,
-    /// `0.8`
+    /// A decimal fraction, such as `0.8`.
     Fraction,
-    /// `true` or `false`
+    /// A boolean: `true` or `false`.
     Flag,
-    /// Tables, as in the file: `orders = { type = "kafka" }`
+    /// TOML tables, written as in the config file: `orders = { type = "kafka" }`.
     Tables,
 }
 

@@ -164,7 +164,7 @@ fn unitless_duration_warns_or_fails() {
         let error = load(file, environment, &[]).unwrap_err();
         assert!(error.contains("7 ms; write 7d for days"), "{error}");
     }
-    // An overridden value is not checked.
+    // The unitless value in the file is not rejected, because the environment overrides it.
     let overridden = load(
         "retention.done = 7",
         &[("HOROLOG_RETENTION_DONE", "7d")],

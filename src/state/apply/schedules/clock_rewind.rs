@@ -9,7 +9,8 @@ use crate::model::{Ahead, Cause, Fate, Outcome, Rewind, Schedule, Time};
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
-/// The order in which totals are reduced for occurrences whose run history entries were evicted.
+/// A rewind subtracts undone occurrences from the per-outcome totals. If an occurrence's run
+/// history entry was evicted, its outcome is unknown, so the totals are reduced in this order.
 /// Outcomes that occur in bulk come first.
 const UNCOUNT_ORDER: [Fate; 8] = [
     Fate::Coalesced,
@@ -23,7 +24,8 @@ const UNCOUNT_ORDER: [Fate; 8] = [
 ];
 
 impl State {
-    /// Rewinds the listed schedules, except those whose watermark has changed since the proposal.
+    /// Undoes the occurrences that were planned while the clock was ahead. Skips a schedule if it
+    /// has been planned further since the rewind was proposed.
     pub(in crate::state) fn rewind(&mut self, entry: EntryContext, event: &Rewind) -> Outcome {
         let mut count = 0;
         for ahead in &event.schedules {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{occurrences::Occurrence, prune_pauses, prune_versions, resolve_queued};
+use super::{fire_occurrences::Occurrence, prune_pauses, prune_versions, resolve_queued};
 use crate::model::limits::*;
 use crate::model::{
     By, DeleteSchedule, Fate, Level, News, Notice, NoticeKind, Outcome, PauseSchedule, PutSchedule,
@@ -75,8 +75,8 @@ impl State {
             }));
         }
         self.edit_schedule(&event.id, |_, s| {
-            // The previous version stays in force for unplanned occurrences up to now. If the
-            // schedule was deleted, that version has already ended.
+            // The previous version still applies to occurrences up to now that have not been
+            // planned yet. If the schedule was deleted, that version has already ended.
             let last = s.versions.back_mut();
             let from = last.as_ref().map_or(entry.now, |last| last.from);
             let from = from.max(entry.now).max(s.watermark);
@@ -150,7 +150,8 @@ impl State {
         if let Err(refusal) = self.live_schedule(&event.id, None) {
             return Outcome::Refused(refusal);
         }
-        // `backup resume` lifts the pauses of a restore, so an operator's pause must replace one.
+        // `backup resume` lifts every pause that a restore created. An operator's pause therefore
+        // replaces the restore's pause, so that the schedule stays paused.
         let replaces_restore =
             self.core.level >= Level::SAFETY && *event.by != *State::RESTORE_ACTOR;
         let new = self.edit_schedule(&event.id, |_, s| match (event.paused, s.paused.take()) {
@@ -193,8 +194,7 @@ impl State {
         self.schedule_outcome(&event.id, new == Some(true))
     }
 
-    /// Deletes a schedule. Queued, held and not yet started runs are cancelled; running ones
-    /// continue.
+    /// Deletes a schedule. Runs that have not started are cancelled; running ones continue.
     pub(in crate::state) fn delete_schedule(
         &mut self,
         entry: EntryContext,

@@ -1,14 +1,14 @@
 //! Manual runs and backfills of a schedule.
 
-use super::occurrences::Occurrence;
+use super::fire_occurrences::Occurrence;
 use crate::model::limits::QUEUE_MAX;
 use crate::model::{Cause, Outcome, OverlapPolicy, Refusal, RunSchedule, ScheduleBound, Time};
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
 impl State {
-    /// Starts a manual run or a backfill. Idempotent while the run history contains the request's
-    /// tag.
+    /// Starts a manual run or a backfill. A repeated request has no effect while its idempotency
+    /// key (`tag`) is still in the run history.
     pub(in crate::state) fn run_schedule(
         &mut self,
         entry: EntryContext,
@@ -55,7 +55,8 @@ impl State {
         self.manual_run_outcome(&event.id, &event.tag, true)
     }
 
-    /// Builds the outcome of a run request, with the run history entries that carry its tag.
+    /// Builds the result of a manual run request, including the run history entries with its
+    /// idempotency key `tag`.
     fn manual_run_outcome(&self, id: &str, tag: &str, new: bool) -> Outcome {
         let Some(schedule) = self.table.schedule(id) else {
             return Outcome::Refused(Refusal::NoSchedule);

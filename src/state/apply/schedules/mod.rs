@@ -1,13 +1,14 @@
 //! Schedules: their versions and the outcomes of their occurrences.
 //!
-//! The leader's planner computes the occurrences after a schedule's watermark and proposes them as
-//! a range (`Stretch`). A range that does not start at the watermark is ignored, so firing is
-//! idempotent: a new leader continues where the log ends, and two leaders cannot fire an occurrence
-//! twice.
+//! Each schedule has a *watermark*: the time up to which its occurrences have been processed. The
+//! leader's planner computes the occurrences after the watermark and proposes them as a range
+//! (`Stretch`). A range that does not start at the watermark is ignored, so firing is idempotent: a
+//! new leader continues where the log ends, and two leaders cannot fire an occurrence twice.
 //!
-//! `definitions.rs` handles create, update, pause and delete; `clock_rewind.rs` undoes planning by
-//! a clock that ran ahead; `pending_runs.rs` withdraws runs that have not started; and
-//! `occurrences.rs` decides each outcome:
+//! * `definitions.rs` handles create, update, pause and delete.
+//! * `clock_rewind.rs` undoes planning by a clock that ran ahead.
+//! * `withdraw_pending_runs.rs` withdraws runs that have not started.
+//! * `fire_occurrences.rs` decides the outcome of each occurrence:
 //!
 //! ```text
 //! Fire ─► paused? ─► misfired? ─► overlap? ─► an ordinary task
@@ -17,11 +18,11 @@
 
 mod clock_rewind;
 mod definitions;
+mod fire_occurrences;
 mod manual_runs;
-mod occurrences;
-mod pending_runs;
-mod prefetch;
-mod run_tracking;
+mod run_completion;
+mod task_prefetch;
+mod withdraw_pending_runs;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,11 +33,13 @@ use crate::model::{Cause, Fate, OverlapPolicy, Schedule, Seq, Stretch, Time, Ver
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
-/// The planner's input for one schedule.
+/// The data that the planner needs to compute a schedule's next occurrences.
 #[derive(Clone, Debug)]
 pub struct PlannerInput {
     pub id: Arc<str>,
-    pub born: u64,
+    /// The log index at which the schedule was created.
+    pub created_index: u64,
+    /// The time up to which the schedule's occurrences have been processed.
     pub watermark: Time,
     /// The version to plan next.
     pub version: u32,
@@ -47,7 +50,8 @@ pub struct PlannerInput {
     pub until: Option<Time>,
     /// Whether runs may overlap, in which case occurrences can be decided slightly early.
     pub allows_overlap: bool,
-    /// Whether a held or queued occurrence needs only another `Fire` event to start.
+    /// Whether a deferred occurrence (queued, or held for catch-up) is ready, so that the next
+    /// `Fire` event will start it.
     pub has_startable: bool,
 }
 
@@ -105,36 +109,38 @@ fn version_mut(s: &mut Schedule, version: u32) -> Option<&mut Version> {
     s.versions.iter_mut().find(|v| v.number == version)
 }
 
-/// Returns whether a planned range starts at the schedule's watermark and stays within its version.
-fn continues_at_watermark(s: &Schedule, stretch: &Stretch) -> bool {
+/// Returns whether a range of occurrences starts exactly where the schedule's processing ended (its
+/// watermark) and stays within one schedule version.
+fn is_next_range(s: &Schedule, range: &Stretch) -> bool {
     let Some((version, after)) = s.due_version() else {
-        // No version is left to plan, but an empty range may start waiting occurrences.
-        return s.born == stretch.born
-            && stretch.after == s.watermark
-            && stretch.until == s.watermark
-            && stretch.occurrences.is_empty()
-            && s.version_of(stretch.version).is_some();
+        // No schedule version has occurrences left. An empty range is still accepted, because it
+        // can start queued occurrences.
+        return s.born == range.born
+            && range.after == s.watermark
+            && range.until == s.watermark
+            && range.occurrences.is_empty()
+            && s.version_of(range.version).is_some();
     };
-    let planned = stretch.occurrences.iter().map(|(planned, _)| *planned);
+    let planned = range.occurrences.iter().map(|(planned, _)| *planned);
     let allow_replan = bugs::on(Bug::PlannedTwice);
-    let after = if allow_replan { stretch.after } else { after };
+    let after = if allow_replan { range.after } else { after };
     let ascending = planned.clone().is_sorted_by(|a, b| a < b);
-    let within = |at: Time| at > after && at <= stretch.until;
-    s.born == stretch.born
-        && version.number == stretch.version
-        && (stretch.after == s.watermark || allow_replan)
-        && (stretch.until >= s.watermark || allow_replan)
-        && version.until.is_none_or(|until| stretch.until <= until)
+    let within = |at: Time| at > after && at <= range.until;
+    s.born == range.born
+        && version.number == range.version
+        && (range.after == s.watermark || allow_replan)
+        && (range.until >= s.watermark || allow_replan)
+        && version.until.is_none_or(|until| range.until <= until)
         && ascending
         && planned.clone().all(within)
-        && stretch.occurrences.len() <= FIRE_MAX
+        && range.occurrences.len() <= FIRE_MAX
 }
 
 /// Records the final outcome of a queued occurrence.
 fn resolve_queued(
     s: &mut Schedule,
     entry: EntryContext,
-    line: u64,
+    entry_number: u64,
     cause: Cause,
     outcome: Fate,
     seq: Option<Seq>,
@@ -143,17 +149,17 @@ fn resolve_queued(
         s.totals[Fate::Queued as usize] -= 1;
         s.totals[outcome as usize] += 1;
     }
-    set_run_outcome(s, entry, line, outcome, seq);
+    set_run_outcome(s, entry, entry_number, outcome, seq);
 }
 
 fn set_run_outcome(
     s: &mut Schedule,
     entry: EntryContext,
-    line: u64,
+    entry_number: u64,
     outcome: Fate,
     seq: Option<Seq>,
 ) {
-    s.rewrite(line, |fire| {
+    s.rewrite(entry_number, |fire| {
         fire.fate = outcome;
         fire.seq = seq;
         fire.decided = entry.now;
@@ -161,13 +167,14 @@ fn set_run_outcome(
     });
 }
 
-/// Drops past pauses that end at or before the watermark.
+/// Drops past pauses once all occurrences up to their end have been processed.
 fn prune_pauses(s: &mut Schedule) {
     let watermark = s.watermark;
     s.pauses.retain(|(_, until)| *until > watermark);
 }
 
-/// Drops versions beyond the retention limit once the watermark has passed them.
+/// Drops the oldest versions beyond the retention limit, once all their occurrences have been
+/// processed.
 fn prune_versions(s: &mut Schedule) {
     while s.versions.len() > VERSIONS_KEPT
         && let Some(first) = s.versions.front()
@@ -183,7 +190,8 @@ fn reached_max_runs(s: &Schedule, version: u32) -> bool {
     version.is_some_and(|v| v.definition.max_runs.is_some_and(|max| v.runs >= max))
 }
 
-/// Returns whether a held or queued occurrence needs only another `Fire` event to start.
+/// Returns whether a deferred occurrence (queued, or held for catch-up) is ready, so that the next
+/// `Fire` event will start it.
 fn has_startable_occurrence(s: &Schedule) -> bool {
     !s.held.is_empty() || s.running.is_empty() && !s.queue.is_empty()
 }
@@ -192,7 +200,7 @@ fn to_planner_input(s: &Schedule) -> Option<PlannerInput> {
     let has_startable = has_startable_occurrence(s);
     let build = |version: &Version, after, until| PlannerInput {
         id: s.id.clone(),
-        born: s.born,
+        created_index: s.born,
         watermark: s.watermark,
         version: version.number,
         plan: version.definition.plan.clone(),

@@ -6,7 +6,8 @@
 use redb::{CursorError, Key, Table, Value};
 use std::ops::Bound;
 
-/// Minimum length of a useful run. After a shorter run, rows are inserted individually.
+/// Minimum number of adjacent rows for which a cursor is worthwhile. After fewer, rows are inserted
+/// individually.
 const RUN_MIN: usize = 16;
 /// Maximum number of individual inserts before trying the cursor again.
 const SINGLE_INSERTS_MAX: usize = 1_024;

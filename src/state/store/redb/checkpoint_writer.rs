@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use super::bloom::BloomFilter;
 use super::bulk_insert::insert_sorted;
-use super::codec::*;
-use super::file::catch_corruption;
-use super::read_view::decode_archived;
+use super::database_file::catch_corruption;
+use super::read_transaction::decode_archived;
+use super::table_schema::*;
 use crate::bugs::{self, Bug};
 use crate::log::GuardedDatabase;
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Row, Seq, Time};
 use crate::state::records::CompletionMark;
-use crate::state::records::archive::{ArchiveSize, removal_limit};
-use crate::state::records::layer::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::archived_task::{ArchiveSize, removal_limit};
+use crate::state::records::change_layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::task_record::{Record, truncate_history};
 use crate::state::store::{CheckpointMeta, CheckpointWriter, StoreFault, StoreResult};
 
@@ -64,13 +64,13 @@ fn write_all(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> Wr
     Ok(())
 }
 
-/// Returns the layer's tasks that were not purged, by sequence number.
+/// Returns the changed tasks in `layer` that were not purged, by sequence number.
 fn live_tasks(layer: &Layer) -> impl Iterator<Item = (u64, &Record, &TaskDelta)> {
     let deltas = layer.deltas.iter();
     deltas.filter_map(|(seq, delta)| Some((seq.0, &**delta.record.as_ref()?, delta)))
 }
 
-/// Returns the stored tasks that the layer purges.
+/// Returns the stored tasks that the changes in `layer` purge.
 fn purged_tasks(layer: &Layer) -> impl Iterator<Item = u64> {
     let is_purged = |delta: &TaskDelta| delta.record.is_none() && delta.old_index.is_some();
     let deltas = layer
@@ -182,7 +182,7 @@ fn write_history(table: &mut Table<(u64, u32), &[u8]>, layer: &Layer) -> WriteRe
     });
     insert_sorted(table, rows, |place| *place, |row| &row[..])?;
     for (seq, record, _) in live_tasks(layer) {
-        // Evict the oldest rows, but keep the first.
+        // Evict the task's oldest history events beyond the limit, but keep the very first.
         let surplus = record.rows.saturating_sub(HISTORY_ROWS_MAX as u32);
         if surplus > 0 {
             remove_rows(table, seq, 1, surplus)?;

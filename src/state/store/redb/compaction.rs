@@ -8,8 +8,8 @@ use redb::{CompactionError, Database, ReadableTableMetadata, backends::InMemoryB
 use std::sync::Arc;
 
 use super::RedbStore;
-use super::file::{create_tables, read_error};
-use super::read_view::ReadView;
+use super::database_file::{create_tables, read_error};
+use super::read_transaction::ReadView;
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::state::store::StoreResult;
 

@@ -12,37 +12,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 mod bloom;
 mod bulk_insert;
-mod checkpoint_image;
+mod checkpoint_reader;
 mod checkpoint_writer;
-mod codec;
 mod compaction;
-mod file;
+mod database_file;
 mod integrity_checks;
-mod read_view;
+mod offline_verify;
+mod read_transaction;
 mod scrub;
-mod verify;
+mod table_schema;
 
 use self::bloom::BloomFilter;
-use self::checkpoint_image::RedbImage;
+use self::checkpoint_reader::RedbImage;
 use self::checkpoint_writer::RedbWriter;
-use self::codec::*;
 use self::compaction::{compact, should_compact};
-use self::file::{
+use self::database_file::{
     READING, builder, catch_corruption, check_pages, create, create_tables, open_database,
     read_error,
 };
-use self::read_view::ReadView;
+use self::read_transaction::ReadView;
+use self::table_schema::*;
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult};
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::task_record::Record;
 use crate::state::records::{CompletionMark, RetentionClass};
 
 pub use self::integrity_checks::VerifyReport;
+pub use self::offline_verify::verify_store;
 pub use self::scrub::StoreScrub;
-pub use self::verify::verify_store;
 
 /// Files up to this size get a full page check, including redb's own metadata, when they are
 /// opened. That takes a quarter of a second. For larger files only `log verify` checks pages; rows

@@ -13,9 +13,9 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::file::{catch_corruption, read_error};
+use super::database_file::{catch_corruption, read_error};
 use super::integrity_checks::{IntegrityChecker, VerifyReport};
-use super::read_view::ReadView;
+use super::read_transaction::ReadView;
 use crate::log::{BLOCK_BYTES, BlockChecker, GuardedDatabase, LogScrubStep};
 use crate::model::Seq;
 use crate::state::store::StoreResult;
@@ -37,7 +37,7 @@ pub struct StoreScrub {
 enum StoreScrubPhase {
     /// Checking tasks, from this sequence number.
     Tasks(u64),
-    /// Checking completion marks, after this key.
+    /// Checking the completions that arrived before their task was submitted, after this key.
     Marks(Vec<u8>),
     /// Checking schedules, after this id.
     Schedules(String),

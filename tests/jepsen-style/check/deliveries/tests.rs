@@ -1,14 +1,16 @@
 //! Runs that the delivery checker must accept or reject.
 
-use super::super::run_builder::{RunBuilder, at, fence, ms, outcome, submit, task, task_event, us};
+use super::super::sample_run_builder::{
+    RunBuilder, at, fence, ms, outcome, submit, task, task_event, us,
+};
 use super::NAME;
 use serde_json::{Value, json};
 
 #[test]
 fn accepts_valid_deliveries() {
     RunBuilder::valid().passes(NAME);
-    // A paused owner delivers late, after its attempt was redispatched. The fencing token shows
-    // that the delivery is stale.
+    // A shard owner whose process was paused delivers late, after its attempt was redispatched. The
+    // fencing token shows that the delivery is stale.
     let stale = RunBuilder::valid_with(|b| {
         b.fault("pause", 1_900, 2_500);
         b.deliver("c", 2, fence(1, 2), 1_000, 2_600, 200);
@@ -105,7 +107,7 @@ fn detects_outcome_that_contradicts_sink() {
         "I-16: index 11 says that attempt 1 of app/a got status 200",
     );
     let open = RunBuilder::valid_with(|b| {
-        // The outcome of h is missing, although the log continues for a long time.
+        // The outcome of task `h` is missing, although the log continues for a long time.
         b.log("submit", 4_000, submit("h", &at(4_000), Value::Null));
         b.deliver("h", 1, fence(2, 1), 4_000, 4_001, 200);
         b.log("submit", 90_000, submit("i", &at(99_000), Value::Null));

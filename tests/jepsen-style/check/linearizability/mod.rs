@@ -9,14 +9,14 @@
 //! any time after its invocation, or never. After [`MAX_STATES`] states for one task, the result is
 //! "undecided".
 
-mod transitions;
+mod sequential_spec;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, HashSet};
 
 use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
 use super::{Findings, Verdict, schedules};
-use transitions::{PossibleStates, Step, stage_names};
+use sequential_spec::{PossibleStates, Step, stage_names};
 
 const NAME: &str = "linearizability";
 /// Maximum number of search states for one task.
@@ -162,7 +162,8 @@ pub fn check(run: &RecordedRun) -> Verdict {
         steps.push(step);
     }
     add_listing_reads(run, &mut by_key);
-    // Runs of schedules have no submit. The "replay" checker compares them with the log instead.
+    // Tasks that schedules create have no submit operation. The "replay" checker compares them with
+    // the log instead.
     let scheduled = schedules::ScheduleNames::from_run(run);
     by_key.retain(|key, _| !scheduled.owns_task(key));
     let takes_effect = |op: &&Op| op.request["dry_run"] != true && op.end != Completion::Fail;
@@ -206,9 +207,10 @@ pub fn check(run: &RecordedRun) -> Verdict {
     findings.verdict(NAME)
 }
 
-/// Adds a read for each task in a listing, which happened at some time during that listing. Among
-/// listings that show the same version of a task, only the first to complete and the last to start
-/// are needed. The others follow from those two, because a task's index never decreases.
+/// Adds a read step for each task in a listing; the read happened at some time during that listing.
+///
+/// Among listings that show the same version of a task, only the first to complete and the last to
+/// start are needed. The others follow from those two, because a task's log index never decreases.
 fn add_listing_reads<'a>(run: &'a RecordedRun, by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>) {
     let mut sightings: BTreeMap<(TaskKey, u64, &str), [Step<'a>; 2]> = BTreeMap::new();
     let listings = run.ops.iter().filter(|op| op.f == "list" && op.is_ok());
@@ -280,7 +282,7 @@ fn add_bulk_steps<'a>(op: &'a Op, by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>)
 
 #[cfg(test)]
 mod tests {
-    use super::super::run_builder::{RunBuilder, item, ms, task};
+    use super::super::sample_run_builder::{RunBuilder, item, ms, task};
     use super::*;
     use serde_json::json;
 

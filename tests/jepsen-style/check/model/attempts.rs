@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::super::json_values::{duration_ms, timestamp_ms};
+use super::super::json_helpers::{duration_ms, timestamp_ms};
 use super::{Attempt, AttemptEnding, EntryInfo, Model, earliest};
 
-/// Maximum number of tasks that one trigger processes.
+/// Maximum number of tasks that one `Trigger` event processes.
 const TRIGGER_MAX: u64 = 8_192;
 /// How long after a delivery's timeout the attempt fails for lack of an outcome.
 pub(super) const OUTCOME_GRACE_MS: u64 = 30_000;
@@ -13,8 +13,8 @@ pub(super) const OUTCOME_GRACE_MS: u64 = 30_000;
 const MAX_CLOCK_LEAD_MS: u64 = 1_000;
 
 impl Model {
-    /// Applies a trigger: first expires deadlines, then triggers due tasks in order of time and
-    /// sequence number.
+    /// Applies a `Trigger` event: first fails the attempts whose deadline has passed, then triggers
+    /// due tasks in order of time and sequence number.
     pub(super) fn trigger(&mut self, at: EntryInfo, event: &Value) {
         let until = timestamp_ms(&event["until"]).unwrap_or(0);
         let max = event["max"].as_u64().unwrap_or(0).min(TRIGGER_MAX) as usize;
@@ -30,7 +30,8 @@ impl Model {
                 self.trigger_attempt(at, *seq, "triggered", *instant);
             }
         }
-        // If due tasks remain, the trigger has only reached the millisecond before its last task.
+        // If the batch limit left due tasks behind, all tasks are processed only up to the
+        // millisecond before the last triggered one.
         let reached = match (more, due.last()) {
             (false, _) => until,
             (true, Some((instant, _))) => instant.saturating_sub(1),
@@ -148,7 +149,7 @@ impl Model {
                 timestamp_ms(&end["started"]).unwrap_or(0),
             );
         }
-        // A worker may settle a task that was cancelled while it held the lease.
+        // A worker may report the outcome of a task that was cancelled while it held the lease.
         if attempt.ending == AttemptEnding::Withdrawn && !attempt.queued {
             let (app, id) = &self.tasks[&seq].key;
             self.violations.push(format!(

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::super::json_values::{duration_ms, timestamp_ms};
+use super::super::json_helpers::{duration_ms, timestamp_ms};
 use super::super::recorded_run::TaskKey;
 use super::super::retry_policy::TaskPolicy;
 use super::transition_table::transition;
@@ -77,7 +77,8 @@ impl Model {
     }
 
     /// Applies a cancel, change or run according to the transition table. Returns the kind, the
-    /// HTTP status, and whether the owner must withdraw the attempt first.
+    /// HTTP status, and whether the shard's owner must first withdraw an attempt that was
+    /// dispatched to it but has not started.
     fn apply_transition(
         &mut self,
         kind: &'static str,
@@ -95,14 +96,16 @@ impl Model {
             return (kind, 412, false);
         }
         let (mut to, fence) = (transition(kind, task.stage), task.fence);
-        // A queue task needs no withdrawal by its owner, and can be cancelled while it is leased.
+        // A queue task is not dispatched to a node, so no attempt has to be withdrawn first. It can
+        // be cancelled even while it is leased.
         if task.policy.queue.is_some() {
             to = match (kind, task.stage) {
                 ("cancel", "running") => "cancelled",
                 _ => to.trim_start_matches("withdraw "),
             };
         }
-        // A withdrawal is valid only while its attempt is still in the stage `triggered`.
+        // The owner's confirmation that it withdrew an attempt is valid only while the task is
+        // still in the stage `triggered`.
         if event["withdrawn"].is_u64() && task.stage != "triggered" && kind != "run" {
             return (kind, 409, true);
         }
@@ -144,9 +147,11 @@ impl Model {
         self.trigger_if_due(at, seq);
     }
 
-    /// Applies a completion. Returns the HTTP status, and whether the owner must be consulted
-    /// first, so that an unstarted attempt does not start after the completion. A completion that
-    /// follows such a request applies only to the attempt that the owner was asked about.
+    /// Applies a client's report that a task is complete.
+    ///
+    /// Returns the HTTP status, and whether the shard's owner must be consulted first, so that an
+    /// unstarted attempt does not start after the completion. A completion that follows such a
+    /// consultation applies only to the attempt that the owner was asked about.
     fn complete(&mut self, at: EntryInfo, key: &TaskKey, event: &Value) -> (u64, bool) {
         let ok = event["ok"] == true;
         let Some(seq) = self.ids.get(key).copied() else {

@@ -11,9 +11,9 @@ pub struct Lease {
     pub index: u64,
     pub worker: String,
     pub queue: String,
-    /// Number of running tasks in the queue, including this one; `in_key` counts those with the
-    /// same key.
+    /// Number of running tasks in the queue, including this one.
     pub in_queue: u64,
+    /// Number of those running tasks that have the same concurrency key.
     pub in_key: u64,
 }
 

@@ -11,19 +11,19 @@
 
 mod attempts;
 mod client_events;
+mod consumer_partitions;
 mod leases;
 mod schedules;
-mod shard_sets;
 mod transition_table;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::json_values::timestamp_ms;
+use super::json_helpers::timestamp_ms;
 use super::recorded_run::{TaskKey, TaskVersion};
 use super::retry_policy::TaskPolicy;
+pub use consumer_partitions::{Popped, ShardSets};
 pub use schedules::{RunHistoryEntry, Schedule};
-pub use shard_sets::{Popped, ShardSets};
 pub use transition_table::{STAGES, transition};
 
 /// Number of shards in a cluster.
@@ -42,7 +42,7 @@ pub enum AttemptEnding {
     Expired,
     /// The outcome, or the completion of an accepted attempt, did not arrive in time.
     Deadline,
-    /// The attempt was dispatched again, because its owner lost it or its shard.
+    /// The attempt was dispatched again, because its node lost the attempt or the task's shard.
     Redispatched,
     /// The task was cancelled or changed before the attempt started.
     Withdrawn,
@@ -52,7 +52,7 @@ pub enum AttemptEnding {
     Completed,
 }
 
-/// One attempt of a task, from the entry that triggers it.
+/// One attempt of a task. It exists from the log entry that triggers it.
 #[derive(Clone, Debug)]
 pub struct Attempt {
     pub number: u64,
@@ -60,8 +60,9 @@ pub struct Attempt {
     pub at: u64,
     /// The task's due time, which the delivery carries.
     pub due: u64,
-    /// Index of the entry that triggered the attempt; `now` is the leader's clock in that entry.
+    /// Index of the log entry that triggered the attempt.
     pub index: u64,
+    /// The leader's wall clock in that log entry, in milliseconds.
     pub now: u64,
     /// What created the attempt: `triggered`, `run` or `redispatched`.
     pub cause: &'static str,
@@ -131,8 +132,8 @@ pub struct ModelResult {
     pub task: Option<TaskVersion>,
     /// Whether the event changed the task.
     pub changed: bool,
-    /// Whether the owner must first withdraw the attempt. The client then sees only the result of a
-    /// second event.
+    /// Whether the shard's owner must first withdraw a dispatched attempt. The request is then
+    /// logged again, and the client sees only the second result.
     pub needs_withdrawal: bool,
 }
 
@@ -155,7 +156,7 @@ pub struct Model {
     waiting: BTreeSet<(u64, u64)>,
     deadlines: BTreeSet<(u64, u64)>,
     finished: [BTreeSet<(u64, u64)>; 2],
-    /// The time up to which triggers have processed all due tasks.
+    /// All tasks due up to this time have been triggered.
     triggered_until: u64,
     level: u64,
     epoch: u64,
@@ -173,8 +174,8 @@ pub struct Model {
     /// The tasks and operations for which the owner was asked to withdraw an attempt.
     pub withdrawal_requests: BTreeSet<(TaskKey, &'static str)>,
     pub schedules: BTreeMap<String, Schedule>,
-    /// The version of each metadata entry, including calendars.
-    memos: BTreeMap<String, u64>,
+    /// The version of each named metadata entry, such as a calendar.
+    metadata_versions: BTreeMap<String, u64>,
     /// The schedule of each unfinished run, by task sequence number.
     runs: BTreeMap<u64, String>,
     /// Every task that a schedule created.
@@ -203,7 +204,7 @@ impl Model {
             "assign" => self.assign(at, event),
             "again" => self.redispatch_lost(at, event),
             "retire" => self.retire(event),
-            // Shard sets are views, so these events change no task.
+            // These events only partition tasks among consumers, and change no task.
             "makeset" | "fillsets" | "popshard" => self.sets.apply(kind, at.index, event),
             // A pause delays deliveries but changes no task.
             "pause" | "resume" => {
@@ -215,10 +216,11 @@ impl Model {
             | "fireobserved" => {
                 self.apply_schedule_event(kind, at, event);
             }
-            "keepmemo" => self.write_memo(at, event),
+            "keepmemo" => self.write_metadata(at, event),
             // The feature level determines which events and rules apply to later entries.
             "raise" => self.level = self.level.max(event["level"].as_u64().unwrap_or(0)),
-            // A repair event proves that the state was wrong before.
+            // A repair event counts as a violation, because it proves that the state was wrong
+            // before.
             "mend" => self.violations.push(format!(
                 "index {}: the state was repaired: {}",
                 at.index, event["repairs"]
@@ -258,8 +260,9 @@ impl Model {
         self.epoch += 1;
         let shards = event["shards"].as_array().into_iter().flatten();
         let shards: BTreeSet<u64> = shards.filter_map(Value::as_u64).collect();
-        // Redispatch the former owner's open attempts, except those in `kept`. Attempts that a
-        // third node kept earlier continue on that node.
+        // Redispatch the former owner's unfinished attempts, except those that the event lists in
+        // `kept` as continuing there. Attempts that continue on an even earlier owner are not
+        // redispatched either.
         let kept = parse_attempt_list(&event["kept"]);
         let former_owner =
             |task: &ModelTask| self.owners.get(&shard(&task.key)).copied().unwrap_or(0);
@@ -279,7 +282,8 @@ impl Model {
         self.redispatch(at, open);
     }
 
-    /// Applies `Again`: redispatches the listed attempts that are still open.
+    /// Applies an `Again` event, which lists attempts that a node lost: redispatches those that
+    /// have not ended.
     fn redispatch_lost(&mut self, at: EntryInfo, event: &Value) {
         let listed = parse_attempt_list(&event["attempts"]).into_iter();
         let lost = listed.filter(|(seq, fence)| self.is_open_attempt(*seq, *fence));
@@ -370,12 +374,12 @@ fn earliest(set: &BTreeSet<(u64, u64)>, until: u64, max: usize) -> Vec<(u64, u64
     set.range(..=(until, u64::MAX)).take(max).copied().collect()
 }
 
-/// Returns the task's shard in the default set, which determines its owner.
+/// Returns the task's ownership shard, which determines the node that runs it.
 fn shard(key: &TaskKey) -> u64 {
     shard_of(key, SHARDS)
 }
 
-/// Returns the task's shard in a set of `total` shards.
+/// Returns the task's shard when tasks are hashed into `total` shards.
 pub fn shard_of((app, id): &TaskKey, total: u64) -> u64 {
     let seed = xxhash_rust::xxh3::xxh3_64(app.as_bytes());
     xxhash_rust::xxh3::xxh3_64_with_seed(id.as_bytes(), seed) % total

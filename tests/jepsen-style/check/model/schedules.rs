@@ -1,6 +1,6 @@
 //! Reference model of schedules, written from docs/schedules.md: their versions, and the outcome of
-//! each occurrence that the planner proposes. `../occurrences.rs` computes which occurrences there
-//! should be.
+//! each occurrence that the planner proposes. `../schedule_occurrences.rs` computes which
+//! occurrences there should be.
 
 mod calendars;
 mod unstarted_runs;
@@ -8,7 +8,7 @@ mod unstarted_runs;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::json_values::{duration_ms, timestamp_ms};
+use super::super::json_helpers::{duration_ms, timestamp_ms};
 use super::super::recorded_run::TaskKey;
 use super::super::retry_policy::TaskPolicy;
 use super::{AttemptEnding, EntryInfo, Model, ModelTask};
@@ -30,8 +30,9 @@ pub struct RunHistoryEntry {
     pub cause: &'static str,
     /// The outcome as the run history shows it, including the reason: `skipped/overlap`.
     pub outcome: &'static str,
-    /// Index of the entry that decided the outcome; `decided` is its time.
+    /// Index of the log entry that decided the outcome.
     pub index: u64,
+    /// Time of that log entry, in milliseconds.
     pub decided: u64,
     /// Whether the occurrence waited for an earlier run or was part of a catch-up.
     pub waited: bool,
@@ -40,7 +41,7 @@ pub struct RunHistoryEntry {
     pub ended: Option<(u64, &'static str)>,
 }
 
-/// One version of a schedule's definition. It owns the occurrences in `(from, until]`.
+/// One version of a schedule's definition. It applies to the occurrences in `(from, until]`.
 #[derive(Clone, Debug)]
 pub struct ScheduleVersion {
     pub number: u64,
@@ -66,7 +67,8 @@ pub struct Schedule {
     id: String,
     created_index: u64,
     pub versions: Vec<ScheduleVersion>,
-    pub watermark: u64,
+    /// The time up to which occurrences have been planned.
+    pub planned_until: u64,
     paused: Option<u64>,
     pauses: Vec<(u64, u64)>,
     pub deleted: bool,
@@ -90,7 +92,7 @@ impl Schedule {
     /// Returns the version to plan next, and the time after which planning continues.
     fn next_version(&self) -> Option<(&ScheduleVersion, u64)> {
         let spans = self.versions.iter();
-        let mut spans = spans.map(|v| (v, v.from.max(self.watermark)));
+        let mut spans = spans.map(|v| (v, v.from.max(self.planned_until)));
         spans.find(|(v, after)| v.until.is_none_or(|until| until > *after))
     }
 
@@ -108,17 +110,18 @@ impl Schedule {
         })
     }
 
-    /// Returns whether a planned range starts at the watermark and lies within the current version.
-    fn continues_at_watermark(&self, stretch: &Value, occurrences: &[(u64, u64)]) -> bool {
-        let number = |name: &str| stretch[name].as_u64();
-        let (after, until) = (
-            timestamp_ms(&stretch["after"]),
-            timestamp_ms(&stretch["until"]),
-        );
+    /// Returns whether a proposed range of occurrences starts where planning last stopped, and lies
+    /// within the current version.
+    fn is_next_range(&self, range: &Value, occurrences: &[(u64, u64)]) -> bool {
+        let number = |name: &str| range[name].as_u64();
+        let (after, until) = (timestamp_ms(&range["after"]), timestamp_ms(&range["until"]));
         let (Some(after), Some(until)) = (after, until) else {
             return false;
         };
-        if number("born") != Some(self.created_index) || after != self.watermark || until < after {
+        if number("born") != Some(self.created_index)
+            || after != self.planned_until
+            || until < after
+        {
             return false;
         }
         match self.next_version() {
@@ -169,8 +172,8 @@ impl Model {
     pub(super) fn apply_schedule_event(&mut self, kind: &str, at: EntryInfo, event: &Value) {
         if kind == "fire" {
             let now = timestamp_ms(&event["now"]).unwrap_or(at.now);
-            for stretch in event["stretches"].as_array().into_iter().flatten() {
-                self.apply_range(at, now, stretch, &Value::Null);
+            for range in event["stretches"].as_array().into_iter().flatten() {
+                self.apply_range(at, now, range, &Value::Null);
             }
             return;
         }
@@ -217,11 +220,11 @@ impl Model {
         let schedule = self.schedules.entry(id.to_owned()).or_insert(Schedule {
             id: id.to_owned(),
             created_index: at.index,
-            watermark: at.now,
+            planned_until: at.now,
             ..Schedule::default()
         });
         let from = schedule.versions.last().map_or(at.now, |v| v.from);
-        let from = from.max(at.now).max(schedule.watermark);
+        let from = from.max(at.now).max(schedule.planned_until);
         if let Some(last) = schedule.versions.last_mut() {
             last.until.get_or_insert(from);
         }
@@ -244,7 +247,7 @@ impl Model {
         let occurrences =
             occurrences.filter_map(|pair| Some((timestamp_ms(&pair[0])?, timestamp_ms(&pair[1])?)));
         let occurrences: Vec<(u64, u64)> = occurrences.collect();
-        if schedule.continues_at_watermark(range, &occurrences) {
+        if schedule.is_next_range(range, &occurrences) {
             let excluded = excluded.as_array().into_iter().flatten();
             let excluded =
                 excluded.filter_map(|one| Some((timestamp_ms(&one["planned"])?, &one["instead"])));
@@ -264,15 +267,15 @@ impl Model {
         at: EntryInfo,
         now: u64,
         schedule: &mut Schedule,
-        stretch: &Value,
+        range: &Value,
         (occurrences, excluded): (&[(u64, u64)], &BTreeMap<u64, &Value>),
     ) {
-        let number = stretch["version"].as_u64().unwrap_or(0);
+        let number = range["version"].as_u64().unwrap_or(0);
         let Some(definition) = schedule.version(number).map(|v| v.definition.clone()) else {
             return;
         };
         let misfire = duration_ms(&definition["misfire"]).unwrap_or(MISFIRE_MS);
-        schedule.watermark = timestamp_ms(&stretch["until"]).unwrap_or(schedule.watermark);
+        schedule.planned_until = timestamp_ms(&range["until"]).unwrap_or(schedule.planned_until);
         for (planned, due) in occurrences {
             let mut occurrence = Occurrence {
                 version: number,
@@ -309,15 +312,15 @@ impl Model {
                 false => self.apply_overlap_policy(at, schedule, occurrence, false),
             }
             if schedule.reached_max_runs(number) {
-                schedule.watermark = *planned;
+                schedule.planned_until = *planned;
                 break;
             }
         }
-        if schedule.watermark >= schedule.catch_up_until || schedule.next_version().is_none() {
+        if schedule.planned_until >= schedule.catch_up_until || schedule.next_version().is_none() {
             self.start_catch_up(at, schedule, &definition["catch_up"]);
         }
         if schedule.reached_max_runs(number) {
-            let watermark = schedule.watermark;
+            let watermark = schedule.planned_until;
             if let Some(version) = schedule.version_mut(number) {
                 version.until = Some(version.until.unwrap_or(watermark).min(watermark));
             }
@@ -325,7 +328,7 @@ impl Model {
         self.start_queued(at, schedule);
     }
 
-    /// Starts the missed occurrences that the catch-up policy kept, once all of them are known.
+    /// Starts the missed occurrences that the catch-up policy selected, once all of them are known.
     fn start_catch_up(&mut self, at: EntryInfo, schedule: &mut Schedule, catch_up: &Value) {
         let pace = duration_ms(&catch_up["all"]["pace"]).unwrap_or(0);
         for (n, (version, planned)) in (0..).zip(std::mem::take(&mut schedule.missed_backlog)) {
@@ -396,13 +399,14 @@ impl Model {
         }
     }
 
-    /// Creates the task of an occurrence. `line` is its history entry if the occurrence was queued.
+    /// Creates the task of an occurrence. `history_index` locates its run history entry if the
+    /// occurrence was queued.
     fn create_run(
         &mut self,
         at: EntryInfo,
         schedule: &mut Schedule,
         occurrence: &Occurrence,
-        line: Option<usize>,
+        history_index: Option<usize>,
         late: bool,
     ) {
         let is_late = late || at.now.saturating_sub(occurrence.planned) > LATE_MS;
@@ -413,7 +417,7 @@ impl Model {
             (false, true) => "late",
             (false, false) => "fired",
         };
-        let line = match line {
+        let line = match history_index {
             Some(line) => {
                 let entry = &mut schedule.history[line];
                 (entry.outcome, entry.index, entry.decided) = (outcome, at.index, at.now);
@@ -594,7 +598,7 @@ fn delete(at: EntryInfo, schedule: &mut Schedule, event: &Value) {
     if event["if_version"].is_u64() && event["if_version"].as_u64() != number {
         return;
     }
-    let watermark = schedule.watermark;
+    let watermark = schedule.planned_until;
     schedule
         .versions
         .retain(|v| v.from <= watermark || v.until.is_none());

@@ -11,9 +11,13 @@ pub const STAGES: [&str; 8] = [
     "cancelled",
 ];
 
-/// The effect of each event, by stage. `-`: rejected; `same`: no change; `withdraw X`: X once the
-/// owner has withdrawn the attempt; `again X`: X if explicitly requested; `retry`: as the retry
-/// policy decides.
+/// The effect of each event, by stage. A cell is the next stage, or one of these:
+///
+/// * `-`: rejected.
+/// * `same`: no change.
+/// * `withdraw X`: stage X, once the shard's owner has withdrawn the attempt.
+/// * `again X`: stage X, if the request explicitly asks to run the task again.
+/// * `retry`: as the retry policy decides.
 const TABLE: [(&str, [&str; 8]); 10] = {
     let (no, same, retry) = ("-", "same", "retry");
     let (sch, trg, run, acc) = ("scheduled", "triggered", "running", "accepted");

@@ -1,6 +1,6 @@
 //! Runs that the schedule checker must accept or reject.
 
-use super::super::run_builder::{RunBuilder, assign, at, fence, ms, outcome, spec, us};
+use super::super::sample_run_builder::{RunBuilder, assign, at, fence, ms, outcome, spec, us};
 use super::NAME;
 use serde_json::{Value, json};
 

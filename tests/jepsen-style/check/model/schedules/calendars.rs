@@ -1,10 +1,10 @@
-//! Reference model of calendars and their exclusions. A range that was planned with an outdated
-//! calendar version is ignored.
+//! Reference model of calendars and the times that they exclude. Occurrences that were planned with
+//! an outdated version of a calendar are ignored.
 
 use serde_json::Value;
 
 use super::super::{EntryInfo, Model};
-use crate::check::json_values::timestamp_ms;
+use crate::check::json_helpers::timestamp_ms;
 
 impl Model {
     pub(super) fn apply_fire_observed(&mut self, at: EntryInfo, event: &Value) {
@@ -12,7 +12,9 @@ impl Model {
         for observed in event["stretches"].as_array().into_iter().flatten() {
             let mut memos = observed["memos"].as_array().into_iter().flatten();
             let is_current = |memo: &Value| {
-                let known = self.memos.get(memo[0].as_str().unwrap_or_default());
+                let known = self
+                    .metadata_versions
+                    .get(memo[0].as_str().unwrap_or_default());
                 memo[1].as_u64() == Some(known.copied().unwrap_or(0))
             };
             if memos.all(is_current) {
@@ -22,15 +24,15 @@ impl Model {
     }
 
     /// Writes a metadata entry by compare-and-swap on its version.
-    pub(in super::super) fn write_memo(&mut self, at: EntryInfo, event: &Value) {
+    pub(in super::super) fn write_metadata(&mut self, at: EntryInfo, event: &Value) {
         let name = event["name"].as_str().unwrap_or_default();
-        let known = self.memos.get(name).copied().unwrap_or(0);
+        let known = self.metadata_versions.get(name).copied().unwrap_or(0);
         if event["if_version"].as_u64() != Some(known) {
             return;
         }
         match event["text"].is_null() {
-            true => self.memos.remove(name),
-            false => self.memos.insert(name.to_owned(), at.index),
+            true => self.metadata_versions.remove(name),
+            false => self.metadata_versions.insert(name.to_owned(), at.index),
         };
         if let Some(calendar) = name.strip_prefix("calendar.") {
             let decided = (at.index, calendar.to_owned(), "keepmemo".to_owned());

@@ -4,7 +4,8 @@
 use super::super::{AttemptEnding, EntryInfo, Model};
 use super::Schedule;
 
-/// The feature level from which such runs are withdrawn. Below it, they still run.
+/// The feature level from which pausing or deleting a schedule withdraws its unstarted runs. Below
+/// it, they still run.
 const WITHDRAWAL_LEVEL: u64 = 4;
 
 impl Model {

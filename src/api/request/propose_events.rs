@@ -1,0 +1,331 @@
+//! Builds and proposes events for handlers, and converts their outcomes into responses.
+
+use axum::body::Body;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+
+use super::Api;
+use super::submitter_identity::Submitter;
+use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Kind, Problem};
+use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
+use crate::api::wire_format::task_response::TaskView;
+use crate::model::limits::ATTEMPTS_NEW;
+use crate::model::{Definition, Http, Spec, Target};
+use crate::model::{Event, KeepMemo, Key, Level, Outcome, Replace, Submit, Task, When};
+use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
+
+/// A validated submit event that is ready to be proposed.
+#[derive(Clone)]
+pub struct PreparedSubmit {
+    pub key: Key,
+    pub event: Event,
+}
+
+impl PreparedSubmit {
+    /// Turns the submit into a `Replace` event if the request allows replacing a finished task.
+    fn with_replace_policy(self, policy: Option<ReplacePolicy>) -> PreparedSubmit {
+        let event = match (self.event, policy) {
+            (Event::Submit(submit), Some(ReplacePolicy::Final)) => Replace { submit }.into(),
+            (event, _) => event,
+        };
+        PreparedSubmit { event, ..self }
+    }
+
+    /// Checks that the submitter is authorised, and returns `self`.
+    pub(crate) fn authorized(self, api: &Api) -> Result<PreparedSubmit, Problem> {
+        api.authorize(&self.event).map(|()| self)
+    }
+}
+
+/// The outcome of a committed task event.
+pub struct TaskWrite {
+    pub index: u64,
+    /// The task after the event. `None` if the event reported completion of a task that has not
+    /// been submitted yet.
+    pub task: Option<Box<Task>>,
+    /// Whether this event created the task.
+    pub new: bool,
+}
+
+impl Api {
+    /// Authorises and proposes one event, and waits until it is applied. Returns its log index and
+    /// outcome.
+    pub(crate) fn propose(
+        &self,
+        class: ProposalClass,
+        event: impl Into<Event>,
+    ) -> impl Future<Output = Result<(u64, Outcome), Problem>> {
+        self.propose_one(class, vec![event.into()])
+    }
+
+    async fn propose_one(
+        &self,
+        class: ProposalClass,
+        events: Vec<Event>,
+    ) -> Result<(u64, Outcome), Problem> {
+        events.iter().try_for_each(|event| self.authorize(event))?;
+        let cluster = self.cluster()?;
+        let mut results = cluster.decide(class, events).await;
+        into_outcome(results.pop().unwrap_or(Err(Busy::Unknown)))
+    }
+
+    /// Proposes an event for the task `key`. Errors carry the key.
+    pub(crate) fn propose_for_task(
+        &self,
+        class: ProposalClass,
+        event: impl Into<Event>,
+        key: &Key,
+    ) -> impl Future<Output = Result<TaskWrite, Problem>> {
+        let event = vec![event.into()];
+        async move {
+            let result = self
+                .propose_one(class, event)
+                .await
+                .and_then(into_task_write);
+            result.map_err(|problem| problem.with_task(key))
+        }
+    }
+
+    /// Validates a submission and builds its submit or replace event.
+    pub(crate) fn prepare_submit(
+        &self,
+        submission: Submission,
+        submitter: &Submitter,
+    ) -> Result<PreparedSubmit, Problem> {
+        let (app, id) = (submission.app.clone(), submission.id.clone());
+        let policy = submission.replace;
+        let prepared = self.require_replace_support(policy).and_then(|()| {
+            let (when, spec) = submission.split()?;
+            self.submit_event(&app, id.as_deref(), when, spec, submitter)
+        });
+        let prepared = prepared.map(|prepared| prepared.with_replace_policy(policy));
+        prepared.map_err(|problem| match id.map(|id| Key::new(&app, &id)) {
+            Some(Ok(key)) => problem.with_task(&key),
+            _ => problem,
+        })
+    }
+
+    /// Validates a task spec and builds its submit event.
+    ///
+    /// The event's digest detects repeated submits. From feature level `Level::DEFAULTS` on, it
+    /// covers what the client sent rather than what is stored. The stored spec can therefore also
+    /// include the trace context and the API's default attempt limit, which differs from the state
+    /// machine's.
+    pub(crate) fn submit_event(
+        &self,
+        app: &str,
+        id: Option<&str>,
+        when: When,
+        spec: Spec,
+        submitter: &Submitter,
+    ) -> Result<PreparedSubmit, Problem> {
+        let key = match id {
+            Some(id) => Key::new(app, id)?,
+            None => Key::new(app, &(self.new_id)())?,
+        };
+        self.validate_spec(&spec)?;
+        self.check_queue_capacity(&key, &spec.target)?;
+        let (spec, digest) = match self.is_at(Level::DEFAULTS) {
+            true => {
+                let digest = spec.content(when);
+                let mut with_defaults = spec.with_attempts(ATTEMPTS_NEW);
+                if let Some(trace) = &submitter.trace {
+                    with_defaults = with_defaults.traced(trace);
+                }
+                (with_defaults.encode(), digest)
+            }
+            false => {
+                let spec = spec.encode();
+                let digest = Spec::digest(&spec, when);
+                (spec, digest)
+            }
+        };
+        let event = Submit {
+            key: key.clone(),
+            when,
+            spec,
+            digest,
+            by: submitter.by.clone(),
+        };
+        Ok(PreparedSubmit {
+            key,
+            event: event.into(),
+        })
+    }
+
+    /// Sets the stored task spec of a new schedule definition, with defaults made explicit as for a
+    /// task.
+    ///
+    /// If the definition is equivalent to the current one, the current spec is reused, so that
+    /// declaring a schedule again is idempotent.
+    pub(crate) fn set_definition_task(&self, id: &str, definition: &mut Definition, spec: Spec) {
+        let Some(cluster) = self.cluster().ok().filter(|c| c.is_at(Level::DEFAULTS)) else {
+            return;
+        };
+        let current = cluster.state().read(|state| state.schedule(id));
+        let current = current
+            .as_ref()
+            .filter(|schedule| schedule.deleted.is_none());
+        let current = current.and_then(|schedule| schedule.version());
+        let same = current
+            .map(|version| &version.definition)
+            .filter(|current| {
+                let stored = Spec::decode(&current.task);
+                let task = definition.task.clone();
+                stored.is_ok_and(|stored| spec.says_the_same(&stored))
+                    && Definition {
+                        task,
+                        ..(*current).clone()
+                    } == *definition
+            });
+        if let Some(same) = same {
+            definition.task = same.task.clone();
+            return;
+        }
+        // Unchanged follow-up tasks keep their stored form, so that their defaults do not change.
+        let stored = current.and_then(|version| Spec::decode(&version.definition.task).ok());
+        let has_same_follow_ups = |stored: &Spec| {
+            let next = spec.next.clone();
+            Spec {
+                next,
+                ..stored.clone()
+            }
+            .says_the_same(stored)
+        };
+        let next = stored.filter(has_same_follow_ups).map(|stored| stored.next);
+        let with_defaults = spec.with_attempts(ATTEMPTS_NEW);
+        let next = next.unwrap_or_else(|| with_defaults.next.clone());
+        definition.task = Spec {
+            next,
+            ..with_defaults
+        }
+        .encode();
+    }
+
+    /// Rejects the `replace` option if the cluster's feature level does not support it. Proposing
+    /// it anyway would also fail the other events in the same proposal.
+    fn require_replace_support(&self, policy: Option<ReplacePolicy>) -> Result<(), Problem> {
+        policy.map_or(Ok(()), |_| self.require_level(Level::DEFAULTS))
+    }
+
+    /// Fails unless the cluster has reached the feature level `needs`.
+    pub(crate) fn require_level(&self, needs: Level) -> Result<(), Problem> {
+        let reached = self.cluster()?.state().read(|state| state.level());
+        match reached >= needs {
+            true => Ok(()),
+            false => Err(Busy::Level { needs, reached }.into()),
+        }
+    }
+
+    /// Returns whether the cluster has reached the feature level.
+    pub(crate) fn is_at(&self, level: Level) -> bool {
+        self.cluster().is_ok_and(|cluster| cluster.is_at(level))
+    }
+
+    /// Validates a spec's limits and checks that all of its targets are allowed.
+    pub(crate) fn validate_spec(&self, spec: &Spec) -> Result<(), Problem> {
+        spec.check()?;
+        let mut check = |target: &Target| match target {
+            Target::Http(http) => self.check_http(http),
+            Target::Handler(_) => Ok(()),
+            Target::Queue(_) => self.require_queue_support(),
+        };
+        spec.each_target(&mut check)
+    }
+
+    fn check_http(&self, http: &Http) -> Result<(), Problem> {
+        (self.check_target)(http)
+            .map_err(|reason| Problem::invalid(format!("`target.http.url`: {reason}")))
+    }
+
+    /// Builds the response to a task write: the task, its ETag and the log index.
+    pub(crate) fn write_response(&self, status: StatusCode, written: &TaskWrite) -> ApiResult {
+        let mut response = match &written.task {
+            Some(task) => self.task_response(task)?,
+            None => json(&serde_json::json!({})),
+        };
+        *response.status_mut() = status;
+        Ok(with_index_header(written.index, response))
+    }
+
+    /// Builds a response with the task as JSON and its ETag.
+    pub(crate) fn task_response(&self, task: &Task) -> ApiResult {
+        let shards = self.cluster()?.state().read(|state| state.shard_total());
+        let etag = [(header::ETAG, task.etag())];
+        Ok((etag, json(&TaskView::new(task, shards)?)).into_response())
+    }
+}
+
+/// Writes a metadata entry by compare-and-swap, or deletes it if `text` is `None`. `version` is the
+/// version that was read, or 0 if there was none. Returns the new version.
+///
+/// # Errors
+/// [`Kind::Contended`] if the entry has been written since it was read.
+pub async fn write_memo(
+    cluster: &Cluster,
+    name: String,
+    version: u64,
+    text: Option<String>,
+) -> Result<u64, Problem> {
+    let memo = KeepMemo {
+        name: name.into(),
+        if_version: version,
+        text: text.map(Into::into),
+    };
+    let mut results = cluster
+        .decide(ProposalClass::Outcome, vec![memo.into()])
+        .await;
+    into_outcome(results.pop().unwrap_or(Err(Busy::Unknown))).map(|(index, _)| index)
+}
+
+/// Returns the log index and outcome of a proposal, converting a rejection into a problem.
+pub fn into_outcome(result: Result<CommittedEvent, Busy>) -> Result<(u64, Outcome), Problem> {
+    let CommittedEvent { index, outcome } = result?;
+    match outcome {
+        Outcome::Refused(refusal) => Err(Problem::from_refusal(&refusal, index)),
+        outcome => Ok((index, outcome)),
+    }
+}
+
+/// Converts the outcome of a task event into a `TaskWrite`.
+pub fn into_task_write((index, outcome): (u64, Outcome)) -> Result<TaskWrite, Problem> {
+    let (task, new) = match outcome {
+        Outcome::Task { new, task } => (Some(task), new),
+        Outcome::Marked => (None, true),
+        _ => return Err(unexpected_outcome()),
+    };
+    Ok(TaskWrite { index, task, new })
+}
+
+/// Builds the error for an outcome that does not match the proposed event, which is a bug.
+pub fn unexpected_outcome() -> Problem {
+    Problem::new(
+        Kind::Fault,
+        "unexpected outcome for this request; this is a bug in horolog",
+    )
+}
+
+/// Sets the `Horolog-Index` header. An `index` of 0 means that nothing was written.
+pub fn with_index_header(index: u64, mut response: Response) -> Response {
+    if index > 0 {
+        response.headers_mut().insert(INDEX_HEADER, index.into());
+    }
+    response
+}
+
+/// Builds a JSON response.
+pub fn json(value: &impl Serialize) -> Response {
+    /// Large enough for most single-task responses.
+    const INITIAL_CAPACITY: usize = 1_024;
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
+    if serde_json::to_writer(&mut bytes, value).is_err() {
+        bytes.clear();
+    }
+    let mut response = Response::new(Body::from(bytes));
+    response.headers_mut().insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
+    response
+}

@@ -1,0 +1,39 @@
+//! Extractor for the principal and W3C trace context of a submit request.
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+
+use super::auth::Principal;
+use crate::api::wire_format::error_response::Problem;
+use crate::model::{By, TRACEPARENT, TRACESTATE, Trace};
+
+/// The caller that submits a task, and its trace context.
+#[derive(Clone)]
+pub struct Submitter {
+    pub by: By,
+    pub trace: Option<Trace>,
+}
+
+impl<S: Sync> FromRequestParts<S> for Submitter {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Submitter, Problem> {
+        let Principal(by) = Principal::from_request_parts(parts, state).await?;
+        let trace = trace_context(&parts.headers);
+        Ok(Submitter { by, trace })
+    }
+}
+
+fn trace_context(headers: &HeaderMap) -> Option<Trace> {
+    let mut parents = headers.get_all(TRACEPARENT).iter();
+    // Multiple `traceparent` headers are ambiguous, so ignore them.
+    let parent = parents.next().filter(|_| parents.next().is_none())?;
+    let text = |value: &HeaderValue| value.to_str().map(str::to_owned).ok();
+    let states: Vec<String> = headers
+        .get_all(TRACESTATE)
+        .iter()
+        .filter_map(text)
+        .collect();
+    Trace::read(parent.to_str().ok()?, states.iter().map(String::as_str))
+}

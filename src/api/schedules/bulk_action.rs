@@ -1,0 +1,312 @@
+//! `POST /v1/schedules/bulk`: applies one action to every schedule that matches a filter.
+//!
+//! Each request does a bounded amount of work. To continue, resend the body with the response's
+//! `next` as `cursor`. Each schedule gets its own event, so the operation is not atomic.
+
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use super::schedule_response::{labels, schedule_status};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::propose_events::{json, with_index_header};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::request_body::Json;
+use crate::api::wire_format::task_request::PauseRequest;
+use crate::model::limits::PAGE_MAX;
+use crate::model::{By, DeleteSchedule, Event, Outcome, PauseSchedule, Refusal, Schedule};
+use crate::model::{Span, Time, split_schedule_id};
+use crate::raft::{Busy, CommittedEvent, ProposalClass};
+
+/// Number of schedules whose events are proposed together.
+const BATCH_SIZE: usize = 100;
+/// Maximum number of rejection reasons in a response.
+const MAX_REPORTED_REJECTIONS: usize = 10;
+
+/// An action and the schedules to apply it to.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ScheduleBulk)]
+pub struct ScheduleBulkRequest {
+    /// Selects the schedules; `{}` matches all of them.
+    filter: ScheduleFilter,
+    action: ScheduleAction,
+    /// The reason to record for `pause`.
+    #[serde(default)]
+    reason: Option<String>,
+    /// For `change`: a merge patch applied to each definition, as with `PATCH`.
+    #[serde(default)]
+    #[schema(value_type = Option<Object>)]
+    change: Option<Box<RawValue>>,
+    /// Report what would happen without changing anything.
+    #[serde(default)]
+    dry_run: bool,
+    /// The `next` value of the previous response.
+    #[serde(default)]
+    cursor: Option<String>,
+}
+
+/// A schedule filter. All given criteria must match.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ScheduleFilter {
+    pub group: Option<String>,
+    /// `active`, `paused`, `finished` or `deleted`. By default, all but deleted schedules match.
+    pub state: Option<String>,
+    pub labels: BTreeMap<String, String>,
+    /// A substring of the schedule ID.
+    pub id: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = Action)]
+enum ScheduleAction {
+    Pause,
+    Resume,
+    Run,
+    Change,
+    Delete,
+}
+
+/// The progress made by one bulk request.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ScheduleProgress {
+    /// The number of schedules that matched the filter.
+    pub matched: usize,
+    /// The number of schedules changed, or that a dry run would change.
+    pub changed: usize,
+    /// The remaining schedules, counted by reason: `same` (no change needed), `running`, `changed`
+    /// (concurrently), `deleted` or `refused`.
+    pub skipped: BTreeMap<Cow<'static, str>, usize>,
+    /// The reasons for the first few rejections, by schedule ID.
+    pub refused: BTreeMap<String, String>,
+    /// Resend the request with this as `cursor` to continue; null when finished.
+    pub next: Option<String>,
+    pub dry_run: bool,
+}
+
+impl ScheduleFilter {
+    /// Iterates over the matching schedules after `cursor`. Yields an error for a schedule that
+    /// cannot be decoded.
+    pub fn select<'a>(
+        &'a self,
+        all: &'a [Arc<Schedule>],
+        cursor: Option<&'a str>,
+        now: Time,
+    ) -> impl Iterator<Item = Result<&'a Arc<Schedule>, Problem>> {
+        let after_cursor = all
+            .iter()
+            .filter(move |s| &*s.id > cursor.unwrap_or_default());
+        after_cursor.filter_map(move |s| {
+            let is_match = self.matches(s, now);
+            is_match.map(|is_match| is_match.then_some(s)).transpose()
+        })
+    }
+
+    fn matches(&self, s: &Schedule, now: Time) -> Result<bool, Problem> {
+        let (group, _) = split_schedule_id(&s.id);
+        if self.group.as_deref().is_some_and(|wanted| wanted != group) {
+            return Ok(false);
+        }
+        if self.id.as_deref().is_some_and(|part| !s.id.contains(part)) {
+            return Ok(false);
+        }
+        if !self.labels.is_empty() {
+            let actual = labels(s)?;
+            if !self
+                .labels
+                .iter()
+                .all(|(key, value)| actual.get(key) == Some(value))
+            {
+                return Ok(false);
+            }
+        }
+        Ok(match &self.state {
+            Some(state) => schedule_status(s, now).state == state,
+            None => s.deleted.is_none(),
+        })
+    }
+}
+
+/// Applies one action to every schedule that matches a filter.
+#[utoipa::path(post, path = "/v1/schedules/bulk", operation_id = "bulk_schedules", tag = "schedules", responses(
+    (status = 200, description = "The progress made by this request", body = ScheduleProgress),
+    (status = 504, description = "The outcome is unknown; resend the same request"),
+))]
+pub async fn bulk(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Json(request): Json<ScheduleBulkRequest>,
+) -> ApiResult {
+    let reason = request.reason.clone();
+    PauseRequest { reason }.into_reason()?;
+    if request.change.is_some() != (request.action == ScheduleAction::Change) {
+        let reason =
+            "`change` is required for the action \"change\" and not allowed for other actions";
+        return Err(Problem::invalid(reason));
+    }
+    let (progress, index) = run_bulk(&api, &request, &by).await?;
+    Ok(with_index_header(index, json(&progress)))
+}
+
+/// Processes the matching schedules in batches. If a later batch fails, returns the progress so far
+/// with a cursor to resume from.
+async fn run_bulk(
+    api: &Api,
+    request: &ScheduleBulkRequest,
+    by: &By,
+) -> Result<(ScheduleProgress, u64), Problem> {
+    let now = api.clock.wall();
+    let all: Vec<Arc<Schedule>> = api
+        .read_barrier(false)
+        .await?
+        .state()
+        .read(|state| state.schedules().cloned().collect());
+    let matching = request.filter.select(&all, request.cursor.as_deref(), now);
+    // Take one extra to detect whether there are more.
+    let matching: Vec<_> = matching.take(PAGE_MAX + 1).collect::<Result<_, _>>()?;
+    let mut progress = ScheduleProgress {
+        dry_run: request.dry_run,
+        ..ScheduleProgress::default()
+    };
+    let (mut index, mut last) = (0, request.cursor.clone());
+    for batch in matching.chunks(BATCH_SIZE) {
+        if progress.matched >= PAGE_MAX {
+            progress.next = last;
+            break;
+        }
+        let before = progress.clone();
+        match apply_batch(api, request, by, batch, &mut progress).await {
+            Ok(at) => index = index.max(at),
+            Err(problem) if before.matched == 0 => return Err(problem),
+            Err(_) => {
+                progress = before;
+                progress.next = last;
+                break;
+            }
+        }
+        progress.matched += batch.len();
+        last = batch.last().map(|s| s.id.to_string());
+    }
+    Ok((progress, index))
+}
+
+/// Applies the action to one batch of schedules. Returns the highest log index written.
+async fn apply_batch(
+    api: &Api,
+    request: &ScheduleBulkRequest,
+    by: &By,
+    batch: &[&Arc<Schedule>],
+    progress: &mut ScheduleProgress,
+) -> Result<u64, Problem> {
+    let (mut events, mut ids) = (Vec::new(), Vec::new());
+    for schedule in batch {
+        let event = action_event(api, request, by, schedule);
+        let authorize = |event: Option<Event>| match &event {
+            Some(wanted) => api.authorize(wanted).map(|()| event),
+            None => Ok(None),
+        };
+        match event.and_then(authorize) {
+            Ok(Some(event)) => {
+                events.push(event);
+                ids.push(&schedule.id);
+            }
+            Ok(None) => progress.skip("same"),
+            Err(problem) => progress.reject(&schedule.id, problem.detail),
+        }
+    }
+    let mut index = 0;
+    if request.dry_run {
+        progress.changed += events.len();
+    } else if !events.is_empty() {
+        let results = api.cluster()?.decide(ProposalClass::Cancel, events).await;
+        for (decided, id) in all_decided(results)?.into_iter().zip(ids) {
+            index = index.max(decided.index);
+            match decided.outcome {
+                Outcome::Refused(Refusal::ScheduleChanged { .. }) => progress.skip("changed"),
+                Outcome::Refused(Refusal::ScheduleRuns) => progress.skip("running"),
+                Outcome::Refused(Refusal::NoSchedule) => progress.skip("deleted"),
+                Outcome::Refused(refusal) => progress.reject(id, refusal.to_string()),
+                Outcome::Schedule { new: false, .. } => progress.skip("same"),
+                _ => progress.changed += 1,
+            }
+        }
+    }
+    Ok(index)
+}
+
+/// Returns the outcomes if every proposal was committed. A 429 or 503 promises that nothing
+/// happened, so a partial failure is reported as an unknown outcome.
+fn all_decided(results: Vec<Result<CommittedEvent, Busy>>) -> Result<Vec<CommittedEvent>, Problem> {
+    let (mut decided, mut failed) = (Vec::new(), None);
+    for result in results {
+        match result.map_err(Problem::from) {
+            Ok(one) => decided.push(one),
+            Err(problem) if failed.is_none() || problem.kind == Kind::Outcome => {
+                failed = Some(problem);
+            }
+            Err(_) => {}
+        }
+    }
+    match failed {
+        None => Ok(decided),
+        Some(problem) if decided.is_empty() => Err(problem),
+        Some(_) => Err(Busy::Unknown.into()),
+    }
+}
+
+/// Builds the event that applies the action to `schedule`, or returns `None` if nothing would
+/// change.
+fn action_event(
+    api: &Api,
+    request: &ScheduleBulkRequest,
+    by: &By,
+    schedule: &Schedule,
+) -> Result<Option<Event>, Problem> {
+    let (id, by) = (schedule.id.clone(), by.clone());
+    let if_version = schedule.version().map(|version| version.number);
+    Ok(match request.action {
+        ScheduleAction::Pause | ScheduleAction::Resume => {
+            let paused = request.action == ScheduleAction::Pause;
+            let event = PauseSchedule {
+                id,
+                paused,
+                reason: request.reason.as_deref().map(Into::into),
+                by,
+            };
+            let changes = match &schedule.paused {
+                Some(pause) => !paused || *pause.by == *crate::state::State::RESTORE_ACTOR,
+                None => paused,
+            };
+            changes.then(|| event.into())
+        }
+        ScheduleAction::Run => Some(api.run_event(id, Vec::new(), Span::ZERO, by).into()),
+        ScheduleAction::Delete => Some(DeleteSchedule { id, if_version, by }.into()),
+        ScheduleAction::Change => {
+            let change = request.change.as_ref();
+            let change = change.ok_or_else(|| Problem::invalid("`change` is required"))?;
+            let event = api.patch_event(schedule, change, by)?;
+            let same = schedule.version().map(|v| v.digest) == Some(event.definition.digest());
+            (!same).then(|| event.into())
+        }
+    })
+}
+
+impl ScheduleProgress {
+    fn skip(&mut self, reason: &'static str) {
+        *self.skipped.entry(reason.into()).or_default() += 1;
+    }
+
+    fn reject(&mut self, id: &str, reason: String) {
+        self.skip("refused");
+        if self.refused.len() < MAX_REPORTED_REJECTIONS {
+            self.refused.insert(id.to_owned(), reason);
+        }
+    }
+}

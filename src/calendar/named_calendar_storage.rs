@@ -1,0 +1,67 @@
+//! Stores each named calendar and its earlier versions as JSON in one metadata entry.
+
+use serde::{Deserialize, Serialize};
+
+use super::named_calendar::{Calendar, CalendarSpec};
+use crate::model::Time;
+use crate::model::limits::{MEMO_BYTES_MAX, VERSIONS_KEPT};
+
+/// Name prefix of the metadata entries that hold calendars.
+const MEMO_PREFIX: &str = "calendar.";
+
+/// One version of a named calendar.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CalendarVersion {
+    pub version: u32,
+    /// The time at which the version was created.
+    pub at: Time,
+    /// The principal that created the version.
+    pub by: String,
+    /// A short reason: `created`, `changed` or, for example, `reverted to 3`.
+    pub why: String,
+    pub calendar: CalendarSpec,
+}
+
+/// Returns the name of the metadata entry that stores the calendar `name`.
+pub fn calendar_memo(name: &str) -> String {
+    format!("{MEMO_PREFIX}{name}")
+}
+
+/// Returns the calendar name for a metadata entry's name, or `None` if the entry is not a calendar.
+pub fn calendar_of(memo: &str) -> Option<&str> {
+    memo.strip_prefix(MEMO_PREFIX)
+}
+
+/// Parses the text of a calendar's metadata entry. Returns at least one version, newest first.
+///
+/// # Errors
+/// Returns a message if the text is invalid or has no versions.
+pub fn calendar_versions(text: &str) -> Result<Vec<CalendarVersion>, String> {
+    let versions: Vec<CalendarVersion> = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    match versions.is_empty() {
+        true => Err("the calendar has no versions".to_owned()),
+        false => Ok(versions),
+    }
+}
+
+/// Parses the current version from the text of a calendar's metadata entry.
+///
+/// # Errors
+/// Returns a message if the text is invalid or not supported by this version.
+pub fn current(text: &str) -> Result<Calendar, String> {
+    let versions = calendar_versions(text)?;
+    Calendar::parse(&versions[0].calendar).map_err(|e| e.to_string())
+}
+
+/// Serialises `versions`, newest first, for a metadata entry. Drops the oldest versions that exceed
+/// the count or size limit.
+pub fn calendar_text(mut versions: Vec<CalendarVersion>) -> String {
+    versions.truncate(VERSIONS_KEPT);
+    loop {
+        let text = serde_json::to_string(&versions).unwrap_or_default();
+        if text.len() <= MEMO_BYTES_MAX || versions.len() == 1 {
+            return text;
+        }
+        versions.pop();
+    }
+}

@@ -1,0 +1,82 @@
+//! Baseline for deliveries (`X` in reports): the HTTP client that nodes use, measured on its own.
+
+use anyhow::Result;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::load_generator::request_template::{payload, task_id};
+use crate::cli::bench::webhook_receiver::BenchReceiver;
+use crate::executor::{Delivery as _, DeliveryRequest, Guard, HttpDelivery, Settings};
+use crate::model::{Body, Fence, Http, Key, Seq, Span, Time};
+
+/// Throughput and latency of the HTTP client.
+pub struct ClientStats {
+    pub rate: f64,
+    pub latency: LatencyHistogram,
+}
+
+/// Sends requests for `duration` with the given concurrency, on a runtime like a node's.
+///
+/// # Errors
+/// Fails if any request fails.
+pub fn measure(concurrency: usize, duration: Duration) -> Result<ClientStats> {
+    let sink = BenchReceiver::start()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(send_requests(concurrency, duration, sink.url()))
+}
+
+async fn send_requests(concurrency: usize, duration: Duration, url: String) -> Result<ClientStats> {
+    let delivery = Arc::new(HttpDelivery::new(&Settings::new(1, Guard::open())));
+    let numbers = Arc::new(AtomicU64::new(0));
+    let begin = Instant::now();
+    let mut callers = JoinSet::new();
+    for _ in 0..concurrency {
+        let (delivery, numbers, url) = (delivery.clone(), numbers.clone(), url.clone());
+        callers.spawn(async move {
+            let mut latency = new_histogram();
+            while begin.elapsed() < duration {
+                let number = numbers.fetch_add(1, Ordering::Relaxed);
+                let start = Instant::now();
+                let delivered = delivery.deliver(new_request(number, &url)).await;
+                record_duration(&mut latency, start.elapsed());
+                if let Some(failure) = delivered.failure {
+                    anyhow::bail!("a request to the sink failed: {}", failure.text);
+                }
+            }
+            Ok(latency)
+        });
+    }
+    let mut latency = new_histogram();
+    while let Some(result) = callers.join_next().await {
+        latency.add(result??)?;
+    }
+    let rate = latency.len() as f64 / begin.elapsed().as_secs_f64();
+    Ok(ClientStats { rate, latency })
+}
+
+fn new_request(number: u64, url: &str) -> DeliveryRequest {
+    DeliveryRequest {
+        seq: Seq(number),
+        fence: Fence::default(),
+        key: Key {
+            app: "bench".into(),
+            id: task_id(number, 0).into(),
+        },
+        due: Time(0),
+        group: None,
+        node: 1,
+        started: Time(0),
+        http: Http {
+            url: url.into(),
+            body: Body::Json(payload()),
+            ..Http::default()
+        },
+        timeout: Span::seconds(10),
+    }
+}

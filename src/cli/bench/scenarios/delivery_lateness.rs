@@ -1,0 +1,138 @@
+//! `horolog bench lateness` (S4): how long after its due time a task arrives at the receiver.
+
+use anyhow::Result;
+use std::time::Duration;
+
+use crate::cli::bench::baselines;
+use crate::cli::bench::baselines::timer_jitter::JitterProbe;
+use crate::cli::bench::cluster_under_test::BenchCluster;
+use crate::cli::bench::load_generator::request_template::UNREACHABLE_URL;
+use crate::cli::bench::load_generator::{DueTimes, Load};
+use crate::cli::bench::report::Measurement;
+use crate::cli::bench::report::task_accounting::TaskAccounting;
+use crate::cli::bench::webhook_receiver::{Arrivals, BenchReceiver};
+use crate::cli::bench::{BenchRun, HOUR_MS, cpu_per_task};
+use crate::cli::block_on;
+
+/// Default rate, in tasks per second.
+const RATE: f64 = 2_000.0;
+/// Default number of connections.
+const CONNECTIONS: usize = 16;
+/// Default number of pending tasks.
+const PENDING: u64 = 100_000;
+/// Time allowed for submitting the pending tasks.
+const FILL_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Shortest delay from submit to due time, in milliseconds.
+const DUE_FROM_MS: u64 = 1_000;
+/// Longest delay from submit to due time, in milliseconds.
+const DUE_TO_MS: u64 = 60_000;
+/// Goals for p50 and p99 lateness above the machine's timer jitter, in microseconds.
+const GOAL_US: (u64, u64) = (200, 1_000);
+
+/// Measures how late tasks are delivered, compared with this machine's timer jitter.
+pub fn run(bench: &mut BenchRun) -> Result<()> {
+    let (nodes, rates) = (bench.nodes(&[3]), bench.rates(RATE));
+    bench
+        .progress
+        .add_steps(1 + nodes.len() * (1 + rates.len()));
+    let jitter = baselines::measure_jitter(bench)?;
+    for count in nodes {
+        block_on(measure_cluster(bench, count, &rates, jitter))?;
+    }
+    Ok(())
+}
+
+async fn measure_cluster(
+    bench: &mut BenchRun,
+    size: u16,
+    rates: &[f64],
+    jitter: (u64, u64),
+) -> Result<()> {
+    let target = bench.cluster(size, Vec::new()).await?;
+    submit_pending(bench, &target).await?;
+    for rate in rates {
+        measure_rate(bench, &target, *rate, jitter).await?;
+    }
+    target.stop().await;
+    Ok(())
+}
+
+/// Submits the backlog: tasks that are due long after the run ends.
+async fn submit_pending(bench: &mut BenchRun, target: &BenchCluster) -> Result<()> {
+    let pending = bench.args.pending.unwrap_or(PENDING);
+    bench
+        .progress
+        .step(format!("submitting {pending} pending tasks"));
+    if pending == 0 {
+        return Ok(());
+    }
+    let mut accounting =
+        TaskAccounting::new(&bench.unique_app(&format!("pending-{}", target.voters)));
+    let load = target
+        .load(&accounting.app, UNREACHABLE_URL)
+        .due(DueTimes::At(24 * HOUR_MS));
+    accounting.add_load(&load.fill(pending, FILL_TIMEOUT).run().await?);
+    bench.reconcile(target, accounting).await.map(drop)
+}
+
+async fn measure_rate(
+    bench: &mut BenchRun,
+    target: &BenchCluster,
+    rate: f64,
+    jitter: (u64, u64),
+) -> Result<()> {
+    let label = format!("lateness at {rate:.0} tasks/s, {}", target.size_label());
+    bench.progress.step(&label);
+    let sink = BenchReceiver::start()?;
+    let mut accounting =
+        TaskAccounting::new(&bench.unique_app(&format!("late-{}-{rate:.0}", target.voters)));
+    let duration = bench.duration();
+    let (from, to) = (DUE_FROM_MS, duration.as_millis() as u64 / 2);
+    let to = to.clamp(DUE_FROM_MS + 1_000, DUE_TO_MS);
+    let load = Load {
+        connections: bench.connections(&[CONNECTIONS])[0],
+        due: DueTimes::Within { from, to },
+        duration,
+        rate: Some(rate),
+        ..target.load(&accounting.app, &sink.url())
+    };
+    let (before, under_load) = (target.cpu_time_used(), JitterProbe::start());
+    let stats = bench.run_load(&label, load).await?;
+    accounting.add_load(&stats);
+    target.wait_for_completion(&accounting, &sink, to).await?;
+    let cpu = cpu_per_task(before, target.cpu_time_used(), stats.created);
+    let under_load = under_load.stop();
+    if stats.too_late > 0 {
+        bench.report.problems.push(format!(
+            "{label}: {} submits were acknowledged after the task was due",
+            stats.too_late
+        ));
+    }
+    let arrivals = sink.arrivals();
+    accounting.add_arrivals(&arrivals);
+    bench.reconcile_finished(target, accounting).await?;
+    let figure = Measurement::from_load("S4", &label, &stats)
+        .latency(&arrivals.lateness)
+        .cpu(cpu)
+        .durability(target.durability());
+    bench.report.add(with_goal(figure, &arrivals, jitter));
+    let submits = Measurement::new("S4", format!("{label}: submit latency"));
+    bench.report.add(submits.latency(&stats.latency));
+    let loaded = Measurement::new("j", "thread wake-up delay under load");
+    bench.report.add(loaded.latency(&under_load));
+    bench.report.add_chart(label, &arrivals.lateness);
+    Ok(())
+}
+
+/// Adds the goal for lateness in excess of the machine's timer jitter.
+fn with_goal(figure: Measurement, arrivals: &Arrivals, (j50, j99): (u64, u64)) -> Measurement {
+    let at = |quantile| arrivals.lateness.value_at_quantile(quantile);
+    let excess = (at(0.5).saturating_sub(j50), at(0.99).saturating_sub(j99));
+    let text = format!(
+        "p50 j + {:.2} (≤ 0.2), p99 j + {:.2} ms (≤ 1)",
+        excess.0 as f64 / 1e3,
+        excess.1 as f64 / 1e3
+    );
+    let met = excess.0 <= GOAL_US.0 && excess.1 <= GOAL_US.1 && arrivals.early == 0;
+    figure.goal(text, met)
+}

@@ -1,0 +1,208 @@
+//! `horolog bridge`: checks bridge settings, creates bridge tables, and lists, pauses and seeks
+//! running bridges.
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Subcommand;
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::api_client::{ApiClient, RemoteCommand, api_path};
+use super::terminal_output::{cell, print_line, print_rows};
+use crate::api::Compat;
+use crate::api::models::{Bridges, NamedBridge};
+use crate::bridge::{RecordAction, SinkSettings, SourceSettings, TargetSettings};
+
+#[derive(Debug, Subcommand)]
+pub enum BridgeCommand {
+    /// Lists the bridges with their node, progress and errors.
+    List,
+    /// Pauses a bridge, keeping its offset.
+    Pause {
+        /// Name of the bridge.
+        name: String,
+        /// Reason for the pause, shown by `horolog bridge list --json`.
+        #[arg(long)]
+        reason: Option<String>,
+    },
+    /// Resumes a paused bridge.
+    Resume {
+        /// Name of the bridge.
+        name: String,
+    },
+    /// Moves a bridge to another offset.
+    #[command(alias = "from")]
+    Seek {
+        /// Name of the bridge.
+        name: String,
+        /// `newest`, `oldest`, a time (for a source), or a change feed position (for a sink).
+        place: String,
+    },
+    /// Deletes the stored offset of a bridge that is no longer configured.
+    #[command(alias = "forget")]
+    DeleteOffset {
+        /// Name of the bridge.
+        name: String,
+    },
+    /// Connects to the bridges in a settings file and shows how the latest record would be handled.
+    ///
+    /// Consumes no records and changes nothing.
+    Check {
+        /// Settings file with `[sources]`, `[sinks]` or `[targets]`.
+        file: PathBuf,
+    },
+    /// Creates the database tables that the bridges of a settings file need.
+    Create {
+        /// Settings file with `[sources]`, `[sinks]` or `[targets]`.
+        file: PathBuf,
+        /// Print the SQL statements without running them.
+        #[arg(long)]
+        print: bool,
+    },
+}
+
+/// The bridge sections of a settings file.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct BridgeSections {
+    sources: BTreeMap<String, SourceSettings>,
+    sinks: BTreeMap<String, SinkSettings>,
+    targets: BTreeMap<String, TargetSettings>,
+    compat: Compat,
+}
+
+/// Runs a `bridge` subcommand.
+pub async fn run(args: RemoteCommand<BridgeCommand>) -> Result<()> {
+    let bridge_path = |name: &str, verb: &str| api_path(["bridges", name, verb]);
+    let server = ApiClient::new(&args.remote)?;
+    let request = match args.verb {
+        BridgeCommand::Check { file } => return check(&read_settings(&file)?).await,
+        BridgeCommand::Create { file, print } => {
+            return create_tables(&read_settings(&file)?, print).await;
+        }
+        BridgeCommand::List => return server.get("/v1/bridges").await?.print(print_bridges),
+        BridgeCommand::Pause { name, reason } => {
+            let body = reason.map_or(json!({}), |reason| json!({ "reason": reason }));
+            server.post(bridge_path(&name, "pause")).json(&body)
+        }
+        BridgeCommand::Resume { name } => server.post(bridge_path(&name, "resume")),
+        BridgeCommand::Seek { name, place } => server
+            .post(bridge_path(&name, "from"))
+            .json(&json!({ "from": place })),
+        BridgeCommand::DeleteOffset { name } => {
+            server.request(http::Method::DELETE, api_path(["bridges", &name]))
+        }
+    };
+    request.await?.print(|bridge: &NamedBridge| {
+        let state = match bridge.standing.paused {
+            Some(_) => "paused",
+            None => "not paused",
+        };
+        print_line(&format!("{} is {state}", cell(&bridge.name)));
+    })
+}
+
+fn print_bridges(list: &Bridges) {
+    print_rows(
+        &list.bridges,
+        &[
+            ("name", |bridge| cell(&bridge.name)),
+            ("kind", |bridge| cell(&bridge.standing.kind)),
+            ("type", |bridge| cell(&bridge.standing.r#type)),
+            ("node", |bridge| cell(&bridge.standing.node)),
+            ("passed", |bridge| cell(&bridge.standing.passed)),
+            ("rejected", |bridge| cell(&bridge.standing.rejected)),
+            ("lag", |bridge| cell(&bridge.standing.lag)),
+            ("paused", pause_reason),
+            ("error", |bridge| cell(&bridge.standing.error)),
+        ],
+    );
+}
+
+fn pause_reason(bridge: &NamedBridge) -> String {
+    let pause = bridge.standing.paused.as_ref();
+    cell(&pause.map(|pause| pause.reason.as_deref().unwrap_or("yes")))
+}
+
+fn read_settings(file: &Path) -> Result<BridgeSections> {
+    let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
+    let bridges: BridgeSections =
+        toml::from_str(&text).with_context(|| file.display().to_string())?;
+    if bridges.sources.is_empty() && bridges.sinks.is_empty() && bridges.targets.is_empty() {
+        bail!(
+            "{}: no [sources], [sinks] or [targets] section",
+            file.display()
+        );
+    }
+    Ok(bridges)
+}
+
+async fn check(bridges: &BridgeSections) -> Result<()> {
+    let mut failures = 0;
+    for (name, source) in &bridges.sources {
+        match source.check(&bridges.compat).await {
+            Ok(None) => print_line(&format!("{name}: connected; no records yet")),
+            Ok(Some(sample)) => {
+                let action = match sample.action {
+                    Ok(RecordAction::Submit(submission)) => {
+                        format!("be submitted as\n{submission:#}")
+                    }
+                    Ok(RecordAction::Run(schedule)) => format!("run the schedule {schedule}"),
+                    Ok(RecordAction::Skip) => {
+                        "be skipped: its application is not listed in `apps`".into()
+                    }
+                    Err(reason) => format!("be dead-lettered: {reason}"),
+                };
+                print_line(&format!(
+                    "{name}: record {} would {action}",
+                    sample.record.name
+                ));
+            }
+            Err(reason) => {
+                failures += 1;
+                print_line(&format!("{name}: {reason}"));
+            }
+        }
+    }
+    let mut results = Vec::new();
+    for (name, sink) in &bridges.sinks {
+        results.push((name, sink.check().await));
+    }
+    for (name, target) in &bridges.targets {
+        results.push((name, target.check().await));
+    }
+    for (name, result) in results {
+        failures += usize::from(result.is_err());
+        let message = result.err().unwrap_or_else(|| "connected".to_owned());
+        print_line(&format!("{name}: {message}"));
+    }
+    match failures {
+        0 => Ok(()),
+        failures => bail!("{failures} of the bridges failed the check"),
+    }
+}
+
+async fn create_tables(bridges: &BridgeSections, print: bool) -> Result<()> {
+    let failed = |name: &String, reason: String| anyhow!("{name}: {reason}");
+    let mut statements = Vec::new();
+    for (name, source) in &bridges.sources {
+        statements.extend(source.schema().map_err(|reason| failed(name, reason))?);
+        if !print {
+            source
+                .create()
+                .await
+                .map_err(|reason| failed(name, reason))?;
+        }
+    }
+    for (name, sink) in &bridges.sinks {
+        statements.extend(sink.schema().map_err(|reason| failed(name, reason))?);
+        if !print {
+            sink.create().await.map_err(|reason| failed(name, reason))?;
+        }
+    }
+    for statement in &statements {
+        print_line(&format!("{statement};"));
+    }
+    Ok(())
+}

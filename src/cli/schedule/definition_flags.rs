@@ -1,0 +1,185 @@
+//! Builds a schedule definition by applying flags on top of a file or the current definition.
+
+use anyhow::{Context, Result, anyhow};
+use clap::Args;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+use super::next_occurrences::parse_dst;
+use crate::api::{MergeScope, RawObject, merge};
+use crate::calendar::Dst;
+use crate::cli::UsageError;
+use crate::cli::input_parsing::{parse_pairs, read_input};
+use crate::model::{Span, Time};
+
+/// A schedule definition: a JSON file, or flags for the most common fields.
+#[derive(Debug, Args)]
+pub struct DefinitionArgs {
+    /// JSON file with the definition, or - for standard input. Other flags override its fields.
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Cron expression, such as '0 9 * * MON-FRI'; may be repeated.
+    #[arg(long, value_name = "EXPR")]
+    cron: Vec<String>,
+    /// Fire at this interval: 90s, or '90s phase 10s'.
+    #[arg(long, value_name = "DURATION")]
+    every: Option<String>,
+    /// Fire once, at this time.
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    at: Option<Time>,
+    /// Time zone, such as Europe/Berlin. Default: UTC.
+    #[arg(long)]
+    zone: Option<String>,
+    /// Dialect of expressions with six or seven fields: quartz, spring or unix.
+    #[arg(long)]
+    dialect: Option<String>,
+    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once or
+    /// overlap=twice for repeated ones.
+    #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst)]
+    dst: Option<Dst>,
+    /// URL to call. With --invoke, the URL that runs the handler.
+    #[arg(long)]
+    url: Option<String>,
+    /// Handler to run, such as 'bean.method("a", 2L)'. Without --url, it runs in a program that
+    /// embeds a node.
+    #[arg(long, value_name = "TARGET")]
+    invoke: Option<String>,
+    /// Parameters for the handler, a JSON object.
+    #[arg(long, value_name = "JSON")]
+    params: Option<String>,
+    /// Overlap policy, for when the previous run has not finished: allow, skip, queue_one,
+    /// queue_all or cancel_running.
+    #[arg(long)]
+    overlap: Option<String>,
+    /// Catch-up policy for missed occurrences: skip, once, or JSON such as '{"all": {"window":
+    /// "1h"}}'.
+    #[arg(long)]
+    catch_up: Option<String>,
+    /// How late an occurrence may fire before it counts as missed.
+    #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
+    misfire: Option<Span>,
+    /// Label of the schedule and of its runs; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Calendar whose days and hours are excluded; may be repeated.
+    #[arg(long, value_name = "CALENDAR")]
+    except: Vec<String>,
+    /// Finish the schedule after this many runs.
+    #[arg(long, value_name = "N")]
+    max_runs: Option<u64>,
+}
+
+impl DefinitionArgs {
+    /// Applies the flags on top of `base`. Other fields are kept verbatim.
+    pub fn apply_to<'a>(&self, base: &'a str) -> Result<RawObject<'a>> {
+        let mut definition = RawObject::read(base).map_err(|e| anyhow!(e.detail))?;
+        let mut set = |name: &str, value: Option<Value>| {
+            if let Some(value) = value {
+                definition.put(name, value.to_string());
+            }
+        };
+        let crons = (!self.cron.is_empty()).then(|| json!(self.cron));
+        set("crons", crons);
+        set("every", self.every.as_ref().map(|text| json!(text)));
+        set("at", self.at.map(|at| json!(at)));
+        set("zone", self.zone.as_ref().map(|text| json!(text)));
+        set("dialect", self.dialect.as_ref().map(|text| json!(text)));
+        set("overlap", self.overlap.as_ref().map(|text| json!(text)));
+        let catch_up = self.catch_up.as_ref();
+        let catch_up = catch_up.map(|text| serde_json::from_str(text).unwrap_or(json!(text)));
+        set("catch_up", catch_up);
+        set("dst", self.dst.map(|dst| json!(dst)));
+        set("misfire", self.misfire.map(|span| json!(span)));
+        set("max_runs", self.max_runs.map(|n| json!(n)));
+        if let Some(params) = &self.params {
+            let invalid = |e| UsageError(format!("--params: {e}"));
+            let params: &RawValue = serde_json::from_str(params).map_err(invalid)?;
+            definition.put("params", params.get().to_owned());
+        }
+        let labels = parse_pairs("--label", '=', &self.label)?.into_iter();
+        let labels = labels.map(|(key, value)| (key.to_owned(), json!(value)));
+        let labels = Value::Object(labels.collect());
+        let target = RawObject::read(definition.get("target").unwrap_or_default());
+        let invokes = target.is_ok_and(|target| target.without_nulls().get("invoke").is_some());
+        let target = self.target_patch(invokes);
+        let calendars = (!self.except.is_empty()).then(|| json!({ "except": self.except }));
+        let calendars = calendars.map(|calendars| ("calendars", calendars, MergeScope::Any));
+        let merged = [
+            ("labels", labels, MergeScope::Any),
+            ("target", target, MergeScope::Target),
+        ];
+        for (name, patch, part) in merged.into_iter().chain(calendars) {
+            let current = definition.get(name).unwrap_or("{}");
+            let current =
+                merge(current, &patch.to_string(), part).map_err(|e| anyhow!(e.detail))?;
+            definition.put(name, current);
+        }
+        Ok(definition)
+    }
+
+    /// Returns the merge patch for the target. Headers are preserved, except that the server drops
+    /// secret headers if the host changes.
+    fn target_patch(&self, invokes: bool) -> Value {
+        match (&self.invoke, &self.url) {
+            (None, None) => json!({}),
+            (None, Some(url)) if invokes => json!({ "url": url }),
+            (None, Some(url)) => json!({ "http": { "url": url } }),
+            (Some(invoke), None) => json!({ "invoke": invoke }),
+            (Some(invoke), Some(url)) => json!({ "invoke": invoke, "url": url }),
+        }
+    }
+
+    /// Returns the contents of `--file`, if given.
+    pub fn read_file(&self) -> Result<Option<String>> {
+        self.file.as_deref().map(read_object).transpose()
+    }
+}
+
+fn read_object(path: &Path) -> Result<String> {
+    let invalid = || format!("{} is not a JSON object", path.display());
+    let text = String::from_utf8(read_input(path)?).with_context(invalid)?;
+    let _: RawObject<'_> = serde_json::from_str(&text).with_context(invalid)?;
+    Ok(text)
+}
+
+/// Extracts the writable definition fields from a schedule returned by the server.
+pub fn writable_fields(schedule: &str) -> Result<String> {
+    let fields = [
+        "crons",
+        "every",
+        "at",
+        "zone",
+        "dialect",
+        "day_rule",
+        "dst",
+        "exclude",
+        "calendars",
+        "start",
+        "end",
+        "max_runs",
+        "jitter",
+        "overlap",
+        "queue_max",
+        "catch_up",
+        "misfire",
+        "target",
+        "params",
+        "labels",
+        "retry",
+        "accept_timeout",
+        "placement",
+        "on_success",
+        "on_failure",
+    ];
+    let all = RawObject::read(schedule)
+        .map_err(|e| anyhow!(e.detail))?
+        .without_nulls();
+    let mut kept = RawObject::default();
+    for field in fields {
+        if let Some(value) = all.get(field) {
+            kept.put(field, value.to_owned());
+        }
+    }
+    Ok(kept.to_string())
+}

@@ -1,0 +1,130 @@
+//! `horolog schedule list` and `horolog schedule bulk`: operate on all schedules that match a
+//! filter.
+
+use anyhow::{Result, anyhow};
+use clap::Args;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::api::RawObject;
+use crate::api::models::{SchedulePage, ScheduleProgress};
+use crate::cli::UsageError;
+use crate::cli::api_client::ApiClient;
+use crate::cli::input_parsing::parse_pairs;
+use crate::cli::terminal_output::{cell, print_line, print_note, print_rows};
+
+/// Schedules per page; the server's maximum.
+const PAGE_SIZE: u16 = 1_000;
+
+/// Filter that selects schedules.
+#[derive(Debug, Args)]
+pub struct ScheduleFilterArgs {
+    /// Only schedules of this group.
+    #[arg(long)]
+    group: Option<String>,
+    /// Only schedules with this label. Repeat to require several labels.
+    #[arg(long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Only schedules in this state: active, paused, finished or deleted.
+    #[arg(long)]
+    state: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct ScheduleBulkArgs {
+    /// Action to apply to the schedules.
+    #[arg(value_parser = ["pause", "resume", "run", "change", "delete"])]
+    action: String,
+    #[command(flatten)]
+    filter: ScheduleFilterArgs,
+    /// Select all schedules.
+    #[arg(long, required_unless_present_any = ["group", "label", "state"])]
+    all: bool,
+    /// With `pause`: the reason, shown by `horolog schedule get`.
+    #[arg(long)]
+    reason: Option<String>,
+    /// With `change`: the fields to change in each definition.
+    #[arg(long, value_name = "JSON", required_if_eq("action", "change"))]
+    set: Option<String>,
+    /// Change nothing; show how many schedules would change.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Lists all matching schedules, page by page.
+pub async fn list(server: &ApiClient, filter: &ScheduleFilterArgs) -> Result<()> {
+    let mut cursor = None;
+    loop {
+        let request = server
+            .get("/v1/schedules")
+            .query("limit", Some(PAGE_SIZE))
+            .query("group", filter.group.as_ref())
+            .query("state", filter.state.as_ref())
+            .query("cursor", cursor);
+        let response = request.with_labels(&filter.label)?.await?;
+        cursor = response.print_and_parse(print_page)?.next;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn print_page(page: &SchedulePage) {
+    print_rows(
+        &page.schedules,
+        &[
+            ("id", |row| cell(&row.schedule.definition.id)),
+            ("version", |row| cell(&row.schedule.definition.version)),
+            ("state", |row| cell(&row.schedule.state)),
+            ("next", |row| cell(&row.schedule.next)),
+            ("overlap", |row| cell(&row.schedule.definition.overlap)),
+            ("running", |row| cell(&row.schedule.running)),
+        ],
+    );
+}
+
+/// Applies a bulk action page by page until the server has processed all schedules.
+pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
+    let labels = parse_pairs("--label", '=', &args.filter.label)?;
+    let mut filter = json!({ "labels": labels });
+    for (name, value) in [("group", &args.filter.group), ("state", &args.filter.state)] {
+        if let Some(value) = value {
+            filter[name] = json!(value);
+        }
+    }
+    let mut body = json!({ "filter": filter, "action": args.action, "dry_run": args.dry_run });
+    if let Some(reason) = &args.reason {
+        body["reason"] = json!(reason);
+    }
+    let usage_error = |e| UsageError(format!("--set: {e}"));
+    let set = args.set.as_deref().map(serde_json::from_str::<&RawValue>);
+    let set = set.transpose().map_err(usage_error)?;
+    loop {
+        let text = body.to_string();
+        let mut fields = RawObject::read(&text).map_err(|e| anyhow!(e.detail))?;
+        if let Some(set) = set {
+            fields.put("change", set.get().to_owned());
+        }
+        let request = server
+            .post("/v1/schedules/bulk")
+            .raw_json(fields.to_string());
+        let response = request.await?;
+        let progress = response.print_and_parse(|page| print_counts(page, args.dry_run))?;
+        match progress.next {
+            None => return Ok(()),
+            Some(next) => body["cursor"] = next.into(),
+        }
+    }
+}
+
+fn print_counts(progress: &ScheduleProgress, dry_run: bool) {
+    let would = if dry_run { "would be " } else { "" };
+    let (matched, changed) = (progress.matched, progress.changed);
+    print_line(&format!("{matched} matched, {changed} {would}changed"));
+    for (reason, n) in &progress.skipped {
+        print_line(&format!("{n} skipped: {reason}"));
+    }
+    for (id, reason) in &progress.refused {
+        print_note(&format!("{id}: {}", cell(reason)));
+    }
+}

@@ -1,0 +1,185 @@
+//! `horolog schedule next`: computes the next occurrences of cron expressions without a server.
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::calendar::{
+    DayRule, Dst, Effect, Gap, Jump, Overlap, Plan, PlanError, PlanSpec, Reading, SixFields,
+    preview, tz_version,
+};
+use crate::cli::UsageError;
+use crate::cli::terminal_output::{print_data, print_note, print_table};
+use crate::model::{Clock, Span, Time};
+use crate::node::SystemClock;
+
+/// How far ahead DST transitions are shown.
+const DST_HORIZON: Span = Span::days(366);
+
+#[derive(Debug, Args)]
+pub struct NextArgs {
+    /// Cron expressions, such as '0 30 9 ? * MON-FRI'. Several are combined into one schedule.
+    #[arg(required = true, value_name = "EXPR")]
+    expressions: Vec<String>,
+    /// Time zone: an IANA name such as Europe/Berlin, a Windows name, or an offset. Default: UTC.
+    #[arg(long)]
+    zone: Option<String>,
+    /// Dialect of expressions with six or seven fields: quartz, spring or unix.
+    #[arg(long, value_parser = parse_dialect, default_value = "quartz")]
+    dialect: SixFields,
+    /// Number of occurrences to print.
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    count: u16,
+    /// Print the occurrences after this time. Default: now.
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    from: Option<Time>,
+    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once or
+    /// overlap=twice for repeated ones.
+    #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst, default_value = "gap=skip,overlap=once")]
+    dst: Dst,
+    /// Schedule name. It is hashed to choose the value of H in a cron expression.
+    #[arg(long, default_value = "")]
+    name: String,
+}
+
+fn parse_dialect(text: &str) -> Result<SixFields, String> {
+    serde_json::from_value(json!(text)).map_err(|e| e.to_string())
+}
+
+/// Parses a DST policy such as `gap=after,overlap=twice`.
+pub fn parse_dst(text: &str) -> Result<Dst, String> {
+    let mut dst = Dst::default();
+    for part in text.split(',') {
+        match part.trim() {
+            "gap=skip" => dst.gap = Gap::Skip,
+            "gap=after" => dst.gap = Gap::After,
+            "overlap=once" => dst.overlap = Overlap::Once,
+            "overlap=twice" => dst.overlap = Overlap::Twice,
+            other => {
+                return Err(format!(
+                    "invalid policy {other:?}: expected gap=skip, gap=after, overlap=once or \
+                     overlap=twice"
+                ));
+            }
+        }
+    }
+    Ok(dst)
+}
+
+/// Prints the next occurrences and how DST transitions affect them.
+///
+/// # Errors
+/// Fails with [`UsageError`] if an expression or the zone is invalid.
+pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
+    let usage_error = |e: PlanError| UsageError(e.to_string());
+    let spec = PlanSpec {
+        crons: args.expressions.clone(),
+        dst: args.dst,
+        ..PlanSpec::default()
+    };
+    // Use the same rules as for a newly created schedule.
+    let reading = Reading {
+        dialect: args.dialect,
+        day_rule: DayRule::Cron,
+    };
+    let zone = spec.kept(args.zone.as_deref()).map_err(usage_error)?.zone;
+    let spec = PlanSpec { zone, ..spec };
+    let plan = Plan::read(&args.name, &spec, reading).map_err(usage_error)?;
+    let from = args.from.unwrap_or_else(|| SystemClock::default().wall());
+    let fires: Vec<Time> = plan.after(from).take(usize::from(args.count)).collect();
+    let transitions = preview(&plan, from, DST_HORIZON);
+    match json {
+        true => print_data(&to_json(&plan, &spec, from, &fires, &transitions).to_string()),
+        false => print_text(&plan, args.count, &fires, &transitions),
+    }
+    Ok(())
+}
+
+fn to_json(
+    plan: &Plan,
+    spec: &PlanSpec,
+    from: Time,
+    fires: &[Time],
+    transitions: &[Jump],
+) -> Value {
+    let fires = fires
+        .iter()
+        .map(|at| json!({ "at": at, "local": plan.shown(*at), "weekday": plan.weekday(*at) }));
+    json!({
+        "expressions": spec.crons,
+        "dialects": plan.dialects().collect::<Vec<_>>(),
+        "zone": plan.zone(),
+        "tz_version": tz_version(),
+        "dst": spec.dst,
+        "from": from,
+        "fires": fires.collect::<Vec<_>>(),
+        "notes": plan.notes(),
+        "jumps": transitions,
+    })
+}
+
+fn print_text(plan: &Plan, count: u16, fires: &[Time], transitions: &[Jump]) {
+    let row = |at: &Time| {
+        vec![
+            at.to_string(),
+            plan.weekday(*at).to_owned(),
+            plan.shown(*at),
+        ]
+    };
+    print_table(&["time", "day", "local time"], fires.iter().map(row));
+    if fires.len() < usize::from(count) {
+        print_note("no further occurrences");
+    }
+    plan.notes().iter().for_each(|note| print_note(note));
+    for transition in transitions {
+        print_note(&describe_transition(transition));
+    }
+    print_note(&format!("time zone data {}", tz_version()));
+}
+
+/// Describes the effect of a DST transition in one sentence.
+fn describe_transition(transition: &Jump) -> String {
+    let (change, effect) = match transition.effect {
+        Effect::Skipped => ("skips", "they are skipped"),
+        Effect::MovedToEnd => ("skips", "they fire once, at the end of the gap"),
+        Effect::FiresOnce => ("repeats", "they fire the first time only"),
+        Effect::FiresTwice => ("repeats", "they fire both times"),
+    };
+    let more = match transition.count - transition.times.len() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    format!(
+        "at {} the clock {change} {} to {}, with {}{more} of {}: {effect}",
+        transition.at,
+        transition.wall_from,
+        transition.wall_to,
+        transition.times.join(", "),
+        transition.member
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_dst_policies() {
+        let after = Dst {
+            gap: Gap::After,
+            overlap: Overlap::Once,
+        };
+        assert_eq!(parse_dst("gap=after"), Ok(after));
+        let both = Dst {
+            gap: Gap::After,
+            overlap: Overlap::Twice,
+        };
+        assert_eq!(parse_dst("overlap=twice, gap=after"), Ok(both));
+        for bad in ["", "gap", "gap=twice", "gap=skip,", "overlap=never"] {
+            assert!(
+                parse_dst(bad).unwrap_err().contains("expected gap=skip"),
+                "{bad}"
+            );
+        }
+    }
+}

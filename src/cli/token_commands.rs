@@ -1,0 +1,80 @@
+//! `horolog token`: creates, lists and revokes API tokens.
+
+use anyhow::Result;
+use clap::{Subcommand, ValueEnum};
+use serde_json::json;
+
+use super::api_client::{ApiClient, RemoteCommand, api_path};
+use super::terminal_output::{cell, print_line, print_rows};
+use crate::api::models::{CreatedToken, TokenView, Tokens};
+
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Creates a token and prints it. The token is shown only once.
+    #[command(alias = "make")]
+    Create {
+        /// Token name. Changes made with the token are logged as `token:NAME`.
+        name: String,
+        /// Role of the token.
+        #[arg(long, value_enum)]
+        role: RoleArg,
+        /// Applications whose tasks and schedules the token may change, comma-separated. Default:
+        /// all.
+        #[arg(long, value_name = "APP", value_delimiter = ',')]
+        apps: Vec<String>,
+    },
+    /// Lists the tokens.
+    List,
+    /// Revokes a token. Requests that use it are rejected from now on.
+    #[command(alias = "revoke")]
+    #[command(alias = "remove")]
+    Delete {
+        /// Token name.
+        name: String,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum RoleArg {
+    /// Viewer: can read everything.
+    Read,
+    /// Editor: can also submit and change tasks and schedules.
+    Manage,
+    /// Admin: full access.
+    Operate,
+}
+
+/// Runs a `token` subcommand.
+pub async fn run(args: RemoteCommand<TokenCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    match args.verb {
+        TokenCommand::Create { name, role, apps } => {
+            let role = format!("{role:?}").to_lowercase();
+            let body = json!({ "name": name, "role": role, "apps": apps });
+            let created = server.post("/v1/tokens").json(&body).await?;
+            created.print(|created: &CreatedToken| print_line(&cell(&created.token)))
+        }
+        TokenCommand::List => server.get("/v1/tokens").await?.print(print_tokens),
+        TokenCommand::Delete { name } => {
+            let request = server.request(http::Method::DELETE, api_path(["tokens", &name]));
+            request.await?.print(|token: &TokenView| {
+                print_line(&format!("revoked {}", cell(&token.name)));
+            })
+        }
+    }
+}
+
+fn print_tokens(list: &Tokens) {
+    print_rows(
+        &list.tokens,
+        &[
+            ("name", |token| cell(&token.name)),
+            ("role", |token| cell(&token.role)),
+            ("apps", |token| {
+                cell(&(!token.apps.is_empty()).then_some(&token.apps))
+            }),
+            ("made", |token| cell(&token.made)),
+            ("by", |token| cell(&token.by)),
+        ],
+    );
+}

@@ -1,0 +1,256 @@
+//! The detail page of a schedule: run history, upcoming occurrences and versions.
+
+use axum::extract::{Path, Query};
+use axum::response::Response;
+use maud::{Markup, html};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::schedule_list::{format_timing, group, schedule_button};
+use crate::api::display_text;
+use crate::api::models::{
+    NextOccurrences, OccurrenceView, RunHistoryPage, ScheduleView, VersionList,
+};
+use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
+use crate::console::button_actions::FormFields;
+use crate::console::charts::run_calendar::{
+    CalendarData, CalendarScale, ZoneClock, render_calendar,
+};
+use crate::console::layout::components::{
+    ActionButton, absolute_time_text, build_url, format_count, panel, raw_json, status_badge,
+    summary_list, table, task_link, time_with_relative, url_encode,
+};
+use crate::console::layout::page_with_heading;
+use crate::model::Time;
+
+/// Number of run history entries shown in the calendar: two API pages.
+const CALENDAR_ENTRIES: usize = 2_000;
+const PAGE_SIZE: usize = 1_000;
+/// Number of run history entries listed in the table.
+const TABLE_ENTRIES: usize = 25;
+/// Number of upcoming occurrences listed.
+const UPCOMING_ROWS: usize = 8;
+
+pub async fn show(
+    visitor: Visitor,
+    Path(id): Path<String>,
+    Query(params): Query<FormFields>,
+) -> Response {
+    let (_, name) = crate::model::split_schedule_id(&id);
+    let heading = html! { span.soft { (id.strip_suffix(name).unwrap_or_default()) } wbr; (name) };
+    let body = body(&visitor, &id, &params).await;
+    page_with_heading(&visitor, &id, &heading, body)
+}
+
+async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Markup> {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let path = format!("/v1/schedules/{}", url_encode(id));
+    let (next, history) = (format!("{path}/next?count=50"), format!("{path}/history"));
+    let limit = TABLE_ENTRIES.to_string();
+    let entries = ["from", "to", "outcome", "before"].map(|name| (name, param(name)));
+    let entries = entries.into_iter().chain([("limit", limit.as_str())]);
+    let entries = build_url(&format!("{path}/fires"), entries);
+    let client = &visitor.client;
+    let (raw, next, fires, entries, history) = tokio::try_join!(
+        client.get_local_raw(&path),
+        client.get_local::<NextOccurrences>(&next),
+        fetch_run_history(client, &path),
+        client.get_local::<RunHistoryPage>(&entries),
+        client.get_local::<VersionList>(&history),
+    )?;
+    let schedule: ScheduleView = parse_response(&raw)?;
+    // The URL may spell the id without its group, so use the canonical id.
+    let id = &*schedule.definition.id;
+    let zone = &next.zone;
+    let upcoming: Vec<Time> = next.fires.iter().map(|fire| fire.planned).collect();
+    let base = format!("/ui/schedules/{}", url_encode(id));
+    let data = CalendarData {
+        fires: &fires,
+        upcoming: &upcoming,
+        kept_from: entries.kept_from,
+        wall: &ZoneClock::for_zone(zone),
+        now: client.now(),
+        base: &base,
+        ahead: false,
+    };
+    Ok(html! {
+        (buttons(visitor, id, &path, &schedule.state))
+        (summary(&schedule, zone))
+        @if let Some(problem) = &schedule.problem { p.problem { "This schedule cannot fire: " (problem) } }
+        @for note in &schedule.notes { p.hint { (note) } }
+        div.panels data-zone=(zone) {
+            (panel("Run history", None, &html! {
+                (scale_tabs(&base, param("by")))
+                (render_calendar(&data, CalendarScale::from_name(param("by"))))
+            }))
+            (panel("Next", None, &upcoming_table(&next)))
+        }
+        div data-zone=(zone) {
+            div #lines { (panel("History entries", None, &html! {
+                @if !param("from").is_empty() {
+                    p.hint { "Showing entries planned from " (absolute_time_text(param("from"))) ". " a href={ (base) "#lines" } { "All entries" } }
+                }
+                (history_table(&entries))
+                @if let Some(before) = entries.next {
+                    @let rest = ["by", "from", "to", "outcome"].map(|name| (name, param(name)));
+                    p.actions { a.button href={ (build_url(&base, rest.into_iter().chain([("before", before.to_string().as_str())]))) "#lines" } { "Older entries" } }
+                }
+            })) }
+            (panel("Versions", None, &versions(visitor, id, &path, &history)))
+        }
+        (raw_json(&raw))
+    })
+}
+
+/// Fetches the latest run history entries, newest first.
+async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<OccurrenceView>> {
+    let (mut entries, mut before) = (Vec::new(), String::new());
+    while entries.len() < CALENDAR_ENTRIES {
+        let page: RunHistoryPage = client
+            .get_local(&format!("{path}/fires?limit={PAGE_SIZE}{before}"))
+            .await?;
+        entries.extend(page.fires);
+        match page.next {
+            Some(next) => before = format!("&before={next}"),
+            None => break,
+        }
+    }
+    Ok(entries)
+}
+
+fn buttons(visitor: &Visitor, id: &str, path: &str, state: &str) -> Markup {
+    if state == "deleted" || !visitor.is_allowed(VisitorRole::Manage, Some(group(id))) {
+        return html! {};
+    }
+    let delete = ActionButton {
+        name: "Delete",
+        call: format!("DELETE {path}"),
+        body: &[],
+        confirm: Some(format!("{id} will be deleted and stop firing")),
+        needs: VisitorRole::Manage,
+        app: Some(group(id)),
+    };
+    html! {
+        div.actions {
+            (schedule_button(visitor, id, "Run now", "run"))
+            @if state == "paused" { (schedule_button(visitor, id, "Resume", "resume")) } @else {
+                form.action.joined method="post" action="/ui/do" {
+                    input type="hidden" name="call" value={ "POST " (path) "/pause" };
+                    input type="hidden" name="back" value=(visitor.url);
+                    input name="text.reason" placeholder="reason (optional)" aria-label="Reason for pausing" size="16";
+                    button { "Pause" }
+                }
+            }
+            (delete.render(visitor))
+        }
+    }
+}
+
+fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
+    let totals = schedule.totals.iter().filter(|(_, n)| **n > 0);
+    let totals: Vec<String> = totals
+        .map(|(name, n)| format!("{} {}", format_count(*n), name.replace('_', ": ")))
+        .collect();
+    let mut items = vec![
+        (
+            "State",
+            html! {
+                (status_badge(&schedule.state))
+                @if let Some(paused) = &schedule.paused {
+                    div.soft { "by " (paused.by) @if let Some(reason) = &paused.reason { ": " (reason) } }
+                }
+            },
+        ),
+        ("Fires", html! { code { (format_timing(schedule)) } }),
+        (
+            "Next",
+            html! { span data-zone=(zone) { (time_with_relative(schedule.next)) } },
+        ),
+        (
+            "Overlap policy",
+            html! { (schedule.definition.overlap.to_string().replace('_', " ")) },
+        ),
+    ];
+    if !totals.is_empty() {
+        items.push(("Totals", html! { (totals.join(", ")) }));
+    }
+    summary_list(&items)
+}
+
+fn scale_tabs(base: &str, chosen: &str) -> Markup {
+    let scales = [
+        ("", "Auto"),
+        ("day", "Days"),
+        ("hour", "Hours"),
+        ("minutes", "5 minutes"),
+    ];
+    html! {
+        nav.tabs.small aria-label="Scale" {
+            @for (by, name) in scales {
+                a href=(build_url(base, [("by", by)])) aria-current=[(by == chosen).then_some("page")] { (name) }
+            }
+        }
+    }
+}
+
+fn upcoming_table(next: &NextOccurrences) -> Markup {
+    let rows = next.fires.iter().take(UPCOMING_ROWS).map(|fire| {
+        vec![
+            time_with_relative(fire.fires_at),
+            html! { (fire.weekday) " " (fire.local.get(..25).unwrap_or_default().replace('T', " ")) },
+        ]
+    });
+    table(
+        &["Time", "Schedule time zone"],
+        rows.collect(),
+        "No upcoming occurrences.",
+    )
+}
+
+fn history_table(entries: &RunHistoryPage) -> Markup {
+    let rows = entries.fires.iter().map(|entry| {
+        vec![
+            time_with_relative(entry.planned),
+            html! { (status_badge(&entry.outcome)) @if let Some(reason) = &entry.reason { " " span.soft { (display_text(reason).replace('_', " ")) } } },
+            status_badge(entry.stage.as_deref().unwrap_or_default()),
+            html! { @if let Some(task) = &entry.task { (task_link(&task.app, &task.id)) } },
+            html! { (entry.cause) span.soft { ", version " (entry.version) } },
+        ]
+    });
+    let headers = ["Planned", "Outcome", "Stage", "Task", "Cause"];
+    table(&headers, rows.collect(), "No occurrences yet.")
+}
+
+fn versions(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> Markup {
+    let rows = history.versions.iter().enumerate().map(|(n, version)| {
+        let number = version.version.to_string();
+        let revert = ActionButton {
+            name: "Roll back",
+            call: format!("POST {path}/revert"),
+            body: &[("version", &number)],
+            confirm: Some(format!("{id} will be rolled back to version {number}")),
+            needs: VisitorRole::Manage,
+            app: Some(group(id)),
+        };
+        vec![
+            html! { (number) },
+            time_with_relative(version.at),
+            html! { (version.by) },
+            html! { (version.why) },
+            html! {
+                @for (name, [old, new]) in version.changed.iter().flatten() {
+                    div.change { strong { (name) } " " del { (format_value(old.as_deref())) } " → " ins { (format_value(new.as_deref())) } }
+                }
+            },
+            html! { @if n > 0 { (revert.render(visitor)) } },
+        ]
+    });
+    let headers = ["#Version", "Since", "By", "Change type", "Changes", ""];
+    table(&headers, rows.collect(), "")
+}
+
+/// Formats the old or new value of a changed field as compact JSON.
+fn format_value(value: Option<&RawValue>) -> String {
+    let text = value.map_or("null", RawValue::get);
+    serde_json::from_str::<Value>(text).map_or_else(|_| text.to_owned(), |json| json.to_string())
+}

@@ -1,0 +1,160 @@
+//! The schedule list page, with each schedule's latest outcomes.
+
+use axum::extract::Query;
+use axum::response::Response;
+use maud::{Markup, html};
+use serde_json::Value;
+
+use crate::api::models::{ListedSchedule, SchedulePage, ScheduleView};
+use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::button_actions::{FormFields, bulk_filter};
+use crate::console::charts::run_calendar::outcome_strip;
+use crate::console::layout::components::{
+    ActionButton, build_url, error_message, format_count, optional, status_badge, table,
+    time_with_relative, url_encode,
+};
+use crate::console::layout::page;
+
+/// Schedules per page.
+const PAGE_SIZE: usize = 100;
+/// Number of recent occurrences shown per schedule.
+const RECENT_OCCURRENCES: usize = 14;
+const FILTER_PARAMS: [&str; 3] = ["id", "group", "state"];
+const STATES: [&str; 4] = ["active", "paused", "finished", "deleted"];
+
+pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
+    page(&visitor, "Schedules", body(&visitor, &params).await)
+}
+
+/// Renders a button that triggers the action `verb`, such as `pause`, on a schedule.
+pub fn schedule_button(visitor: &Visitor, id: &str, name: &str, verb: &str) -> Markup {
+    let button = ActionButton {
+        name,
+        call: format!("POST /v1/schedules/{}/{verb}", url_encode(id)),
+        body: &[],
+        confirm: None,
+        needs: VisitorRole::Manage,
+        app: Some(group(id)),
+    };
+    button.render(visitor)
+}
+
+/// Returns the schedule's group, which is the application of its runs.
+pub fn group(id: &str) -> &str {
+    crate::model::split_schedule_id(id).0
+}
+
+async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let (rows, fires) = (PAGE_SIZE.to_string(), RECENT_OCCURRENCES.to_string());
+    let query = FILTER_PARAMS.map(|name| (name, param(name))).into_iter();
+    let query = query.chain([
+        ("limit", &*rows),
+        ("fires", &fires),
+        ("cursor", param("cursor")),
+    ]);
+    let response: SchedulePage = match visitor
+        .client
+        .get_local(&build_url("/v1/schedules", query))
+        .await
+    {
+        Ok(response) => response,
+        Err(failure) => {
+            return Ok(html! { (filter_form(params)) (error_message(&failure.detail)) });
+        }
+    };
+    let rows = response
+        .schedules
+        .iter()
+        .map(|ListedSchedule { schedule, fires }| {
+            let id = &*schedule.definition.id;
+            vec![
+                html! { a.name href={ "/ui/schedules/" (url_encode(id)) } { (id) } },
+                html! { code { (format_timing(schedule)) } },
+                status_badge(&schedule.state),
+                outcome_strip(fires),
+                time_with_relative(schedule.next),
+                optional(schedule.totals.get("missed").copied().map(format_count)),
+                match &*schedule.state {
+                    "paused" => schedule_button(visitor, id, "Resume", "resume"),
+                    "active" => schedule_button(visitor, id, "Pause", "pause"),
+                    _ => html! {},
+                },
+            ]
+        });
+    let next = response.next.as_deref().map(|cursor| {
+        let rest = FILTER_PARAMS.map(|name| (name, param(name))).into_iter();
+        build_url("/ui/schedules", rest.chain([("cursor", cursor)]))
+    });
+    let headers = [
+        "Schedule",
+        "When",
+        "State",
+        "Last runs",
+        "Next",
+        "#Missed",
+        "",
+    ];
+    Ok(html! {
+        (filter_form(params))
+        div.actions { span.push {} (bulk_buttons(visitor, params)) a.button href="/ui/schedules/preview" { "Preview a cron expression" } }
+        (table(&headers, rows.collect(), "No matching schedules."))
+        @if let Some(next) = next { div.actions { a.button href=(next) { "Next page" } } }
+    })
+}
+
+fn filter_form(params: &FormFields) -> Markup {
+    let param = |name: &str| params.get(name).cloned().unwrap_or_default();
+    html! {
+        form.filter action="/ui/schedules" role="search" {
+            label.wide { span { "Find" } input type="search" name="id" value=(param("id")) placeholder="part of the name"; }
+            label { span { "Group" } input name="group" value=(param("group")) size="14"; }
+            label { span { "State" } select name="state" {
+                option value="" { "all except deleted" }
+                @for state in STATES { option value=(state) selected[param("state") == state] { (state) } }
+            } }
+            button.main { "Show" }
+            @if FILTER_PARAMS.iter().any(|name| !param(name).is_empty()) { a.button href="/ui/schedules" { "Clear" } }
+        }
+    }
+}
+
+/// Renders the bulk action buttons for the current filter.
+fn bulk_buttons(visitor: &Visitor, params: &FormFields) -> Markup {
+    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let filter_json =
+        Value::Object(bulk_filter(FILTER_PARAMS.map(|name| (name, param(name))))).to_string();
+    let actions = match param("state") {
+        "paused" => vec![(
+            "Resume all",
+            "resume",
+            "All schedules that match this filter will be resumed",
+        )],
+        "" | "active" => vec![(
+            "Pause all",
+            "pause",
+            "All schedules that match this filter will be paused",
+        )],
+        _ => vec![],
+    };
+    html! {
+        @for (name, action, confirmation) in actions {
+            (ActionButton {
+                name,
+                call: "POST /v1/schedules/bulk".into(),
+                body: &[("filter", &filter_json), ("action", action)],
+                confirm: Some(confirmation.to_owned()),
+                needs: VisitorRole::Manage,
+                app: Some(param("group")).filter(|group| !group.is_empty()),
+            }.render(visitor))
+        }
+    }
+}
+
+/// Formats a schedule's expressions and time zone.
+pub fn format_timing(schedule: &ScheduleView) -> String {
+    let plan = schedule.definition.plan_spec();
+    let at = plan.at.map(|at| at.to_string());
+    let all: Vec<String> = plan.every.into_iter().chain(at).chain(plan.crons).collect();
+    format!("{} {}", all.join(" | "), plan.zone)
+}

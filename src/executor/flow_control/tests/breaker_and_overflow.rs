@@ -1,0 +1,180 @@
+//! Tests of open circuit breakers, paused applications, and queues that overflow their memory
+//! limit.
+
+use super::*;
+
+#[test]
+fn breaker_opens_probes_and_closes() {
+    let mut flows = flows(64, 64, 1_000);
+    let failing = key("a", "t");
+    (0..30).for_each(|n| assert!(flows.push(&failing, reference(n))));
+    let all = dequeue_all(&mut flows);
+    assert_eq!(all.len(), 30);
+    (30..60).for_each(|n| assert!(flows.push(&failing, reference(n))));
+    for (key, _, permit) in &all[..4] {
+        flows.release_permit(key, *permit, FAILURE, NOW);
+    }
+    let BreakerState::Open { until } = flows.target_views(NOW.1)[0].breaker else {
+        panic!("{:?}", flows.target_views(NOW.1));
+    };
+    for (key, _, permit) in &all[4..] {
+        flows.release_permit(key, *permit, SUCCESS, NOW);
+    }
+    assert!(
+        dequeue_all(&mut flows).is_empty(),
+        "deliveries started earlier do not close the breaker"
+    );
+    assert!(flows.next_half_open() == Some(until));
+    let other = key("a", "u");
+    assert!(flows.push(&other, reference(99)));
+    assert_eq!(
+        seqs(&dequeue_all(&mut flows)),
+        [99],
+        "other targets are unaffected"
+    );
+    let later = (NOW.0, until);
+    let probes: Vec<_> = std::iter::from_fn(|| flows.dequeue(until)).collect();
+    assert_eq!(probes.len(), 3);
+    assert_eq!(
+        flows.wait_reason(&failing, reference(2_000_000)),
+        Wait::Turn
+    );
+    assert_eq!(flows.wait_reason(&failing, probes[0].1), Wait::Breaker);
+    for (key, _, permit) in probes {
+        flows.release_permit(&key, permit, SUCCESS, later);
+    }
+    let rest: Vec<_> = std::iter::from_fn(|| flows.dequeue(until)).collect();
+    assert_eq!(rest.len(), 27);
+}
+
+#[test]
+fn attempts_expire_behind_open_breaker() {
+    let mut flows = flows(4, 64, 1_000);
+    let key = key("a", "t");
+    (0..4).for_each(|n| assert!(flows.push(&key, reference(n))));
+    let all = dequeue_all(&mut flows);
+    for (n, until) in [(4, Some(Time(50))), (5, Some(Time(70))), (6, None)] {
+        let waiting = AttemptRef {
+            deadline: until,
+            ..reference(n)
+        };
+        assert!(flows.push(&key, waiting));
+    }
+    assert!(
+        flows.dequeue_overdue(Time(60), 9).is_empty(),
+        "the breaker is still closed"
+    );
+    for (key, _, permit) in &all {
+        flows.release_permit(key, *permit, FAILURE, NOW);
+    }
+    let overdue = flows.dequeue_overdue(Time(60), 9);
+    check_invariants(&flows);
+    assert_eq!(overdue.len(), 1);
+    let (key, expired, permit) = &overdue[0];
+    assert!(expired.overdue && expired.id == reference(4).id);
+    flows.release_permit(key, *permit, TargetFeedback::NONE, NOW);
+    let last = flows.dequeue_overdue(Time(70), 9);
+    flows.release_permit(key, last[0].2, TargetFeedback::NONE, NOW);
+    check_invariants(&flows);
+    let later = NOW.1 + BreakerSettings::default().open;
+    assert_eq!(
+        flows.dequeue(later).map(|(_, r, _)| r.id),
+        Some(reference(6).id)
+    );
+}
+
+#[test]
+fn pause_spills_and_resume_reloads() {
+    let mut flows = flows(1, 8, 1_000);
+    let (a, b) = (key("a", "t"), key("b", "t"));
+    (10..20).for_each(|n| assert!(flows.push(&a, reference(n))));
+    (20..22).for_each(|n| assert!(flows.push(&b, reference(n))));
+    let one = dequeue_all(&mut flows);
+    assert_eq!(seqs(&one), [10]);
+    let paused = BTreeSet::from([App::from("a")]);
+    let (dropped, reload_from) = flows.set_paused(&paused, NOW.0);
+    assert_eq!((dropped.len(), reload_from), (9, None));
+    assert!(
+        !flows.push(&a, reference(5)),
+        "newly due attempts are spilled"
+    );
+    assert!(
+        !flows.put_back(&a, reference(10)),
+        "attempts about to start are spilled"
+    );
+    assert!(
+        flows
+            .try_acquire(&key("a", "elsewhere"), reference(7))
+            .is_none()
+    );
+    flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
+    let other = dequeue_all(&mut flows);
+    assert_eq!(seqs(&other), [20], "others go on");
+    assert_eq!(flows.first_spilled(), Some((Time(5), Seq(5))));
+    assert!(flows.has_spilled(&a, (Time(5), Seq(5))) && !flows.has_spilled(&a, (Time(4), Seq(4))));
+    assert!(
+        !flows.has_spilled(&b, (Time(5), Seq(5))),
+        "a different application"
+    );
+    assert_eq!(flows.unspill(&a), None);
+    let (dropped, reload_from) = flows.set_paused(&BTreeSet::new(), NOW.0);
+    assert_eq!((dropped.len(), reload_from), (0, Some((Time(5), Seq(5)))));
+    assert!(flows.push(&a, reference(5)));
+    assert_eq!(flows.wait_reason(&a, reference(5)), Wait::Paused);
+}
+
+#[test]
+fn full_queue_records_first_spilled_position() {
+    let mut flows = flows(1, 1, 2);
+    let a = key("a", "t");
+    let fits: Vec<bool> = (1..5).map(|n| flows.push(&a, reference(n))).collect();
+    assert_eq!(fits, [true, true, false, false]);
+    assert_eq!(flows.unspill(&a), None);
+    let one = flows.dequeue(NOW.1).unwrap();
+    assert_eq!(flows.unspill(&a), Some((Time(3), Seq(3))));
+    assert_eq!(flows.unspill(&a), None);
+    flows.release_permit(&a, one.2, SUCCESS, NOW);
+    let two = flows.dequeue(NOW.1).unwrap();
+    flows.release_permit(&a, two.2, SUCCESS, NOW);
+    assert!(flows.apps.is_empty(), "an idle application is forgotten");
+}
+
+/// Stuck targets cannot use all queue memory, even across many applications.
+#[test]
+fn stuck_targets_leave_memory_for_others() {
+    let mut flows = flows(1, 1_000, 250);
+    for n in 0..10_000 {
+        let stuck = key(&format!("a{}", n % 5), &format!("t{}", n % 3));
+        flows.push(&stuck, reference(n));
+    }
+    check_invariants(&flows);
+    assert!((700..900).contains(&flows.queued()), "{}", flows.queued());
+    let push = |flows: &mut Flows, key: &FlowKey| {
+        let fits = (10_000..10_500).filter(|n| flows.push(key, reference(*n)));
+        fits.count()
+    };
+    let (same, other) = (key("a0", "quick"), key("b", "quick"));
+    assert!(
+        push(&mut flows, &same) >= 10,
+        "another target of one of them"
+    );
+    assert!(push(&mut flows, &other) >= 50, "another application");
+    assert_eq!(flows.unspill_all(), None, "as long as they are stuck");
+    let first = flows.first_spilled();
+    // Capacity freed by one application becomes available to all.
+    flows.set_paused(&BTreeSet::from([App::from("a1")]), NOW.0);
+    check_invariants(&flows);
+    assert_eq!(flows.unspill_all(), first);
+    assert!(push(&mut flows, &other) > 0);
+}
+
+#[test]
+fn evicts_idle_targets_over_limit() {
+    let mut flows = flows(1, 8, 100);
+    for n in 0..(3 * MAX_IDLE_TARGETS) as u64 {
+        let key = key("a", &format!("t{n}"));
+        let permit = flows.try_acquire(&key, reference(n)).unwrap();
+        flows.release_permit(&key, permit, SUCCESS, NOW);
+        assert!(flows.targets.len() <= MAX_IDLE_TARGETS + 1);
+    }
+}

@@ -1,0 +1,110 @@
+//! Tests of flow control for outbound and inbound remote attempts.
+
+use super::*;
+
+#[test]
+fn offloads_oldest_offloadable_attempts() {
+    let mut flows = flows(1, 100, 1_000);
+    let (hot, cold) = (key("a", "t"), key("b", "u"));
+    (1..=4).for_each(|n| assert!(flows.push(&hot, reference(n))));
+    let one = dequeue_all(&mut flows);
+    assert_eq!(seqs(&one), [1]);
+    // This queue has a concurrency slot reserved at its target, and has not used it yet.
+    assert!(flows.push(&cold, reference(6)));
+    let offloaded: Vec<u64> = std::iter::from_fn(|| flows.dequeue_for_offload())
+        .map(|(_, reference)| reference.id.0.0)
+        .collect();
+    assert_eq!(
+        offloaded,
+        [2, 4, 6],
+        "ordered by queue head; odd numbers are not offloadable"
+    );
+    check_invariants(&flows);
+    assert_eq!(flows.queued(), 1);
+    assert!(
+        flows.try_acquire(&cold, reference(8)).is_some(),
+        "the emptied flow no longer blocks a permit"
+    );
+    flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [3]);
+}
+
+#[test]
+fn outbound_attempt_counts_only_against_target() {
+    let mut flows = flows(2, 2, 1_000);
+    let (a, b) = (key("a", "t"), key("a", "u"));
+    (1..=3).for_each(|n| assert!(flows.push(&a, reference(n))));
+    let two = dequeue_all(&mut flows);
+    assert_eq!(seqs(&two), [1, 2]);
+    assert!(flows.push(&b, reference(4)));
+    assert!(flows.dequeue(NOW.1).is_none(), "both permits are taken");
+    let outbound = flows.convert_to_outbound(two[0].2);
+    check_invariants(&flows);
+    assert_eq!(
+        seqs(&dequeue_all(&mut flows)),
+        [4],
+        "3 is blocked by its target's limit"
+    );
+    flows.release_permit(&a, outbound, SUCCESS, NOW);
+    assert_eq!(flows.in_flight(), 2, "the permit was already released");
+    flows.release_permit(&a, two[1].2, SUCCESS, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [3]);
+}
+
+#[test]
+fn remote_failures_open_local_breaker() {
+    let mut flows = flows(4, 64, 1_000);
+    let key = key("a", "t");
+    (0..8).for_each(|n| assert!(flows.push(&key, reference(n))));
+    for (key, _, permit) in dequeue_all(&mut flows) {
+        let outbound = flows.convert_to_outbound(permit);
+        flows.release_permit(&key, outbound, FAILURE, NOW);
+    }
+    assert!(flows.next_half_open().is_some() && flows.queued() == 4);
+}
+
+/// The owner enforces the target's limits, so local queues do not block an inbound attempt.
+#[test]
+fn inbound_attempt_bypasses_queues() {
+    let mut flows = flows(1, 2, 1_000);
+    let key = key("a", "t");
+    (1..=3).for_each(|n| assert!(flows.push(&key, reference(n))));
+    let local = dequeue_all(&mut flows);
+    assert!(flows.try_acquire(&key, reference(4)).is_none());
+    let inbound: Vec<DeliveryPermit> = (5..9)
+        .filter_map(|n| flows.try_acquire_inbound(&key, reference(n)))
+        .collect();
+    assert_eq!(
+        (inbound.len(), flows.in_flight()),
+        (2, 3),
+        "as many as there are permits"
+    );
+    check_invariants(&flows);
+    flows.release_permit(&key, local[0].2, SUCCESS, NOW);
+    assert_eq!(
+        seqs(&dequeue_all(&mut flows)),
+        [2],
+        "inbound attempts do not block local ones"
+    );
+    flows.set_paused(&BTreeSet::from([App::from("a")]), NOW.0);
+    flows.release_permit(&key, inbound[0], SUCCESS, NOW);
+    assert!(
+        flows.try_acquire_inbound(&key, reference(9)).is_none(),
+        "it is paused"
+    );
+}
+
+#[test]
+fn does_not_offload_behind_open_breaker() {
+    let mut flows = flows(4, 64, 1_000);
+    let key = key("a", "t");
+    (0..8).for_each(|n| assert!(flows.push(&key, reference(n))));
+    for (key, _, permit) in dequeue_all(&mut flows) {
+        flows.release_permit(&key, permit, FAILURE, NOW);
+    }
+    assert!(flows.next_half_open().is_some() && flows.queued() == 4);
+    assert!(
+        flows.dequeue_for_offload().is_none(),
+        "another node could not call it"
+    );
+}

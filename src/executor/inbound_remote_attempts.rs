@@ -1,0 +1,102 @@
+//! Inbound remote attempts: this node executes an attempt for its owner.
+//!
+//! The owner has started the attempt, counts it against the target's concurrency limit and proposes
+//! the outcome. Here the attempt needs only a permit and bypasses the queues. An attempt offloaded
+//! by a busy owner is instead subject to this node's limits, and may not overtake queued attempts.
+//!
+//! Safety: the delivery starts only if the fencing token is current in this node's state, `wall ≥
+//! at`, and `now < until` on the monotonic clock. This assumes that `until`, the owner's lease
+//! expiry translated to this node's clock, is never later than the real expiry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::flow_control::AttemptRef;
+use super::locked_state::NodeChoice;
+use super::run_attempt::AttemptSlot;
+use super::shared_state::Inner;
+use crate::model::{Time, Wait};
+use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
+
+impl Inner {
+    /// Executes an attempt that its owner has started, if it is still current and this node has
+    /// capacity.
+    ///
+    /// An error means that the attempt certainly did not start here. `Ok(None)` means that it may
+    /// have started but has no outcome, because this node is stopping.
+    pub async fn attempt(
+        self: Arc<Self>,
+        attempt: RemoteAttempt,
+    ) -> Result<Option<RemoteOutcome>, AttemptRejection> {
+        let reference = AttemptRef {
+            id: (attempt.seq, attempt.fence),
+            at: attempt.at,
+            released_at: attempt.at.max(self.clock.wall()),
+            bytes: 0,
+            deadline: None,
+            overdue: false,
+            offloadable: false,
+        };
+        let found = self.prepare(vec![(None, reference)]).pop();
+        let Some(Ok(prepared)) = found else {
+            return Err(AttemptRejection::Stale);
+        };
+        if !self.can_execute(&prepared) {
+            let name = prepared.handler().unwrap_or_default().to_owned();
+            return Err(AttemptRejection::NoHandler { name });
+        }
+        let permit = {
+            let (key, reference) = (&prepared.key, prepared.reference);
+            let mut core = self.lock();
+            if core.stopping {
+                return Err(AttemptRejection::Stopping);
+            }
+            let permit = match attempt.has_permit {
+                true => core.flows.try_acquire_inbound(key, reference),
+                false => core.flows.try_acquire(key, reference),
+            };
+            permit.ok_or(AttemptRejection::NoCapacity)?
+        };
+        let slot = AttemptSlot::new(&self, &prepared, NodeChoice::Local, Some(permit));
+        let inner = self.clone();
+        let call = async move {
+            let mut slot = slot;
+            slot.polled = true;
+            let mut wall_us = inner.clock.wall_us();
+            // This node's clock may be a little behind the owner's.
+            while wall_us < attempt.at.0.saturating_mul(1_000) {
+                if inner.clock.steady() >= attempt.lease_end {
+                    return Err(AttemptRejection::ClockBehind);
+                }
+                #[allow(clippy::disallowed_methods)] // Waits for the wall clock, which can jump.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                wall_us = inner.clock.wall_us();
+            }
+            if inner.clock.steady() >= attempt.lease_end {
+                return Err(AttemptRejection::LeaseExpired);
+            }
+            inner
+                .metrics
+                .record_lateness(wall_us.saturating_sub(attempt.at.0.saturating_mul(1_000)));
+            // The owner fills in the queueing delay.
+            let start = (Time(wall_us / 1_000), Wait::default());
+            let (event, feedback) = tokio::select! {
+                biased;
+                () = inner.abandon.cancelled() => return Ok(None),
+                result = inner.execute(prepared, start) => {
+                    result.map_err(|failure| AttemptRejection::ResourceExhausted(failure.text))?
+                }
+            };
+            slot.feedback = feedback;
+            let health = feedback.health;
+            Ok(Some(RemoteOutcome { event, health }))
+        };
+        // Spawn a tracked task: the requester may disconnect mid-delivery, and shutdown must wait
+        // for the delivery.
+        let call = self.deliveries.spawn_on(call, &self.runtime);
+        match call.await {
+            Ok(result) => result,
+            Err(_) => Ok(None),
+        }
+    }
+}

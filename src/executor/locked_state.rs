@@ -1,0 +1,475 @@
+//! The executor's state under its single lock: timer heap, queues, permits, dispatch lease and
+//! withdrawals, and the test-and-set that starts an attempt.
+//!
+//! This module does no I/O, reads no clock and calls nothing outside, so the lock is held briefly
+//! and each rule can be tested in isolation.
+
+mod attempt_phases;
+mod node_placement;
+mod released_shards;
+mod remote_attempt_load;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::time::Duration;
+
+use super::AttemptId;
+use super::flow_control::{AttemptRef, DeliveryPermit, FlowKey, FlowLimits, Flows, TargetFeedback};
+use crate::bugs::{self, Bug};
+use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
+use crate::state::{OpenAttempt, ShardRelease};
+use attempt_phases::{AttemptPhase, AttemptTable};
+use released_shards::ReleasedShards;
+use remote_attempt_load::OutboundAttempts;
+
+pub(super) use node_placement::NodeChoice;
+
+/// Interval of the periodic check for attempts that were dropped from memory (spilled) and for
+/// attempts that expired behind an open circuit breaker.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The result of [`Core::try_start`], the test-and-set that starts an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StartDecision {
+    /// The attempt has started, and the caller must deliver it. Only one caller gets this result
+    /// for each start.
+    Started,
+    /// The attempt was closed or withdrawn, or its shard was released.
+    Dropped,
+    /// The attempt cannot start yet and was put back.
+    Deferred,
+}
+
+/// All mutable executor state, guarded by one mutex.
+pub(super) struct Core {
+    node: NodeId,
+    lease: Duration,
+    held_max: usize,
+    heap: BinaryHeap<Reverse<(Time, Seq, Fence)>>,
+    /// The earliest (due time, seq) position at which an open attempt may be missing from memory.
+    /// The next reload starts here.
+    first_missing: Option<(Time, Seq)>,
+    /// The (due time, seq) position from which attempts are currently being reloaded into memory.
+    reloading_from: Option<(Time, Seq)>,
+    pub attempts: AttemptTable,
+    pub flows: Flows,
+    pub outbound: OutboundAttempts,
+    /// The last contact with a leader that had a quorum, on the monotonic clock. The dispatch lease
+    /// runs from this time.
+    last_contact: Option<Duration>,
+    released: ReleasedShards,
+    /// The epoch of the first shard assignment since this process started. Attempts from older
+    /// epochs were dispatched before the restart.
+    first_epoch: Option<Epoch>,
+    pub stopping: bool,
+    /// Asks the timer loop to grant permits.
+    pub dispatch_requested: bool,
+    /// When the periodic check last ran, on the monotonic clock.
+    last_housekeeping: Duration,
+    /// Whether to scan the queues behind open circuit breakers for expired attempts.
+    scan_overdue: bool,
+}
+
+impl Core {
+    pub fn new(settings: &super::Settings) -> Core {
+        let held_max = settings.held_max.max(4);
+        Core {
+            node: settings.node,
+            lease: settings.lease,
+            held_max,
+            heap: BinaryHeap::new(),
+            first_missing: None,
+            reloading_from: None,
+            attempts: AttemptTable::default(),
+            flows: Flows::new(FlowLimits {
+                per_target: settings.per_target,
+                total: settings.total,
+                bytes: settings.bytes,
+                queued: held_max,
+                breaker: settings.breaker,
+            }),
+            outbound: OutboundAttempts::default(),
+            last_contact: None,
+            released: ReleasedShards::default(),
+            first_epoch: None,
+            stopping: false,
+            dispatch_requested: false,
+            last_housekeeping: Duration::ZERO,
+            scan_overdue: false,
+        }
+    }
+
+    /// Applies one change reported by the state machine.
+    pub fn change(&mut self, change: &Change, wall: Time) {
+        match *change {
+            Change::Triggered {
+                seq,
+                fence,
+                at,
+                owner,
+                hash,
+            } if owner == self.node => self.hold(OpenAttempt {
+                at,
+                seq,
+                fence,
+                hash,
+            }),
+            Change::Assigned { node, epoch, .. } if node == self.node => {
+                self.first_epoch.get_or_insert(epoch);
+            }
+            Change::Closed { seq, fence } => self.attempts.close((seq, fence)),
+            Change::Paused { .. } if bugs::on(Bug::PausedAppCalled) => {}
+            Change::Paused { ref apps } => {
+                let (dropped, reload_from) = self.flows.set_paused(apps, wall);
+                dropped.iter().for_each(|one| self.attempts.remove(one.id));
+                reload_from
+                    .into_iter()
+                    .for_each(|position| self.mark_missing(position));
+                self.dispatch_requested = true;
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds an attempt to the timer heap, or marks its position for reloading if memory is full.
+    pub fn hold(&mut self, open: OpenAttempt) {
+        let (at, id) = (open.at, (open.seq, open.fence));
+        let older = self
+            .first_epoch
+            .is_some_and(|since| open.fence.epoch < since);
+        if older || self.released.contains(id, open.hash) || self.attempts.get(id).is_some() {
+            return;
+        }
+        if self.waiting() >= self.held_max {
+            self.mark_missing((at, id.0));
+            return;
+        }
+        self.attempts.add(open);
+        self.heap.push(Reverse((at, id.0, id.1)));
+    }
+
+    /// Returns the number of attempts in memory that have not started.
+    pub fn waiting(&self) -> usize {
+        self.heap.len() + self.flows.queued()
+    }
+
+    /// Returns the number of entries in the timer heap.
+    pub fn held(&self) -> usize {
+        self.heap.len()
+    }
+
+    /// Returns the earliest time in the timer heap.
+    pub fn next_at(&self) -> Option<Time> {
+        self.heap.peek().map(|Reverse((at, ..))| *at)
+    }
+
+    /// Removes up to `max` due attempts from the timer heap.
+    pub fn pop_due(&mut self, now: Time, max: usize) -> Vec<AttemptRef> {
+        let mut due = Vec::new();
+        let early = bugs::on(Bug::EarlyDispatch);
+        while due.len() < max && self.next_at().is_some_and(|at| at <= now || early) {
+            let Some(Reverse((_, seq, fence))) = self.heap.pop() else {
+                break;
+            };
+            let id = (seq, fence);
+            let held = self
+                .attempts
+                .get(id)
+                .filter(|e| e.phase == AttemptPhase::Held);
+            // Use the original due time, even if the attempt was held until later.
+            let Some(at) = held.map(|entry| entry.at) else {
+                continue;
+            };
+            if self.admit(id) {
+                self.attempts.set_phase(id, AttemptPhase::Queued);
+                due.push(AttemptRef {
+                    id,
+                    at,
+                    released_at: now,
+                    bytes: 0,
+                    deadline: None,
+                    overdue: false,
+                    offloadable: false,
+                });
+            }
+        }
+        due
+    }
+
+    /// Returns whether a waiting attempt may proceed. A withdrawn attempt is parked until it is
+    /// restored, and one whose shard this node has released is dropped.
+    pub fn admit(&mut self, id: AttemptId) -> bool {
+        let entry = self.attempts.get(id);
+        if entry.is_some_and(|entry| self.released.contains(id, entry.hash)) {
+            self.attempts.remove(id);
+            return false;
+        }
+        if self.attempts.is_withdrawn(id) {
+            self.attempts.set_phase(id, AttemptPhase::Parked);
+            return false;
+        }
+        true
+    }
+
+    /// Grants a due attempt a permit if one is available immediately, and queues it otherwise.
+    pub fn acquire_or_enqueue(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        monotonic: Duration,
+    ) -> Option<DeliveryPermit> {
+        let queued = self.attempts.get(reference.id).map(|entry| entry.phase);
+        if queued != Some(AttemptPhase::Queued) {
+            return None;
+        }
+        let leased = self.may_start(monotonic);
+        let permit = leased
+            .then(|| self.flows.try_acquire(key, reference))
+            .flatten();
+        if permit.is_none() && !self.flows.push(key, reference) {
+            self.attempts.remove(reference.id);
+        }
+        self.dispatch_requested |= leased && self.flows.is_ready();
+        permit
+    }
+
+    /// Dequeues up to `max` attempts in round-robin order, each with a permit.
+    pub fn dequeue(
+        &mut self,
+        max: usize,
+        monotonic: Duration,
+    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+        let mut taken = Vec::new();
+        while taken.len() < max && self.may_start(monotonic) {
+            let Some((key, reference, permit)) = self.flows.dequeue(monotonic) else {
+                break;
+            };
+            if let Some(position) = self.flows.unspill(&key) {
+                self.mark_missing(position);
+            }
+            let queued = self.attempts.get(reference.id).map(|entry| entry.phase);
+            if queued == Some(AttemptPhase::Queued) && self.admit(reference.id) {
+                taken.push((key, reference, permit));
+            } else {
+                let now = (Time::default(), monotonic);
+                self.flows
+                    .release_permit(&key, permit, TargetFeedback::NONE, now);
+            }
+        }
+        taken
+    }
+
+    /// Returns whether the timer loop should grant permits: on request, when a circuit breaker
+    /// becomes half-open, or when the scan for expired attempts is due. Also runs the periodic
+    /// check.
+    pub fn should_dispatch(&mut self, monotonic: Duration) -> bool {
+        if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
+            self.last_housekeeping = monotonic;
+            self.scan_overdue = self.flows.next_half_open().is_some();
+            if let Some(position) = self.flows.unspill_all() {
+                self.mark_missing(position);
+            }
+        }
+        let half_open = self.flows.poll_breakers(monotonic);
+        let overdue = self.scan_overdue && self.may_start(monotonic);
+        std::mem::take(&mut self.dispatch_requested) || half_open || overdue
+    }
+
+    /// Dequeues up to `max` attempts that expired behind an open circuit breaker, each with a
+    /// permit.
+    pub fn dequeue_overdue(
+        &mut self,
+        max: usize,
+        wall: Time,
+        monotonic: Duration,
+    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+        if !self.scan_overdue || !self.may_start(monotonic) {
+            return Vec::new();
+        }
+        let overdue = self.flows.dequeue_overdue(wall, max);
+        self.scan_overdue = overdue.len() == max;
+        overdue
+    }
+
+    /// The test-and-set that starts an attempt. It must be queued, not withdrawn, in a shard that
+    /// is not released, due, covered by the dispatch lease and not paused.
+    ///
+    /// The caller holds a permit, and keeps it only on [`StartDecision::Started`].
+    pub fn try_start(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        wall: Time,
+        monotonic: Duration,
+    ) -> StartDecision {
+        let id = reference.id;
+        let queued = self.attempts.get(id).map(|entry| entry.phase) == Some(AttemptPhase::Queued);
+        if !queued || !self.admit(id) {
+            return StartDecision::Dropped;
+        }
+        if wall < reference.at && !bugs::on(Bug::EarlyDispatch) {
+            self.hold_until(id, reference.at);
+            return StartDecision::Deferred;
+        }
+        if !self.may_start(monotonic) || self.flows.is_paused(&key.app) {
+            if !self.flows.put_back(key, reference) {
+                self.attempts.remove(id);
+            }
+            return StartDecision::Deferred;
+        }
+        self.attempts.mark_started(id, wall, monotonic);
+        StartDecision::Started
+    }
+
+    /// Returns why an attempt had to wait.
+    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
+        let entry = self.attempts.get(reference.id);
+        match entry.is_some_and(|entry| entry.waited_for_node) {
+            true => Wait::Node,
+            false => self.flows.wait_reason(key, reference),
+        }
+    }
+
+    /// Releases a permit. If the attempt's queue now has capacity for attempts that were dropped
+    /// from memory, schedules their reload.
+    pub fn release_permit(
+        &mut self,
+        key: &FlowKey,
+        permit: DeliveryPermit,
+        feedback: TargetFeedback,
+        now: (Time, Duration),
+    ) {
+        let position = self.flows.unspill(key);
+        self.flows.release_permit(key, permit, feedback, now);
+        if let Some(position) = position {
+            self.mark_missing(position);
+        }
+    }
+
+    /// Undoes one withdrawal of an attempt. If none remains and the attempt fell due meanwhile, it
+    /// returns to the timer heap.
+    pub fn restore(&mut self, id: AttemptId) {
+        self.attempts.restore(id);
+        if let Some(entry) = self.attempts.get(id)
+            && entry.phase == AttemptPhase::Parked
+            && !self.attempts.is_withdrawn(id)
+        {
+            self.hold_until(id, entry.at);
+        }
+    }
+
+    /// Stops starting attempts in the given shards, and returns those that have started and are not
+    /// yet closed in the log.
+    pub fn release(&mut self, release: &ShardRelease) -> Vec<AttemptId> {
+        self.released.add(release);
+        let mut requested = ReleasedShards::default();
+        requested.add(release);
+        self.attempts
+            .started_unclosed(|id, hash| requested.contains(id, hash))
+    }
+
+    /// Cancels the shard releases requested in earlier terms, and reloads the attempts dropped
+    /// because of them.
+    pub fn new_term(&mut self, term: u64) {
+        if self.released.cancel_before(term) {
+            self.mark_missing((Time(0), Seq(0)));
+        }
+    }
+
+    /// Extends the dispatch lease from a contact with the leader. Returns true if this revived an
+    /// expired lease.
+    pub fn renew_lease(&mut self, contact: Duration, monotonic: Duration) -> bool {
+        let was_valid = self.may_start(monotonic);
+        self.last_contact = self.last_contact.max(Some(contact));
+        !was_valid && self.may_start(monotonic)
+    }
+
+    /// Returns when the dispatch lease expires, on the monotonic clock.
+    pub fn lease_expiry(&self) -> Duration {
+        self.last_contact
+            .map_or(Duration::ZERO, |contact| contact.saturating_add(self.lease))
+    }
+
+    /// Puts a tracked attempt back into the timer heap until `until`.
+    pub fn hold_until(&mut self, id: AttemptId, until: Time) {
+        self.attempts.set_phase(id, AttemptPhase::Held);
+        self.heap.push(Reverse((until, id.0, id.1)));
+    }
+
+    /// Returns whether attempts may start: the executor is not stopping and the dispatch lease is
+    /// valid.
+    pub fn may_start(&self, monotonic: Duration) -> bool {
+        let leased = |contact: Duration| monotonic < contact.saturating_add(self.lease);
+        let skip_check = bugs::on(Bug::LeaseIgnored)
+            // Seeded bug, for testing the simulator: attempts start before this process has been
+            // granted any lease.
+            || bugs::on(Bug::ReplayFires) && self.last_contact.is_none();
+        !self.stopping && (skip_check || self.last_contact.is_some_and(leased))
+    }
+
+    /// Records that an open attempt at this (due time, seq) position is not in memory and must be
+    /// reloaded.
+    pub fn mark_missing(&mut self, position: (Time, Seq)) {
+        self.first_missing = Some(
+            self.first_missing
+                .map_or(position, |first| first.min(position)),
+        );
+    }
+
+    /// Returns whether to reload attempts from the state: some are missing from memory, and the
+    /// timer heap uses at most half of the capacity that the queues leave.
+    pub fn needs_reload(&self) -> bool {
+        let left = self.held_max.saturating_sub(self.flows.queued());
+        self.first_missing.is_some() && self.held() <= left / 2
+    }
+
+    /// Starts reloading attempts from the state. Returns the position after which to read, and how
+    /// many attempts to read.
+    ///
+    /// Attempts dropped from memory from now on are recorded afresh, so reading without the lock
+    /// loses none.
+    pub fn start_reload(&mut self, max: usize) -> Option<((Time, Seq), usize)> {
+        let limit = max
+            .min(self.held_max - self.waiting().min(self.held_max))
+            .max(1);
+        self.reloading_from = self.first_missing.take();
+        self.reloading_from
+            .map(|position| (predecessor(position), limit))
+    }
+
+    /// Adds the reloaded attempts to the timer heap. A full batch means that more may follow.
+    pub fn finish_reload(&mut self, batch: &[OpenAttempt], limit: usize) {
+        if batch.len() >= limit
+            && let Some(last) = batch.last()
+        {
+            self.mark_missing((last.at, Seq(last.seq.0.saturating_add(1))));
+        }
+        // Attempts dispatched before this process's first shard assignment predate the restart, and
+        // may already have been started.
+        let since = self.first_epoch;
+        let own = |open: &&OpenAttempt| since.is_some_and(|since| open.fence.epoch >= since);
+        batch.iter().filter(own).for_each(|open| self.hold(*open));
+        self.reloading_from = None;
+    }
+
+    /// Returns whether the executor still knows the attempt, so that the watchdog must not
+    /// redispatch it. Does not cover attempts that a full queue dropped from memory.
+    pub fn is_tracked(&self, open: &OpenAttempt, monotonic: Duration) -> bool {
+        let (id, position) = ((open.seq, open.fence), (open.at, open.seq));
+        self.attempts.is_tracked(id, monotonic)
+            // A released shard is about to be reassigned, or is reloaded in the next term.
+            || self.released.contains(id, open.hash)
+            || self.first_missing.iter().chain(&self.reloading_from).any(|first| *first <= position)
+    }
+}
+
+/// Returns the preceding position, because a reload starts *after* the position it is given.
+fn predecessor((at, seq): (Time, Seq)) -> (Time, Seq) {
+    match seq.0.checked_sub(1) {
+        Some(previous) => (at, Seq(previous)),
+        None => (Time(at.0.saturating_sub(1)), Seq(u64::MAX)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,372 @@
+//! Tracks the phase of each attempt on this node: waiting, started, finished or withdrawn.
+//!
+//! A started attempt is tracked until the log closes it, even long after its outcome was sent.
+//! Otherwise a withdrawal could wrongly succeed, or a reload from the state could start the attempt
+//! twice.
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use crate::bugs::{self, Bug};
+use crate::executor::AttemptId;
+use crate::model::limits::OUTCOME_GRACE;
+use crate::model::{Fence, NodeId, Seq, Time};
+use crate::state::OpenAttempt;
+
+/// Maximum number of pending withdrawals (attempts held back while a cancel or update commits). The
+/// log normally resolves each within moments. Beyond the limit a withdrawal is rejected, which the
+/// caller sees as "too late".
+const WITHDRAWN_MAX: usize = 1 << 16;
+
+/// The phase of a tracked attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttemptPhase {
+    /// In the timer heap, not yet due.
+    Held,
+    /// Due: being looked up, in its target's queue, or about to begin.
+    Queued,
+    /// Fell due while withdrawn for a pending cancel or update, and is in no queue.
+    Parked,
+    /// The delivery is in flight. `closed` is set if the log has closed the attempt in the
+    /// meantime.
+    Started { closed: bool },
+    /// The outcome was sent at `since` (monotonic clock), but the log has not closed the attempt
+    /// yet.
+    Finished { since: Duration },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct TrackedAttempt {
+    pub at: Time,
+    /// Hash of the task's key, which determines its shard.
+    pub hash: u64,
+    pub phase: AttemptPhase,
+    /// Whether the attempt had to wait for an eligible node.
+    pub waited_for_node: bool,
+}
+
+/// The pending withdrawals of one attempt.
+struct Withdrawal {
+    /// Time of the latest withdrawal, on the monotonic clock.
+    since: Duration,
+    /// Number of withdrawals not yet undone. Cancels and updates of the same task may overlap.
+    count: usize,
+}
+
+/// The attempts that this node tracks.
+#[derive(Default)]
+pub struct AttemptTable {
+    entries: HashMap<AttemptId, TrackedAttempt>,
+    withdrawn: HashMap<AttemptId, Withdrawal>,
+    /// Started attempts in start order. Those that run long enough have their start recorded in the
+    /// log.
+    unreported: VecDeque<(Duration, Time, AttemptId)>,
+    /// The remote executor of each started remote attempt.
+    remote_executors: HashMap<AttemptId, NodeId>,
+}
+
+impl AttemptTable {
+    /// Starts tracking an attempt. Returns false if it is already tracked.
+    pub fn add(&mut self, open: OpenAttempt) -> bool {
+        let mut new = false;
+        self.entries
+            .entry((open.seq, open.fence))
+            .or_insert_with(|| {
+                new = true;
+                TrackedAttempt {
+                    at: open.at,
+                    hash: open.hash,
+                    phase: AttemptPhase::Held,
+                    waited_for_node: false,
+                }
+            });
+        new
+    }
+
+    pub fn get(&self, id: AttemptId) -> Option<TrackedAttempt> {
+        self.entries.get(&id).copied()
+    }
+
+    /// Sets the phase of an attempt, if it is tracked.
+    pub fn set_phase(&mut self, id: AttemptId, phase: AttemptPhase) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.phase = phase;
+        }
+    }
+
+    /// Records that no node can execute the attempt at the moment.
+    pub fn mark_waiting_for_node(&mut self, id: AttemptId) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.waited_for_node = true;
+        }
+    }
+
+    /// Stops tracking an attempt.
+    pub fn remove(&mut self, id: AttemptId) {
+        self.remote_executors.remove(&id);
+        self.entries.remove(&id);
+    }
+
+    /// Handles the log closing an attempt: removes it, or marks it closed if its delivery is still
+    /// in flight.
+    pub fn close(&mut self, id: AttemptId) {
+        self.withdrawn.remove(&id);
+        match self.entries.get_mut(&id) {
+            Some(TrackedAttempt {
+                phase: AttemptPhase::Started { closed },
+                ..
+            }) => *closed = true,
+            Some(_) => drop(self.entries.remove(&id)),
+            None => {}
+        }
+    }
+
+    /// Marks the attempt as started.
+    pub fn mark_started(&mut self, id: AttemptId, wall: Time, monotonic: Duration) {
+        self.set_phase(id, AttemptPhase::Started { closed: false });
+        self.unreported.push_back((monotonic, wall, id));
+    }
+
+    /// Records that `node` executes the attempt.
+    pub fn set_remote_executor(&mut self, id: AttemptId, node: NodeId) {
+        self.remote_executors.insert(id, node);
+    }
+
+    /// Returns the remote executor of an attempt, if it has one.
+    pub fn remote_executor(&self, id: AttemptId) -> Option<NodeId> {
+        self.remote_executors.get(&id).copied()
+    }
+
+    /// Records that the outcome was sent or the delivery was abandoned.
+    pub fn mark_finished(&mut self, id: AttemptId, monotonic: Duration) {
+        self.remote_executors.remove(&id);
+        match self.get(id).map(|entry| entry.phase) {
+            Some(AttemptPhase::Started { closed: true }) => self.remove(id),
+            Some(AttemptPhase::Started { closed: false }) => {
+                self.set_phase(id, AttemptPhase::Finished { since: monotonic })
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps an attempt from starting, for a pending cancel or update. Returns `false` if that is
+    /// too late.
+    pub fn withdraw(&mut self, id: AttemptId, monotonic: Duration) -> bool {
+        if let Some(AttemptPhase::Started { .. } | AttemptPhase::Finished { .. }) =
+            self.get(id).map(|e| e.phase)
+        {
+            return bugs::on(Bug::BegunWithdrawn);
+        }
+        if self.withdrawn.len() >= WITHDRAWN_MAX && !self.withdrawn.contains_key(&id) {
+            return false;
+        }
+        let withdrawal = self.withdrawn.entry(id).or_insert(Withdrawal {
+            since: monotonic,
+            count: 0,
+        });
+        withdrawal.since = monotonic;
+        withdrawal.count += 1;
+        true
+    }
+
+    /// Returns whether the attempt is waiting or in flight, or was withdrawn or finished so
+    /// recently that the log may not reflect it yet.
+    ///
+    /// An older withdrawal counts as lost, so that the watchdog redispatches the attempt. The
+    /// requester may be gone, and the executor cannot resume the attempt itself, because a cancel
+    /// may still be on its way to the log.
+    pub fn is_tracked(&self, id: AttemptId, monotonic: Duration) -> bool {
+        let fresh = |since: Duration| monotonic.saturating_sub(since) < OUTCOME_GRACE.std();
+        let withdrawn = self.withdrawn.get(&id).is_some_and(|w| fresh(w.since));
+        let known = |entry: &TrackedAttempt| match entry.phase {
+            AttemptPhase::Finished { since } => fresh(since),
+            AttemptPhase::Parked => false,
+            _ => true,
+        };
+        withdrawn || self.entries.get(&id).is_some_and(known)
+    }
+
+    /// Undoes one withdrawal. The attempt stays withdrawn while others remain.
+    pub fn restore(&mut self, id: AttemptId) {
+        if let Some(withdrawal) = self.withdrawn.get_mut(&id) {
+            withdrawal.count -= 1;
+            if withdrawal.count == 0 || bugs::on(Bug::RestoredForAll) {
+                self.withdrawn.remove(&id);
+            }
+        }
+    }
+
+    pub fn is_withdrawn(&self, id: AttemptId) -> bool {
+        self.withdrawn.contains_key(&id)
+    }
+
+    /// Returns the started attempts that the log has not closed and that match `filter` (id and key
+    /// hash). The shard's next owner would otherwise repeat them. Sorted, because the list is
+    /// written to the log.
+    pub fn started_unclosed(&self, filter: impl Fn(AttemptId, u64) -> bool) -> Vec<AttemptId> {
+        let is_started = |entry: &TrackedAttempt| {
+            let open = AttemptPhase::Started { closed: false };
+            entry.phase == open || matches!(entry.phase, AttemptPhase::Finished { .. })
+        };
+        let matching = self.entries.iter();
+        let matching = matching.filter(|(id, entry)| is_started(entry) && filter(**id, entry.hash));
+        let mut ids: Vec<AttemptId> = matching.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Returns up to `max` attempts that have been in flight for at least `age`. Each is returned
+    /// only once.
+    pub fn take_long_running(
+        &mut self,
+        monotonic: Duration,
+        age: Duration,
+        max: usize,
+    ) -> Vec<(Seq, Fence, Time)> {
+        let mut long_running = Vec::new();
+        while let Some(&(started_at, wall, id)) = self.unreported.front() {
+            let open = matches!(
+                self.get(id).map(|entry| entry.phase),
+                Some(AttemptPhase::Started { closed: false })
+            );
+            if open && (monotonic.saturating_sub(started_at) < age || long_running.len() == max) {
+                break;
+            }
+            self.unreported.pop_front();
+            if open {
+                long_running.push((id.0, id.1, wall));
+            }
+        }
+        long_running
+    }
+
+    /// Returns whether any attempt's start may still have to be recorded in the log.
+    pub fn has_unreported(&self) -> bool {
+        !self.unreported.is_empty()
+    }
+
+    /// Returns up to `max` attempts that finished or were withdrawn before `before` and that the
+    /// log has never closed. Normally there are none.
+    pub fn stale(&self, before: Duration, max: usize) -> Vec<AttemptId> {
+        let ended = self
+            .entries
+            .iter()
+            .filter_map(|(id, entry)| match entry.phase {
+                AttemptPhase::Finished { since } if since < before => Some(*id),
+                _ => None,
+            });
+        let withdrawn = self.withdrawn.iter().filter(|(_, w)| w.since < before);
+        ended
+            .chain(withdrawn.map(|(id, _)| *id))
+            .take(max)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Epoch;
+
+    const ID: AttemptId = (
+        Seq(1),
+        Fence {
+            epoch: Epoch(1),
+            attempt: 1,
+        },
+    );
+
+    fn open((seq, fence): AttemptId) -> OpenAttempt {
+        OpenAttempt {
+            at: Time(5),
+            seq,
+            fence,
+            hash: 7,
+        }
+    }
+
+    #[test]
+    fn started_attempt_is_tracked_until_closed() {
+        let mut attempts = AttemptTable::default();
+        assert!(attempts.add(open(ID)));
+        attempts.mark_started(ID, Time(5), Duration::ZERO);
+        attempts.mark_finished(ID, Duration::ZERO);
+        assert!(!attempts.withdraw(ID, Duration::ZERO), "already started");
+        assert!(!attempts.add(open(ID)), "a reload must not restart it");
+        attempts.close(ID);
+        assert!(attempts.get(ID).is_none());
+    }
+
+    #[test]
+    fn stays_withdrawn_until_all_withdrawals_are_undone() {
+        let mut attempts = AttemptTable::default();
+        attempts.add(open(ID));
+        assert!(attempts.withdraw(ID, Duration::ZERO));
+        assert!(attempts.withdraw(ID, Duration::ZERO));
+        attempts.restore(ID);
+        assert!(attempts.is_withdrawn(ID), "one withdrawal remains");
+        attempts.restore(ID);
+        assert!(!attempts.is_withdrawn(ID));
+    }
+
+    /// A withdrawal whose requester has died must not block the attempt forever.
+    #[test]
+    fn abandoned_withdrawal_expires() {
+        let mut attempts = AttemptTable::default();
+        attempts.add(open(ID));
+        assert!(attempts.withdraw(ID, Duration::ZERO));
+        let late = OUTCOME_GRACE.std();
+        assert!(attempts.is_tracked(ID, late), "not due yet");
+        attempts.set_phase(ID, AttemptPhase::Parked);
+        assert!(attempts.is_tracked(ID, late / 2));
+        assert!(!attempts.is_tracked(ID, late), "must be redispatched");
+    }
+
+    #[test]
+    fn closed_attempt_is_tracked_until_delivery_ends() {
+        let mut attempts = AttemptTable::default();
+        attempts.add(open(ID));
+        attempts.mark_started(ID, Time(5), Duration::ZERO);
+        attempts.close(ID);
+        assert!(!attempts.withdraw(ID, Duration::ZERO));
+        assert_eq!(
+            attempts.started_unclosed(|_, _| true),
+            [],
+            "closed, so never repeated"
+        );
+        attempts.mark_finished(ID, Duration::ZERO);
+        assert!(attempts.get(ID).is_none());
+    }
+
+    #[test]
+    fn uncommitted_outcome_counts_as_started() {
+        let mut attempts = AttemptTable::default();
+        attempts.add(open(ID));
+        attempts.mark_started(ID, Time(5), Duration::ZERO);
+        attempts.mark_finished(ID, Duration::ZERO);
+        assert_eq!(
+            attempts.started_unclosed(|id, hash| (id, hash) == (ID, 7)),
+            [ID]
+        );
+        attempts.close(ID);
+        assert_eq!(attempts.started_unclosed(|_, _| true), []);
+    }
+
+    #[test]
+    fn reports_running_attempts_once() {
+        let mut attempts = AttemptTable::default();
+        let other = (Seq(2), ID.1);
+        for id in [ID, other] {
+            attempts.add(open(id));
+            attempts.mark_started(id, Time(5), Duration::ZERO);
+        }
+        attempts.mark_finished(ID, Duration::ZERO);
+        let second = Duration::from_secs(1);
+        assert!(attempts.take_long_running(second / 2, second, 9).is_empty());
+        assert_eq!(
+            attempts.take_long_running(second, second, 9),
+            [(other.0, other.1, Time(5))]
+        );
+        assert!(attempts.take_long_running(second * 2, second, 9).is_empty());
+    }
+}

@@ -1,0 +1,174 @@
+//! Unit tests for the start, lease and release rules of `Core`.
+
+use super::*;
+use crate::executor::{Guard, Settings};
+
+const NOW: Duration = Duration::from_secs(10);
+const ID: AttemptId = (
+    Seq(1),
+    Fence {
+        epoch: Epoch(1),
+        attempt: 1,
+    },
+);
+
+const OPEN: OpenAttempt = OpenAttempt {
+    at: Time(5),
+    seq: ID.0,
+    fence: ID.1,
+    hash: 65,
+};
+
+fn release(epoch: Epoch) -> ShardRelease {
+    ShardRelease {
+        term: 1,
+        total: 64,
+        shards: vec![crate::model::Shard(1)],
+        epoch,
+    }
+}
+
+#[test]
+fn cancelled_release_reloads_attempts() {
+    let (mut core, ..) = about_to_start();
+    core.release(&release(Epoch(1)));
+    core.new_term(1);
+    assert!(!core.needs_reload());
+    core.new_term(2);
+    assert_eq!(
+        core.start_reload(9),
+        Some((predecessor((Time(0), Seq(0))), 9))
+    );
+    core.attempts.remove(ID);
+    core.finish_reload(&[OPEN], 9);
+    assert_eq!(core.held(), 0, "an earlier boot may have started it");
+    core.change(&assigned(1, 1), Time(0));
+    core.finish_reload(&[OPEN], 9);
+    assert_eq!(core.held(), 1);
+}
+
+fn assigned(node: NodeId, epoch: u32) -> Change {
+    Change::Assigned {
+        node,
+        boot: 2,
+        epoch: Epoch(epoch),
+    }
+}
+
+#[test]
+fn ignores_attempts_of_earlier_boot() {
+    let mut core = Core::new(&Settings::new(1, Guard::open()));
+    core.change(&assigned(2, 2), Time(0));
+    core.hold(OPEN);
+    assert_eq!(core.held(), 1, "another node's assignment is ignored");
+    core.attempts.remove(ID);
+    core.change(&assigned(1, 2), Time(0));
+    core.hold(OPEN);
+    assert_eq!(core.held(), 1);
+}
+
+/// Returns a core with one attempt that is due at time 5 and holds a permit.
+fn about_to_start() -> (Core, FlowKey, AttemptRef, DeliveryPermit) {
+    let mut core = Core::new(&Settings::new(1, Guard::open()));
+    core.renew_lease(NOW, NOW);
+    core.hold(OPEN);
+    let reference = core.pop_due(Time(5), 9)[0];
+    let key = FlowKey {
+        app: "shop".into(),
+        target: "a".into(),
+    };
+    let permit = core.acquire_or_enqueue(&key, reference, NOW).unwrap();
+    (core, key, reference, permit)
+}
+
+#[test]
+fn start_rechecks_wall_clock() {
+    let (mut core, key, reference, permit) = about_to_start();
+    assert_eq!(
+        core.try_start(&key, reference, Time(4), NOW),
+        StartDecision::Deferred
+    );
+    core.release_permit(&key, permit, TargetFeedback::NONE, (Time(5), NOW));
+    assert_eq!((core.held(), core.flows.in_flight()), (1, 0));
+}
+
+#[test]
+fn start_rechecks_lease() {
+    let (mut core, key, reference, permit) = about_to_start();
+    let late = NOW + Duration::from_millis(1_500);
+    assert_eq!(
+        core.try_start(&key, reference, Time(5), late),
+        StartDecision::Deferred
+    );
+    core.release_permit(&key, permit, TargetFeedback::NONE, (Time(5), NOW));
+    assert!(core.dequeue(9, late).is_empty());
+    assert!(core.renew_lease(late, late), "the renewal matters");
+    assert!(!core.renew_lease(late, late), "the next one does not");
+    assert_eq!(core.dequeue(9, late).len(), 1);
+}
+
+#[test]
+fn attempt_starts_only_once() {
+    let (mut core, key, reference, _) = about_to_start();
+    assert_eq!(
+        core.try_start(&key, reference, Time(5), NOW),
+        StartDecision::Started
+    );
+    assert_eq!(
+        core.try_start(&key, reference, Time(5), NOW),
+        StartDecision::Dropped
+    );
+}
+
+#[test]
+fn start_rechecks_withdrawal_close_and_release() {
+    for which in 0..3 {
+        let (mut core, key, reference, _) = about_to_start();
+        match which {
+            0 => assert!(core.attempts.withdraw(ID, NOW)),
+            1 => core.attempts.close(ID),
+            _ => assert_eq!(core.release(&release(Epoch(1))), []),
+        }
+        assert_eq!(
+            core.try_start(&key, reference, Time(5), NOW),
+            StartDecision::Dropped
+        );
+    }
+}
+
+#[test]
+fn start_rechecks_pause_and_resume_reloads() {
+    let (mut core, key, reference, permit) = about_to_start();
+    let paused = |apps: &[&str]| Change::Paused {
+        apps: std::sync::Arc::new(apps.iter().map(|app| (*app).into()).collect()),
+    };
+    core.change(&paused(&["shop"]), Time(5));
+    assert_eq!(
+        core.try_start(&key, reference, Time(5), NOW),
+        StartDecision::Deferred
+    );
+    core.release_permit(&key, permit, TargetFeedback::NONE, (Time(5), NOW));
+    assert!(
+        !core.is_tracked(&OPEN, NOW) && core.flows.has_spilled(&key, (OPEN.at, OPEN.seq)),
+        "the watchdog must not redispatch it"
+    );
+    assert!(!core.needs_reload() && core.waiting() == 0);
+    core.change(&paused(&[]), Time(6));
+    assert!(core.needs_reload() && core.is_tracked(&OPEN, NOW));
+    core.change(&assigned(1, 1), Time(6));
+    let (after, limit) = core.start_reload(9).unwrap();
+    assert_eq!(after, (Time(5), Seq(0)));
+    core.finish_reload(&[OPEN], limit);
+    let reference = core.pop_due(Time(6), 9)[0];
+    assert!(core.acquire_or_enqueue(&key, reference, NOW).is_some());
+    assert_eq!(
+        core.try_start(&key, reference, Time(6), NOW),
+        StartDecision::Started
+    );
+}
+
+#[test]
+fn predecessor_wraps_to_previous_time() {
+    assert_eq!(predecessor((Time(5), Seq(1))), (Time(5), Seq(0)));
+    assert_eq!(predecessor((Time(5), Seq(0))), (Time(4), Seq(u64::MAX)));
+}

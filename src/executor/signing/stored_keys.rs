@@ -1,0 +1,92 @@
+//! An application's signing keys, as stored in a replicated metadata entry.
+
+use serde::{Deserialize, Serialize};
+
+use super::encryption_at_rest::MasterKeys;
+use super::hmac_secret::Secret;
+use crate::model::Time;
+
+/// Maximum number of keys per application. Each adds a signature to the header.
+pub const KEYS_MAX: usize = 4;
+/// Name prefix of the metadata entries that hold signing keys.
+const MEMO_PREFIX: &str = "keys.";
+
+/// A stored signing key.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Key {
+    /// The key's id; see [`Secret::fingerprint`].
+    pub id: String,
+    /// The secret as stored: encrypted if a master key is configured.
+    kept: String,
+    /// Creation time.
+    pub made: Time,
+    /// Who created the key.
+    pub by: String,
+    /// Expiry time, from which the key no longer signs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends: Option<Time>,
+}
+
+impl Key {
+    /// Creates a key, encrypting its secret if there is a master key.
+    ///
+    /// # Errors
+    /// Fails if the system's random number generator is unavailable.
+    pub fn new(
+        secret: &Secret,
+        (app, master_keys): (&str, &MasterKeys),
+        (made, by): (Time, String),
+    ) -> Result<Key, getrandom::Error> {
+        Ok(Key {
+            id: secret.fingerprint(),
+            kept: master_keys.encrypt(app, secret.text())?,
+            made,
+            by,
+            ends: None,
+        })
+    }
+
+    /// Returns whether the key has not expired at `now`.
+    pub fn is_active(&self, now: Time) -> bool {
+        self.ends.is_none_or(|end| end > now)
+    }
+
+    /// Decrypts the secret. Returns `None` if this node lacks the master key.
+    pub fn secret(&self, app: &str, master_keys: &MasterKeys) -> Option<Secret> {
+        Secret::parse(&master_keys.decrypt(app, &self.kept)?).ok()
+    }
+
+    pub fn is_encrypted(&self, app: &str, master_keys: &MasterKeys) -> bool {
+        master_keys.is_encrypted_with_current(app, &self.kept)
+    }
+
+    /// Re-encrypts the key with the current master key. Returns it unchanged if this node cannot
+    /// decrypt it.
+    ///
+    /// # Errors
+    /// Fails if the system's random number generator is unavailable.
+    pub fn reencrypt(self, app: &str, master_keys: &MasterKeys) -> Result<Key, getrandom::Error> {
+        let Some(secret) = master_keys.decrypt(app, &self.kept) else {
+            return Ok(self);
+        };
+        let kept = master_keys.encrypt(app, &secret)?;
+        Ok(Key { kept, ..self })
+    }
+}
+
+/// Returns the name of the metadata entry that holds an application's keys.
+pub fn memo_of(app: &str) -> String {
+    format!("{MEMO_PREFIX}{app}")
+}
+
+/// Parses an application's keys from the text of their metadata entry.
+pub fn parse_keys(text: &str) -> Result<Vec<Key>, serde_json::Error> {
+    serde_json::from_str(text)
+}
+
+/// Serialises keys as the text of a metadata entry. Returns `None` if there are no keys, so that no
+/// entry is needed.
+pub fn serialize_keys(keys: &[Key]) -> Option<String> {
+    let text = (!keys.is_empty()).then(|| serde_json::to_string(keys));
+    text.and_then(Result::ok)
+}

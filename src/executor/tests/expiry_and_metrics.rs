@@ -1,0 +1,117 @@
+//! Tests of logging the start of long-running attempts, expiry, metrics and the sweep of stale
+//! attempts.
+
+use prometheus_client::encoding::text;
+use prometheus_client::registry::Registry;
+use std::time::Duration;
+
+use super::fixture::*;
+use crate::executor::AttemptResult;
+use crate::model::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reports_long_running_attempts_once_in_a_batch() {
+    let mut fixture = ExecutorFixture::new(settings());
+    fixture.trigger(1, START, "http://slow/");
+    fixture.trigger(2, START, "http://slow/");
+    fixture.expect_started(vec![1, 2]).await;
+    fixture.clock.advance(Duration::from_secs(1));
+    let Event::Started(started) = fixture.outcome().await else {
+        panic!("no report")
+    };
+    assert_eq!(started.node, NODE);
+    let mut seqs: Vec<_> = started
+        .attempts
+        .iter()
+        .map(|(seq, fence, at)| (seq.0, *fence, *at))
+        .collect();
+    seqs.sort_unstable();
+    assert_eq!(seqs, [(1, fence(1, 1), START), (2, fence(1, 1), START)]);
+    fixture.clock.advance(Duration::from_secs(5));
+    fixture.delivery.gate.add_permits(2);
+    for _ in 0..2 {
+        assert!(matches!(fixture.outcome().await, Event::Done(_)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_task_is_not_delivered() {
+    let mut fixture = ExecutorFixture::new(settings());
+    let late = Spec {
+        expires_at: Some(START),
+        ..spec("http://a/")
+    };
+    let change = fixture.state.trigger(1, fence(1, 1), START, &late);
+    fixture.executor.on_changes(&[change]);
+    let Event::Failed(failed) = fixture.outcome().await else {
+        panic!("no failure")
+    };
+    assert_eq!(failed.verdict, Verdict::Expired);
+    assert!(fixture.delivery.started().is_empty());
+
+    // A second attempt runs despite `expires_at`, because the first may already have started
+    // elsewhere.
+    let change = fixture.state.trigger(2, fence(1, 2), START, &late);
+    fixture.executor.on_changes(&[change]);
+    assert!(matches!(fixture.outcome().await, Event::Done(_)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn measures_lateness_and_queue_time_separately() {
+    let mut fixture = ExecutorFixture::new(settings());
+    let at = START.plus(Span(100));
+    fixture.trigger(1, at, "http://a/");
+    fixture.set_wall(at.plus(Span(30)));
+    let Event::Done(done) = fixture.outcome().await else {
+        panic!("expected Done")
+    };
+    assert_eq!(
+        (done.end.started, done.end.queued),
+        (at.plus(Span(30)), Span(0))
+    );
+    let (mut registry, mut page) = (Registry::default(), String::new());
+    registry.register("late", "", fixture.executor.lateness());
+    text::encode(&mut page, &registry).unwrap();
+    for line in [
+        "late_count 1",
+        "late_sum 0.03",
+        "late_bucket{le=\"0.025\"} 0",
+        "late_bucket{le=\"0.05\"} 1",
+    ] {
+        assert!(page.lines().any(|l| l == line), "{line} is not in\n{page}");
+    }
+    assert_eq!(fixture.executor.result_count(AttemptResult::Done), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delivery_panic_fails_attempt() {
+    let mut fixture = ExecutorFixture::new(settings());
+    fixture.trigger(1, START, "http://defect/");
+    let Event::Failed(failed) = fixture.outcome().await else {
+        panic!("no failure")
+    };
+    assert!(matches!(failed.verdict, Verdict::Retry { .. }));
+    until(|| fixture.executor.in_flight() == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sweep_removes_only_stale_attempts() {
+    let mut fixture = ExecutorFixture::new(settings());
+    fixture.trigger(1, START, "http://a/");
+    fixture.outcome().await;
+    until(|| fixture.executor.in_flight() == 0).await;
+    assert!(
+        fixture.executor.withdraw(Seq(1), fence(1, 1)),
+        "closed, so it can never start"
+    );
+    fixture.trigger(2, START, "http://a/");
+    fixture.outcomes.recv().await.unwrap();
+    let now = fixture.clock.steady() + Duration::from_secs(1);
+    let left = || fixture.executor.inner.lock().attempts.stale(now, 9).len();
+    until(|| left() == 2).await;
+    fixture.executor.inner.remove_stale(now);
+    assert_eq!(left(), 1, "the second is still current");
+    fixture.state.close(Seq(2), fence(1, 1));
+    fixture.executor.inner.remove_stale(now);
+    assert_eq!(left(), 0);
+}

@@ -1,9 +1,0 @@
-//! Basic value types (ids, timestamps, durations), their parsers and their binary encoding.
-
-pub(crate) mod clock;
-pub(crate) mod codec;
-pub(crate) mod duration;
-pub(crate) mod ids;
-pub mod limits;
-pub(crate) mod text_encoding;
-pub(crate) mod time;

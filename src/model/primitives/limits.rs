@@ -1,0 +1,227 @@
+//! Limits and defaults, each with its rationale. Settings can lower some of the limits.
+
+use super::duration::Span;
+
+/// Maximum length of an application name, in bytes. The name is part of every key on disk and of
+/// metric labels.
+pub const APP_BYTES_MAX: usize = 64;
+/// Maximum length of a task id, in bytes. Fits an order number or a prefixed UUID.
+pub const ID_BYTES_MAX: usize = 128;
+/// Maximum size of a task's JSON, in bytes. Tasks should carry references, not documents.
+pub const TASK_BYTES_MAX: usize = 1 << 20;
+/// Maximum body size of a batch submit, in bytes.
+pub const BATCH_BODY_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of bytes to read and discard from an oversized request body, so that the client
+/// still receives the error response.
+pub const DRAIN_BYTES_MAX: usize = 16 << 20;
+/// Maximum URL length, in bytes. Matches what common servers accept.
+pub const URL_BYTES_MAX: usize = 8 << 10;
+/// Maximum number of headers in an HTTP target.
+pub const HEADERS_MAX: usize = 64;
+/// Maximum length of a header value, in bytes.
+pub const HEADER_BYTES_MAX: usize = 8 << 10;
+/// Maximum number of labels per task. Each label costs an index entry.
+pub const LABELS_MAX: usize = 16;
+/// Maximum length of a label key or value, in bytes.
+pub const LABEL_BYTES_MAX: usize = 128;
+/// Maximum number of delays in a back-off that is given as an explicit list.
+pub const BACKOFF_LIST_MAX: usize = 64;
+/// Maximum number of attempts in a retry policy.
+pub const ATTEMPTS_MAX: u32 = 10_000;
+/// Maximum timeout of one delivery. Bounds the work that is duplicated when a shard changes owner.
+pub const TIMEOUT_MAX: Span = Span::minutes(15);
+/// Maximum delay, retry delay, accept timeout or age: about a century.
+pub const SPAN_MAX: Span = Span::days(36_525);
+/// Default timeout of one delivery.
+pub const TIMEOUT_DEFAULT: Span = Span::seconds(10);
+/// Maximum timeout of one attempt by a queue worker. Can be long, because heartbeats detect a dead
+/// worker much earlier.
+pub const WORK_TIMEOUT_MAX: Span = Span::days(7);
+/// Default timeout of one attempt by a queue worker.
+pub const WORK_TIMEOUT_DEFAULT: Span = Span::hours(1);
+/// Highest priority of a queue task.
+pub const PRIORITY_MAX: u8 = 9;
+/// Default priority of a queue task.
+pub const PRIORITY_DEFAULT: u8 = 5;
+/// Waiting time that is equivalent to one priority level. This ageing prevents starvation.
+pub const PRIORITY_STEP: Span = Span::hours(1);
+/// Maximum size of a worker's progress report, in bytes of JSON. Reports are stored in the log and
+/// in the task history.
+pub const PROGRESS_BYTES_MAX: usize = 4 << 10;
+/// Maximum length of a worker name, in bytes.
+pub const WORKER_BYTES_MAX: usize = 128;
+/// Maximum number of tasks per worker fetch. A single event leases all of them.
+pub const FETCH_MAX: usize = 1_000;
+/// Default time to wait for a completion after a 202 response.
+pub const ACCEPT_TIMEOUT_DEFAULT: Span = Span::hours(1);
+/// Maximum number of attempts, including the first, for a stored task whose retry policy sets none.
+pub const ATTEMPTS_DEFAULT: u32 = 3;
+/// The attempt limit that a new task gets if it sets none. With the default back-off the attempts
+/// span 8½ minutes, longer than most deployments.
+pub const ATTEMPTS_NEW: u32 = 10;
+/// Deduplication window for submits that replace a finished task. If a task with the same content
+/// was submitted within this window and has run, the submit is treated as a retry after a lost
+/// response.
+pub const REPLACE_REPEATED_WITHIN: Span = Span::minutes(5);
+/// Default retry jitter, in thousandths of the delay.
+pub const JITTER_DEFAULT_MILLI: u32 = 100;
+/// Maximum number of tasks per `Trigger` event, so that applying it locks the state for at most 5
+/// ms.
+pub const TRIGGER_MAX: u32 = 8_192;
+/// Maximum number of in-flight attempts that one `Assign` event redispatches. Bounds how long the
+/// state is locked.
+pub const ASSIGN_MAX: usize = 8_192;
+/// Maximum number of finished tasks that one `Retire` event purges. Bounds how long the state is
+/// locked.
+pub const RETIRE_MAX: u32 = 4_096;
+/// Maximum number of earlier tasks with the same id whose histories one response includes, newest
+/// first. Without a limit, a frequently reused id would make the response unbounded.
+pub const PAST_SHOWN_MAX: usize = 16;
+/// Maximum number of events per log entry. Bounds how long applying an entry locks the state.
+pub const BATCH_EVENTS_MAX: usize = 1_024;
+/// Maximum size of a log entry, in bytes, unless a single event is larger.
+pub const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Maximum memory that decoding one record may allocate. Four times the largest snapshot frame,
+/// because decoded values are larger than their encoding.
+pub const DECODE_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of events in a task's history. The oldest are evicted, except the very first.
+pub const HISTORY_ROWS_MAX: usize = 512;
+/// Number of response body bytes stored with an attempt.
+pub const ANSWER_KEPT_BYTES: usize = 1 << 10;
+/// Maximum number of response body bytes to read.
+pub const ANSWER_READ_BYTES: usize = 64 << 10;
+/// Maximum length of the error text stored with a task, in bytes.
+pub const ERROR_BYTES_MAX: usize = 512;
+/// Number of shards in a new cluster. Enough to balance a dozen nodes evenly.
+pub const SHARDS_DEFAULT: u16 = 64;
+/// Maximum number of shard sets (task partitionings for external consumers) besides `default`.
+/// Every replica stores each set's name and size.
+pub const SHARD_SETS_MAX: usize = 64;
+/// Maximum length of a shard set name, in bytes.
+pub const SHARD_SET_BYTES_MAX: usize = 64;
+/// Maximum number of partitions in a shard set: four each for a thousand consumers.
+pub const SHARD_SET_TOTAL_MAX: u16 = 4_096;
+/// Default look-ahead when task partitions are handed to consumers: a round covers the tasks that
+/// are due within this time.
+pub const SHARD_FILL_WINDOW: Span = Span::minutes(2);
+/// Interval, in log entries, at which replicas compare their state hashes.
+pub const HASH_EVERY: u64 = 256;
+/// Number of recent state hashes that a node keeps for comparison.
+pub const HASHES_KEPT: usize = 64;
+/// Default page size of list responses.
+pub const PAGE_DEFAULT: usize = 100;
+/// Maximum page size of list responses.
+pub const PAGE_MAX: usize = 1_000;
+/// Maximum number of records scanned per page, so that a filter with few matches stays cheap.
+pub const PAGE_EXAMINED_MAX: usize = 20_000;
+/// Maximum number of tasks per category (dead, retrying, archived and so on) that a search for
+/// activity in a time window scans. Takes a few tenths of a second.
+pub const AROUND_EXAMINED_MAX: usize = 20_000;
+/// Grace period after a delivery's timeout before the cluster stops waiting for its outcome.
+pub const OUTCOME_GRACE: Span = Span::seconds(30);
+/// To track up to which log index a shard's tasks have finished, unfinished tasks are counted in
+/// buckets of 2^N log indexes. This is the initial N, which balances precision against the number
+/// of buckets.
+pub const PROGRESS_BUCKET_BITS: u32 = 10;
+/// Maximum number of buckets in which a shard's unfinished tasks are counted by log index. Keeps
+/// the counts of 64 shards within 100 kB, which hashes in well under a millisecond.
+pub const PROGRESS_BUCKETS_MAX: usize = 64;
+/// Maximum number of metadata entries in the cluster. Each bridge uses one.
+pub const MEMOS_MAX: usize = 1_000;
+/// Maximum size of a metadata entry, in bytes. Fits a bridge's offsets for several hundred
+/// partitions.
+pub const MEMO_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of paused applications. Every node keeps the set in memory, hashes it, and sends
+/// all of it to its executor on each change.
+pub const PAUSED_APPS_MAX: usize = 1_000;
+/// Maximum length of the reason for pausing an application or a schedule, in bytes.
+pub const REASON_BYTES_MAX: usize = 512;
+/// Maximum length of a cron expression, in bytes. A list of all 60 minutes takes 170.
+pub const EXPRESSION_BYTES_MAX: usize = 512;
+/// Maximum number of expressions per schedule. Each is evaluated to find the next occurrence.
+pub const EXPRESSIONS_MAX: usize = 32;
+/// Maximum number of excluded dates per schedule. Fits a century of holidays.
+pub const EXCLUDED_DATES_MAX: usize = 2_000;
+/// Maximum number of named calendars in the cluster.
+pub const CALENDARS_MAX: usize = 200;
+/// Maximum size of a calendar, in bytes. Its metadata entry must also fit a few earlier versions.
+pub const CALENDAR_BYTES_MAX: usize = MEMO_BYTES_MAX / 2;
+/// Maximum number of time-of-day ranges, and of freeze periods, per calendar. Each is checked for
+/// every occurrence.
+pub const CALENDAR_SPANS_MAX: usize = 100;
+/// Maximum number of calendars that one schedule observes.
+pub const CALENDARS_OBSERVED_MAX: usize = 8;
+/// Maximum number of days by which a calendar can postpone an occurrence.
+pub const NEXT_DAY_WITHIN: i64 = 366;
+/// Maximum number of runs per day for a schedule whose occurrences a calendar can postpone. Bounds
+/// the cost of checking each postponed run against the runs of its new day.
+pub const NEXT_DAY_RUNS_MAX: usize = 24;
+/// Maximum number of excluded occurrences that a preview skips before it gives up: a year of hourly
+/// runs.
+pub const PASSED_OVER_MAX: usize = 10_000;
+/// Minimum period of `@every`. Equal to the resolution of a cron expression.
+pub const EVERY_MIN: Span = Span::seconds(1);
+/// Maximum jitter of a schedule.
+pub const SCHEDULE_JITTER_MAX: Span = Span::days(1);
+/// Maximum number of occurrences that one query (count, forecast, comparison) enumerates. Takes
+/// about a second.
+pub const OCCURRENCES_ENUMERATED_MAX: u64 = 1_000_000;
+/// Maximum number of occurrences listed in one response.
+pub const OCCURRENCES_LISTED_MAX: usize = 1_000;
+/// Maximum length of an invoke target, in bytes.
+pub const INVOKE_BYTES_MAX: usize = 4 << 10;
+/// Maximum number of follow-up tasks of one task, counted transitively.
+pub const TEMPLATES_MAX: usize = 16;
+/// Maximum number of tasks in a group.
+pub const GROUP_TASKS_MAX: u32 = 100_000;
+/// Maximum number of handlers per node. Their names are sent in heartbeats.
+pub const HANDLERS_MAX: usize = 256;
+/// Maximum length of a handler name, in bytes.
+pub const HANDLER_BYTES_MAX: usize = 128;
+/// Maximum number of arguments of an invoke target.
+pub const INVOKE_ARGS_MAX: usize = 64;
+/// Group of a schedule whose id has no group part, as in Quartz.
+pub const SCHEDULE_GROUP_DEFAULT: &str = "DEFAULT";
+/// Maximum length of a schedule name, in bytes. A run's task id must fit the name, a version and a
+/// timestamp.
+pub const SCHEDULE_NAME_BYTES_MAX: usize = 90;
+/// Maximum length of the idempotency key (`tag`) of a manual run or backfill, in bytes. It becomes
+/// part of the task ids.
+pub const SCHEDULE_TAG_BYTES_MAX: usize = 20;
+/// Maximum number of schedules in a cluster. All schedules are held in memory.
+pub const SCHEDULES_MAX: usize = 10_000;
+/// Number of deleted schedules that are retained for their run history. The oldest are evicted.
+pub const SCHEDULES_DELETED_KEPT: usize = 1_000;
+/// Maximum size of a schedule definition, in bytes.
+pub const SCHEDULE_BYTES_MAX: usize = 64 << 10;
+/// Approximate maximum total size of all schedule definitions, including earlier versions, in
+/// bytes. All are held in memory.
+pub const SCHEDULES_BYTES_MAX: usize = 128 << 20;
+/// Number of versions retained per schedule.
+pub const VERSIONS_KEPT: usize = 30;
+/// Maximum number of versions per schedule that the planner has not finished processing.
+pub const VERSIONS_WAITING_MAX: usize = 60;
+/// Approximate total number of run history entries retained across all schedules (32 MB). Evicted
+/// entries can still be audited through their count and the sum of their hashes.
+pub const FIRES_KEPT: usize = 500_000;
+/// Lower bound on the number of run history entries that one schedule may retain.
+pub const FIRES_KEPT_LEAST: usize = 50;
+/// Upper bound on the number of run history entries that one schedule may retain.
+pub const FIRES_KEPT_MOST: usize = 5_000;
+/// Maximum number of occurrences per `Fire` event. Bounds how long the state is locked.
+pub const FIRE_MAX: usize = 1_024;
+/// Maximum number of occurrences per schedule that can be queued behind a run in progress. Also
+/// limits one catch-up or backfill.
+pub const QUEUE_MAX: usize = 1_000;
+/// Maximum number of unfinished runs that a schedule tracks individually.
+pub const RUNNING_MAX: usize = 1_000;
+/// Maximum number of queued occurrences started while applying one event.
+pub const START_MAX: usize = 64;
+/// Default misfire threshold: how late an occurrence may start. Same as in Quartz.
+pub const MISFIRE_DEFAULT: Span = Span::minutes(1);
+/// Start delay above which an occurrence is recorded as late.
+pub const LATE_AFTER: Span = Span::seconds(1);
+/// Default interval between catch-up or backfill runs.
+pub const PACE_DEFAULT: Span = Span(100);
+/// Default maximum number of catch-up runs.
+pub const CATCH_UP_MAX_DEFAULT: u32 = 100;

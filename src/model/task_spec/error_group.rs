@@ -1,0 +1,92 @@
+//! Error groups: failed tasks grouped by application, target and error, with ids and numbers
+//! masked. Thousands of dead tasks often have only a few distinct causes.
+
+use std::sync::Arc;
+
+use super::spec::Spec;
+use super::target::Target;
+use crate::model::tasks::task::Task;
+
+/// Words that contain digits are masked if they are longer than this. Such words (order numbers,
+/// ports, durations) vary between tasks with the same error.
+const MAX_UNMASKED_WORD_BYTES: usize = 4;
+/// Number of leading characters of an error that are compared.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// An error group: the key shared by tasks that failed in the same way.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Mistake {
+    pub app: Arc<str>,
+    /// The URL without its query, the handler name or the queue name.
+    pub target: String,
+    pub error: String,
+}
+
+impl Mistake {
+    /// Returns the error group of `task`. The error is empty if no reason was recorded.
+    pub fn of(task: &Task) -> Mistake {
+        let error = task.error.as_deref().unwrap_or_default();
+        let target = match Spec::decode(&task.spec).map(|spec| spec.target) {
+            Err(_) => String::new(),
+            Ok(Target::Http(http)) => {
+                let url = http.url.split(['?', '#']).next().unwrap_or_default();
+                // Mask only the path. Digits in the host are significant.
+                let path = url
+                    .match_indices('/')
+                    .nth(2)
+                    .map_or(url.len(), |(at, _)| at);
+                format!("{}{}", &url[..path], mask_ids(&url[path..]))
+            }
+            Ok(Target::Handler(handled)) => handled.name().to_owned(),
+            Ok(Target::Queue(work)) => work.queue,
+        };
+        Mistake {
+            app: task.key.app.clone(),
+            target,
+            error: mask_ids(&error.chars().take(ERROR_CHARS_MAX).collect::<String>()),
+        }
+    }
+
+    /// Returns the group's id, which is stable across nodes and releases.
+    pub fn id(&self) -> u64 {
+        let text = [&self.app, self.target.as_str(), self.error.as_str()].join("\n");
+        xxhash_rust::xxh3::xxh3_64(text.as_bytes())
+    }
+}
+
+/// Replaces each word that looks like an id or a long number with `…`.
+fn mask_ids(text: &str) -> String {
+    let is_word = |c: char| c.is_alphanumeric();
+    let mut masked = String::with_capacity(text.len());
+    let mut rest = text;
+    while !rest.is_empty() {
+        let word = rest.find(|c| !is_word(c)).unwrap_or(rest.len());
+        let (word, after_word) = rest.split_at(word);
+        let is_id =
+            word.len() > MAX_UNMASKED_WORD_BYTES && word.contains(|c: char| c.is_ascii_digit());
+        masked.push_str(if is_id { "…" } else { word });
+        let separator_len = after_word.find(is_word).unwrap_or(after_word.len());
+        masked.push_str(&after_word[..separator_len]);
+        rest = &after_word[separator_len..];
+    }
+    masked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn masks_ids_and_long_numbers() {
+        for (text, expected) in [
+            ("HTTP 503", "HTTP 503"),
+            ("order 4711 is unknown", "order 4711 is unknown"),
+            ("order 471123 is unknown", "order … is unknown"),
+            ("/orders/471123/pay", "/orders/…/pay"),
+            ("", ""),
+            ("ü: 0193a7c2, ok", "ü: …, ok"),
+        ] {
+            assert_eq!(mask_ids(text), expected);
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Credentials that are read from files and can be reloaded while the node runs.
+//!
+//! A file may hold several values, one per line, which allows rotation without rejected requests:
+//! add the new value on every node, switch the callers, then remove the old value.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::Config;
+use crate::api::{ApiSettings, is_loopback};
+use crate::executor::signing::{Keyring, MASTER_CHARS_MIN};
+use crate::log::Identity;
+use crate::model::utf8;
+use crate::raft::{Cluster, Origin};
+
+/// Minimum secret length for a new cluster. Each online guess costs a connection, but a shorter
+/// secret could still be guessed within days.
+const SECRET_CHARS_MIN: usize = 6;
+/// Secret length below which a warning is logged. One handshake with a node of an older version
+/// allows offline guessing, which only a random secret of this length resists.
+const SECRET_CHARS_RECOMMENDED: usize = 16;
+
+/// Why a credential is unusable. Never includes the credential.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CredentialError {
+    #[error("{key}_file: {path}: {problem}")]
+    File {
+        key: String,
+        path: PathBuf,
+        problem: FileProblem,
+    },
+    #[error(
+        "cluster.secret: has fewer than {SECRET_CHARS_MIN} characters and could be guessed: use a \
+         longer one for the new cluster, for example from `openssl rand -hex 32`; to add this \
+         node to an existing cluster with this secret, start it with --join"
+    )]
+    WeakClusterSecret,
+    #[error(
+        "callbacks.master_key: has fewer than {MASTER_CHARS_MIN} characters and could be guessed: \
+         generate one with `openssl rand -hex 32`"
+    )]
+    WeakMasterKey,
+}
+
+/// What is wrong with a credential file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileProblem {
+    #[error("cannot be read: {0}")]
+    Unreadable(#[source] io::Error),
+    /// The message of [`utf8`].
+    #[error("{0}")]
+    Encoding(String),
+    #[error("{CREDENTIAL_FORMAT}")]
+    Format,
+}
+
+/// The files that credentials were read from, if any.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SecretFiles {
+    pub secret: Option<PathBuf>,
+    pub token: Option<PathBuf>,
+    pub internal_token: Option<PathBuf>,
+    pub metrics_token: Option<PathBuf>,
+    pub master_key: Option<PathBuf>,
+}
+
+impl SecretFiles {
+    /// Reloads the API tokens, the cluster secret and the master key from their files, and logs the
+    /// result.
+    pub(super) fn reload(&self, api: &ApiSettings, cluster: &Cluster, keyring: &Keyring) {
+        for (key, file, credential) in [
+            ("cluster.secret", &self.secret, &api.secret),
+            ("api.token", &self.token, &api.token),
+            (
+                "api.internal_token",
+                &self.internal_token,
+                &api.internal_token,
+            ),
+            ("api.metrics_token", &self.metrics_token, &api.metrics_token),
+        ] {
+            let (Some(file), Some(credential)) = (file, credential) else {
+                continue;
+            };
+            match read(key, file) {
+                Ok(text) => {
+                    credential.renew(&text);
+                    if key == "cluster.secret" {
+                        cluster.renew_secret(&text);
+                    }
+                    let values = text.split_ascii_whitespace().count();
+                    tracing::info!(values, "reloaded {key}");
+                }
+                Err(reason) => {
+                    tracing::error!("reload failed, keeping the current credential: {reason}")
+                }
+            }
+        }
+        let Some(file) = &self.master_key else { return };
+        let read = read("callbacks.master_key", file);
+        match read.and_then(|text| check_master_keys(&text).map(|()| text)) {
+            Ok(text) => {
+                keyring.renew(&text);
+                tracing::info!("reloaded callbacks.master_key");
+            }
+            Err(reason) => {
+                tracing::error!("reload failed, keeping the current master key: {reason}")
+            }
+        }
+    }
+}
+
+/// Reads and validates a credential file.
+///
+/// # Errors
+/// The error names the setting, the file and the problem.
+pub(super) fn read(key: &str, file: &Path) -> Result<String, CredentialError> {
+    let invalid = |problem| CredentialError::File {
+        key: key.to_owned(),
+        path: file.to_owned(),
+        problem,
+    };
+    let bytes = std::fs::read(file).map_err(|e| invalid(FileProblem::Unreadable(e)))?;
+    let text = utf8(&bytes).map_err(|reason| invalid(FileProblem::Encoding(reason)))?;
+    let text = text.trim();
+    match is_credential(text) {
+        true => Ok(text.to_owned()),
+        false => Err(invalid(FileProblem::Format)),
+    }
+}
+
+/// The format rule for credentials, as the continuation of an error message.
+pub(super) const CREDENTIAL_FORMAT: &str = "must not be empty, and may contain only visible ASCII characters; separate multiple values \
+     with whitespace";
+
+/// Returns whether `text` has at least one value and every value can be sent in an HTTP header.
+pub(super) fn is_credential(text: &str) -> bool {
+    let is_header_safe = |value: &str| value.bytes().all(|byte| byte.is_ascii_graphic());
+    let mut values = text.split_ascii_whitespace().peekable();
+    values.peek().is_some() && values.all(is_header_safe)
+}
+
+/// Checks that no key in a whitespace-separated list of master keys is short enough to be guessed.
+pub(super) fn check_master_keys(masters: &str) -> Result<(), CredentialError> {
+    let short = |master: &str| master.len() < MASTER_CHARS_MIN;
+    match masters.split_ascii_whitespace().any(short) {
+        true => Err(CredentialError::WeakMasterKey),
+        false => Ok(()),
+    }
+}
+
+/// Checks the strength of the cluster secret on a node that is reachable from other machines. A
+/// guessable secret is an error for a new cluster, and only a warning for an existing one.
+///
+/// # Errors
+/// The error says how to proceed.
+pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(), CredentialError> {
+    let reachable = !is_loopback(config.http.ip()) || !is_loopback(config.peer.ip());
+    let values = config
+        .secret
+        .iter()
+        .flat_map(|s| s.split_ascii_whitespace());
+    let shortest = values.map(str::len).min();
+    let Some(chars) = shortest.filter(|chars| reachable && *chars < SECRET_CHARS_RECOMMENDED)
+    else {
+        return Ok(());
+    };
+    let bootstraps = identity.cluster == 0 && !matches!(config.origin, Origin::Join(_));
+    if bootstraps && chars < SECRET_CHARS_MIN {
+        return Err(CredentialError::WeakClusterSecret);
+    }
+    tracing::warn!(
+        "cluster.secret: has fewer than {SECRET_CHARS_RECOMMENDED} characters and could be \
+         guessed: rotate it as described in docs/security.md"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_one_value_per_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        for (bytes, read_as) in [
+            (&b"abc\n"[..], Some("abc")),
+            (b"old\r\nnew\r\n", Some("old\r\nnew")),
+            (b"\xef\xbb\xbfabc\n", Some("abc")),
+            (b" \n", None),
+            ("größe".as_bytes(), None),
+            (b"\xff\xfea\0", None),
+        ] {
+            std::fs::write(&file, bytes).unwrap();
+            let text = read("api.token", &file);
+            assert_eq!(text.as_deref().ok(), read_as, "{text:?}");
+        }
+        let missing = read("api.token", &dir.path().join("none"))
+            .unwrap_err()
+            .to_string();
+        assert!(missing.starts_with("api.token_file: "), "{missing}");
+    }
+}

@@ -1,0 +1,169 @@
+//! Builds a node's startup `Config` from its settings.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use super::Config;
+use super::file_permissions::ACCESS_LOG_DIR;
+use super::secret_files::SecretFiles;
+use super::settings::validate::listen_addresses;
+use super::settings::{Keep, Settings};
+use crate::api::AccessRotation;
+use crate::executor::{Guard, Handlers, Rule};
+use crate::log::check_directory;
+use crate::model::NodeId;
+use crate::raft::{Cadence, Origin, Retention};
+
+impl Config {
+    /// Builds the configuration from validated settings, and logs their warnings.
+    ///
+    /// # Errors
+    /// The error names the invalid setting.
+    pub fn new(settings: &Settings) -> Result<Config, String> {
+        let id = settings.node.id()?;
+        for warning in &settings.doubts {
+            tracing::warn!("{warning}");
+        }
+        let origin = match (&settings.cluster.join, settings.cluster.nodes.is_empty()) {
+            (Some(address), _) => Origin::Join(address.clone()),
+            (None, false) => Origin::Listed(settings.cluster.nodes.clone()),
+            (None, true) => Origin::Alone,
+        };
+        Ok(Config {
+            id,
+            dir: settings.node.dir()?.to_owned(),
+            http: listen_addresses("http", &settings.http)?[0],
+            peer: listen_addresses("peer", &settings.peer)?[0],
+            http_advertised: Some(settings.http.clone()).filter(|text| !text.ends_with(":0")),
+            peer_advertised: settings.cluster.nodes.get(&id).cloned(),
+            origin,
+            engine: settings.log.engine,
+            timing: settings.raft.timing,
+            labels: settings.node.labels.clone(),
+            retention: Retention {
+                finished: settings.retention.done,
+                dead: settings.retention.dead,
+                marks: settings.retention.done,
+                failures_only: settings.retention.keep == Keep::Failures,
+                period: settings.retention.period,
+                history: settings.history.retention,
+                history_bytes: settings.history.max_bytes,
+            },
+            cadence: Cadence {
+                entries: settings.raft.snapshot_entries,
+                tasks: settings.store.checkpoint_tasks,
+                bytes: settings.store.checkpoint_bytes,
+                age: settings.store.checkpoint_age,
+                window: settings.store.window,
+                window_bytes: settings.store.window_bytes,
+                kept: settings.raft.kept_entries,
+                kept_bytes: settings.raft.kept_bytes,
+                load_period: settings.store.load_period,
+            },
+            feed: settings.feed.keep(),
+            backups: settings.backup.backups()?,
+            targets: settings.targets.clone(),
+            sources: settings.sources.clone(),
+            sinks: settings.sinks.clone(),
+            scrub: settings.scrub,
+            watch: settings.watchdog,
+            node_timeout: settings.node.timeout.std(),
+            secret: settings
+                .cluster
+                .secret
+                .as_ref()
+                .map(|secret| secret.0.clone()),
+            tls: settings.cluster.tls.files()?,
+            api_tls: settings.api.tls.files()?,
+            secret_files: SecretFiles {
+                secret: settings.cluster.secret_file.clone(),
+                token: settings.api.token_file.clone(),
+                internal_token: settings.api.internal_token_file.clone(),
+                metrics_token: settings.api.metrics_token_file.clone(),
+                master_key: settings.callbacks.master_key_file.clone(),
+            },
+            api: settings.api_settings(),
+            limits: settings.serve_limits(),
+            guard: guard(settings)?,
+            proxy: settings.callbacks.proxy()?,
+            ca_file: settings.callbacks.ca_file.clone(),
+            keyring: settings.callbacks.keyring().into(),
+            per_target: settings.callbacks.per_target as usize,
+            total: settings.callbacks.total as usize,
+            placement: settings.placement.placement()?,
+            placement_threshold: settings.placement.threshold,
+            call_bytes: usize::try_from(settings.callbacks.max_bytes).unwrap_or(usize::MAX),
+            breaker: settings.callbacks.breaker.settings(),
+            app_rate: settings.limits.app_submits_per_second,
+            level: settings.cluster.level()?,
+            disk: settings.disk.watermark()?,
+            access_log: access_log(settings),
+            #[cfg(feature = "otlp")]
+            otlp: settings.telemetry.otlp.clone(),
+            handlers: Handlers::default(),
+        })
+    }
+}
+
+/// A node other than node 1 has no data and no setting that names its cluster.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{dir} is empty, and no setting says which cluster node {id} belongs to. If it should contain \
+     data, check that its volume is mounted. To join a running cluster, pass --join ADDRESS (the \
+     peer address of any of its nodes). To start a new cluster, pass --cluster \
+     1=ADDRESS,2=ADDRESS,… on each of its nodes. To run node {id} as a single-node cluster, pass \
+     --cluster {id}={peer}"
+)]
+pub(crate) struct ImplicitBootstrap {
+    dir: PathBuf,
+    id: NodeId,
+    peer: SocketAddr,
+}
+
+impl Config {
+    /// Rejects starting a node other than node 1 if it would implicitly bootstrap its own cluster.
+    /// That usually means a missing volume or a missing `--cluster`. Embedded nodes skip this
+    /// check.
+    pub(crate) fn check_implicit_bootstrap(&self) -> Result<(), ImplicitBootstrap> {
+        // Other problems with the directory are reported when it is opened.
+        let existing = check_directory(&self.dir);
+        let new =
+            existing.is_ok_and(|existing| existing.is_none_or(|identity| identity.cluster == 0));
+        let Config { id, peer, .. } = *self;
+        match (&self.origin, id) {
+            (Origin::Alone, 2..) if new => Err(ImplicitBootstrap {
+                dir: self.dir.clone(),
+                id,
+                peer,
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the access log configuration. The log goes into the data directory by default, and `off`
+/// disables it.
+fn access_log(settings: &Settings) -> Option<(PathBuf, usize, AccessRotation)> {
+    let log = &settings.access_log;
+    let dir = match &log.dir {
+        Some(dir) if dir.as_os_str() == "off" => return None,
+        Some(dir) => dir.clone(),
+        None => settings.node.dir.as_ref()?.join(ACCESS_LOG_DIR),
+    };
+    Some((dir, log.keep_days as usize, log.rotation))
+}
+
+/// Builds the SSRF guard for deliveries.
+fn guard(settings: &Settings) -> Result<Guard, String> {
+    let rules = |key: &str, texts: &[String]| -> Result<Vec<Rule>, String> {
+        texts
+            .iter()
+            .map(|text| Rule::parse(text).map_err(|e| format!("{key}: {e}")))
+            .collect()
+    };
+    Ok(Guard {
+        allow: rules("callbacks.allow", &settings.callbacks.allow)?,
+        deny: rules("callbacks.deny", &settings.callbacks.deny)?,
+        open: settings.calls_private()?,
+    })
+}

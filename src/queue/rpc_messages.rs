@@ -1,0 +1,116 @@
+//! RPC messages between the node that serves a worker and the queue's owner.
+
+use bincode::{Decode, Encode};
+use std::sync::Arc;
+
+use super::AttemptId;
+use crate::model::{Fence, Group, Key, Seq, Span, Time};
+
+/// A worker's request for tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Fetch {
+    pub worker: Arc<str>,
+    /// The queues to try, in order.
+    pub queues: Vec<Arc<str>>,
+    /// The applications whose tasks the worker may receive. Empty means all.
+    pub apps: Vec<Arc<str>>,
+    /// Maximum number of tasks. With zero, the request only waits until tasks are ready and leases
+    /// none (a *watch*).
+    pub max: u32,
+    pub wait: Span,
+    /// Idempotency key: a retry with the same key receives the same leases.
+    pub request: Option<Arc<str>>,
+}
+
+impl Fetch {
+    /// Returns whether the request neither leases tasks nor waits, and only asks for the earlier
+    /// response with the same idempotency key.
+    pub(super) fn is_replay_only(&self) -> bool {
+        self.max == 0 && self.wait == Span::ZERO
+    }
+}
+
+/// A task leased to a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct GrantedTask {
+    pub key: Key,
+    pub seq: Seq,
+    pub fence: Fence,
+    /// An encoded `Spec`.
+    pub spec: Arc<[u8]>,
+    pub due: Time,
+    /// When the task became ready.
+    pub at: Time,
+    /// When the lease was delivered to the worker.
+    pub started: Time,
+    /// When the lease expires unless it is extended.
+    pub expires_at: Time,
+    pub group: Option<Group>,
+}
+
+impl GrantedTask {
+    pub(super) fn id(&self) -> AttemptId {
+        (self.seq, self.fence)
+    }
+}
+
+/// A request to extend one lease.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct ExtensionRequest {
+    pub queue: Arc<str>,
+    pub seq: Seq,
+    pub fence: Fence,
+    /// The worker's latest progress report, as JSON.
+    pub progress: Option<Arc<str>>,
+}
+
+/// A worker that has polled recently.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct RecentWorker {
+    pub worker: Arc<str>,
+    pub queues: Vec<Arc<str>>,
+    pub at: Time,
+    pub leased: u32,
+}
+
+/// The status of a queue as seen by its owner.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct OwnedQueueStatus {
+    pub queue: Arc<str>,
+    /// Number of polls waiting on the queue.
+    pub waiting: u32,
+    /// Whether the queue's rate limit is currently exhausted.
+    pub rate_limited: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum OwnerRequest {
+    Fetch(Fetch),
+    Extend {
+        worker: Arc<str>,
+        leases: Vec<ExtensionRequest>,
+    },
+    Deregister(Arc<str>),
+    Status,
+    // Nodes below feature level 8 reject the variants from here on; callers treat that like an
+    // unavailable node.
+    DeregisterScoped {
+        worker: Arc<str>,
+        apps: Vec<Arc<str>>,
+    },
+    /// A response with these leases did not reach the worker.
+    Undelivered(Vec<AttemptId>),
+    SaveProgress(Vec<AttemptId>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum OwnerResponse {
+    Tasks(Vec<GrantedTask>),
+    /// The worker has deregistered.
+    WorkerDeregistered,
+    /// The new deadline of each lease, or `None` if the worker has lost it.
+    Extended(Vec<Option<Time>>),
+    HeldLeases(Vec<(Seq, Fence)>),
+    Status(Vec<RecentWorker>, Vec<OwnedQueueStatus>),
+    Done,
+}

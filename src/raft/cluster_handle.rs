@@ -1,0 +1,374 @@
+//! [`Cluster`], the interface through which higher layers read state, commit events and manage the
+//! cluster.
+
+use openraft::async_runtime::WatchReceiver;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::common::executor_hooks::RemoteAttempt;
+use super::common::node_health::{LocalStatus, Stall};
+use super::consensus::recent_cluster_events::ClusterEvent;
+use super::consensus::replica::Replica;
+use super::disk::DiskManager;
+use super::forwarding::Forwarder;
+use super::forwarding::peer_state_query::QueryHandler;
+use super::forwarding::remote_attempt::RemoteResult;
+use super::leader::Leader;
+use super::leader::consistency_check::CheckReport;
+use super::membership::MembershipManager;
+use super::node_monitoring::Nodes;
+use super::node_monitoring::live_nodes::LiveNodes;
+use super::proposal::priority_queue::ProposalClass;
+use super::proposal::proposer::Proposer;
+use super::proposal::result::{Busy, CommittedEvent};
+use crate::feed::{Feed, FeedChunk, FeedGone, FeedPosition};
+use crate::model::{Event, Key, Level, NodeId, Seq, Task, Time};
+use crate::state::{
+    ForecastScan, SharedState, State, StoreFault, TaskFilter, TaskHistory, TaskListPage,
+    TimeWindowScan, TimelinePage, TimelineScan,
+};
+
+/// The components of the replication layer on one node.
+pub(super) struct Components {
+    pub(super) local: Arc<LocalStatus>,
+    pub(super) replica: Arc<Replica>,
+    pub(super) proposer: Arc<Proposer>,
+    pub(super) nodes: Arc<Nodes>,
+    pub(super) disk: Arc<DiskManager>,
+    pub(super) forward: Arc<Forwarder>,
+    pub(super) leader: Arc<Leader>,
+    pub(super) members: Arc<MembershipManager>,
+    /// A node that has missed heartbeats for this long is reported as dead.
+    pub(super) node_timeout: Duration,
+}
+
+/// A cloneable handle to this node's replica and its view of the cluster.
+#[derive(Clone)]
+pub struct Cluster(pub(super) Arc<Components>);
+
+/// A non-owning [`Cluster`] handle. Avoids a reference cycle in objects that the cluster owns.
+#[derive(Clone)]
+pub struct WeakCluster(Weak<Components>);
+
+impl WeakCluster {
+    /// Returns `None` if the node has shut down.
+    pub fn upgrade(&self) -> Option<Cluster> {
+        self.0.upgrade().map(Cluster)
+    }
+}
+
+impl Cluster {
+    pub fn downgrade(&self) -> WeakCluster {
+        WeakCluster(Arc::downgrade(&self.0))
+    }
+
+    /// Returns this node's id.
+    pub fn node(&self) -> NodeId {
+        self.0.replica.ctx.node
+    }
+
+    /// Replaces the cluster secret with the whitespace-separated values in `text`. Two nodes can
+    /// connect if they share a value. Open connections are unaffected, and an empty `text` is
+    /// ignored.
+    pub fn renew_secret(&self, text: &str) {
+        self.0.replica.peers.reload_secret(text);
+    }
+
+    /// Returns whether the cluster has reached `level`, so that every member supports its features.
+    pub fn is_at(&self, level: Level) -> bool {
+        self.0.replica.apply_ctx.levels.allows(level)
+    }
+
+    /// Returns this node's change feed, or `None` if the feed is disabled.
+    pub fn feed(&self) -> Option<&Feed> {
+        self.0.replica.apply_ctx.feed.as_ref()
+    }
+
+    /// Reads the change-feed events that follow `after`, locally or from a member that still has
+    /// them.
+    ///
+    /// # Errors
+    /// No reachable member has the events.
+    pub async fn follow(&self, after: FeedPosition) -> Result<FeedChunk, FeedGone> {
+        self.0.forward.read_feed(after).await
+    }
+
+    /// Returns the unique cluster id.
+    pub fn id(&self) -> u128 {
+        self.0.replica.peers.me().cluster
+    }
+
+    /// Returns the local state, which may be stale. Call [`Cluster::barrier`] first for a
+    /// linearizable read.
+    pub fn state(&self) -> &SharedState {
+        &self.0.replica.state
+    }
+
+    /// Reads the local state. A store error is fatal to the node.
+    ///
+    /// # Errors
+    /// [`Busy::Fault`] if the store is unreadable; the node is then shutting down.
+    pub fn read<T>(&self, f: impl FnOnce(&State) -> Result<T, StoreFault>) -> Result<T, Busy> {
+        self.or_fail(self.state().read(f))
+    }
+
+    /// Returns the value that was read, or fails the node on a store error.
+    fn or_fail<T>(&self, read: Result<T, StoreFault>) -> Result<T, Busy> {
+        self.0.replica.ctx.ok_or_fail(read).ok_or(Busy::Fault)
+    }
+
+    /// Returns one page of tasks, starting after the key `after`.
+    ///
+    /// # Errors
+    /// See [`Cluster::read`].
+    pub fn list(
+        &self,
+        filter: &TaskFilter,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<TaskListPage, Busy> {
+        self.or_fail(self.state().list(filter, after, limit))
+    }
+
+    /// Returns one page of tasks in time order.
+    ///
+    /// # Errors
+    /// See [`Cluster::read`].
+    pub fn timeline(&self, mut page: TimelineScan<'_>) -> Result<TimelinePage, Busy> {
+        let slices = |state: &mut State| state.timeline_step(&mut page);
+        self.or_fail(self.state().run_in_steps(slices))?;
+        Ok(page.into_page())
+    }
+
+    /// Counts waiting tasks by due time.
+    ///
+    /// # Errors
+    /// See [`Cluster::read`].
+    pub fn load(&self, load: &mut ForecastScan) -> Result<(), Busy> {
+        let slices = |state: &mut State| state.forecast_step(load);
+        self.or_fail(self.state().run_in_steps(slices))
+    }
+
+    /// Calls `each` with the history of every task that the scan finds active in its time window.
+    ///
+    /// # Errors
+    /// See [`Cluster::read`].
+    pub fn around(
+        &self,
+        scan: &mut TimeWindowScan,
+        each: &mut dyn FnMut(&TaskHistory),
+    ) -> Result<(), Busy> {
+        let slices = |state: &mut State| state.time_window_step(scan, each);
+        self.or_fail(self.state().run_in_steps(slices))
+    }
+
+    /// Returns the time since which this node's cluster history is complete (`None` if it has
+    /// applied nothing yet), and the cluster events between `from` and `to`.
+    pub fn happened(&self, from: Time, to: Time) -> (Option<Time>, Vec<(Time, ClusterEvent)>) {
+        self.0.replica.apply_ctx.history.between(from, to)
+    }
+
+    /// Proposes events through the leader and returns one result per event, in order. If an event
+    /// cancels, changes or completes a task that is already dispatched, the shard's owner is first
+    /// asked to withdraw the attempt, so that it cannot start.
+    pub async fn decide(
+        &self,
+        class: ProposalClass,
+        events: Vec<Event>,
+    ) -> Vec<Result<CommittedEvent, Busy>> {
+        self.0.forward.commit(class, events).await
+    }
+
+    /// Read barrier: waits until [`Cluster::state`] includes every write acknowledged before this
+    /// call, which makes the next read linearizable.
+    ///
+    /// # Errors
+    /// [`Busy::NoLeader`] if no leader with a quorum responds in time.
+    pub async fn barrier(&self) -> Result<(), Busy> {
+        self.0.forward.read_barrier().await
+    }
+
+    /// Returns the leader and the nodes that can accept remote attempts.
+    pub fn picture(&self) -> LiveNodes {
+        self.0.nodes.live_nodes()
+    }
+
+    /// Asks `node` to deliver an attempt that this node has started as its owner.
+    pub async fn errand(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {
+        self.0.forward.remote_attempt(node, attempt).await
+    }
+
+    /// Registers the handler for [`Cluster::ask`] queries from any node, including this one.
+    pub fn open_desk(&self, handler: Arc<dyn QueryHandler>) {
+        self.0.forward.set_query_handler(handler);
+    }
+
+    /// Sends an opaque query to the [`QueryHandler`] of `node` and returns its response.
+    pub async fn ask(
+        &self,
+        node: NodeId,
+        request: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, String> {
+        let result = self.0.forward.query(node, request, timeout).await;
+        result.map_err(|e| e.to_string())
+    }
+
+    /// Waits until new queue tasks may be available for workers to fetch.
+    pub async fn fetchable(&self) {
+        self.0.replica.apply_ctx.fetchable.notified().await;
+    }
+
+    /// Returns the notifier that fires when a metadata entry, such as a token, may have been
+    /// removed from this node's state.
+    pub(crate) fn memo_removals(&self) -> &tokio::sync::Notify {
+        &self.0.replica.apply_ctx.memo_removals
+    }
+
+    /// Waits until this node has applied the log up to `index`.
+    pub async fn folded(&self, index: u64) {
+        let mut applied = self.0.replica.apply_ctx.applied.subscribe();
+        // Fails only at shutdown.
+        let _ = applied.wait_for(|at| *at >= index).await;
+    }
+
+    /// Whether this node's log or state machine is stuck, so that its state may be arbitrarily stale.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.0.local.is_blocked()
+    }
+
+    /// Runs `work`, which depends on this node applying the log. `None` if the node is or gets blocked.
+    pub(crate) async fn unless_blocked<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.0.local.blocked() => None,
+            done = work => Some(done),
+        }
+    }
+
+    /// Checks schedules, runs and waiting tasks for consistency, and commits repairs where
+    /// possible. A problem with one schedule or task does not block the others.
+    ///
+    /// # Errors
+    /// [`Busy::NoLeader`] if no leader is known; [`Busy::Fault`] if the store is unreadable.
+    pub async fn check(&self) -> Result<CheckReport, Busy> {
+        self.0.leader.check().await
+    }
+
+    /// Adds the node listening at `peer` to the cluster, as a voter or a learner.
+    ///
+    /// # Errors
+    /// Returns a message for the operator.
+    pub async fn add(&self, id: NodeId, peer: String, voter: bool) -> Result<(), String> {
+        let result = self.0.members.add(id, peer, voter).await;
+        result.map_err(|e| e.to_string())
+    }
+
+    /// Removes a node permanently and reassigns its shards.
+    ///
+    /// # Errors
+    /// Returns a message for the operator.
+    pub async fn remove(&self, id: NodeId) -> Result<(), String> {
+        let result = self.0.members.remove(id).await;
+        result.map_err(|e| e.to_string())
+    }
+
+    /// Adds the node listening at `peer` and, once it has caught up, swaps it for `old` in one
+    /// membership change, so the number of voters never drops.
+    ///
+    /// # Errors
+    /// Returns a message for the operator. The new node may already have been added as a learner.
+    pub async fn replace(&self, old: NodeId, id: NodeId, peer: String) -> Result<(), String> {
+        let result = self.0.members.replace(old, id, peer).await;
+        result.map_err(|e| e.to_string())
+    }
+
+    /// Transfers leadership to `to`, or to the healthiest voter, and returns the new leader.
+    ///
+    /// # Errors
+    /// Returns a message for the operator.
+    pub async fn move_lead(&self, to: Option<NodeId>) -> Result<NodeId, String> {
+        let result = self.0.members.transfer_leadership(to).await;
+        result.map_err(|e| e.to_string())
+    }
+
+    /// Drains a node and waits until it owns no shards, or undrains it and returns immediately. A
+    /// drained node finishes its running attempts. The flag is cleared when the node restarts.
+    ///
+    /// # Errors
+    /// Returns a message for the operator.
+    pub async fn drain(&self, node: NodeId, drain: bool) -> Result<(), String> {
+        let result = self.0.members.drain(node, drain).await;
+        result.map_err(|e| e.to_string())
+    }
+
+    /// Waits until a task reaches a final stage. Returns `None` on timeout or if the task does not
+    /// exist.
+    pub async fn finished(&self, seq: Seq, timeout: Duration) -> Option<Task> {
+        let mut finished = self.0.replica.apply_ctx.finished.subscribe();
+        let read_task = || self.read(|state| state.task_by_seq(seq)).ok().flatten();
+        let wait = async {
+            loop {
+                match read_task() {
+                    Some(task) if task.stage.is_final() => return Some(task),
+                    None => return None,
+                    Some(_) => {}
+                }
+                loop {
+                    use tokio::sync::broadcast::error::RecvError;
+                    match finished.recv().await {
+                        Ok(done) if done == seq => break,
+                        Ok(_) => {}
+                        Err(RecvError::Lagged(_)) => break,
+                        Err(RecvError::Closed) => return None,
+                    }
+                }
+            }
+        };
+        tokio::time::timeout(timeout, wait).await.ok().flatten()
+    }
+
+    /// Returns the leader, if this node has recently heard from one that has a quorum.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.0.nodes.live_leader().ok()
+    }
+
+    /// Checks readiness: a leader is reachable and this node has caught up. The error is the
+    /// reason.
+    pub fn ready(&self) -> Result<(), String> {
+        let Some(raft) = self.0.replica.raft() else {
+            return Err("the cluster is bootstrapping".into());
+        };
+        let (running, applied) = {
+            // Release the borrow before the calls below, which borrow the metrics again: a writer
+            // queued between the two reads would deadlock.
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let applied = metrics.last_applied.map_or(0, |id| id.index());
+            (metrics.running_state.is_ok(), applied)
+        };
+        // After a panic, the Raft core's last metrics still report it as running.
+        if !running || self.0.replica.ctx.stop.is_cancelled() {
+            return Err("Raft has stopped".into());
+        }
+        let stall = self.0.local.stall();
+        // Report the root cause: a disk problem first, then a missing leader or an unfinished
+        // catch-up, and only then unapplied entries.
+        if matches!(stall, None | Some(Stall::Apply)) {
+            let nodes = &self.0.nodes;
+            nodes.live_leader().map_err(|e| e.to_string())?;
+            nodes.check_caught_up(applied).map_err(|e| e.to_string())?;
+        }
+        if let Some(stall) = stall {
+            return Err(format!("this node is stalled: {stall}"));
+        }
+        if self.0.replica.apply_ctx.levels.current() == Level::default() {
+            return Err("the cluster is bootstrapping: it has no feature level yet".into());
+        }
+        let unowned = |state: &State| state.shards().any(|(_, ownership)| ownership.node == 0);
+        if self.0.replica.state.read(unowned) {
+            return Err("the cluster is bootstrapping: its shards have no owner yet".into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,50 @@
+//! Thresholds for checkpoints, log retention and prefetching.
+
+use crate::model::Span;
+
+/// Controls when to checkpoint, how much log to retain, and how far ahead to prefetch tasks.
+/// Reaching any one checkpoint threshold starts a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cadence {
+    /// Checkpoint after this many log entries.
+    pub entries: u64,
+    /// Checkpoint after this many tasks have been changed, read or archived.
+    pub tasks: u64,
+    /// Checkpoint after this many bytes of events.
+    pub bytes: u64,
+    /// Checkpoint after this long, if anything has changed.
+    pub age: Span,
+    /// Log entries retained before the checkpoint, for followers that lag slightly.
+    pub kept: u64,
+    /// Size limit, in bytes, of the log entries retained before the checkpoint.
+    pub kept_bytes: u64,
+    /// Tasks due within this time are prefetched into memory.
+    pub window: Span,
+    /// Memory budget for prefetched tasks.
+    pub window_bytes: u64,
+    /// Interval between prefetch runs.
+    pub load_period: Span,
+}
+
+impl Default for Cadence {
+    /// The reasons for the defaults:
+    ///
+    /// * Replaying 64 MiB of events takes about a second.
+    /// * Replaying 100,000 tasks also takes about a second, and they use about 100 MiB of memory.
+    /// * A restarted follower lags by at most 10,000 entries.
+    /// * The retained log is limited in bytes because startup scans the log file.
+    /// * A prefetch budget of 256 MiB holds sixteen million tasks.
+    fn default() -> Cadence {
+        Cadence {
+            entries: 100_000,
+            tasks: 100_000,
+            bytes: 64 << 20,
+            age: Span::minutes(5),
+            kept: 10_000,
+            kept_bytes: 128 << 20,
+            window: Span::minutes(2),
+            window_bytes: 256 << 20,
+            load_period: Span::seconds(1),
+        }
+    }
+}

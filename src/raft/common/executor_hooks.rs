@@ -1,0 +1,148 @@
+//! The interface through which the replication layer notifies and queries the executor.
+
+use bincode::{Decode, Encode};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::{Change, Event, Fence, Seq, Span, Time};
+use crate::state::{OpenAttempt, ShardRelease};
+
+/// The names of the handlers registered on a node.
+pub type HandlerNames = Arc<BTreeSet<String>>;
+
+/// An attempt that the shard's owner has started and another node is to deliver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteAttempt {
+    pub seq: Seq,
+    pub fence: Fence,
+    /// The earliest wall-clock time at which delivery may start.
+    pub at: Time,
+    /// The end of the owner's dispatch lease, on the local monotonic clock. Delivery must start
+    /// before it.
+    pub lease_end: Duration,
+    /// Only the leader may deliver the attempt.
+    pub leader_only: bool,
+    /// The owner already holds a concurrency permit for the target, so the remote executor need not
+    /// queue the attempt.
+    pub has_permit: bool,
+    /// The delivery timeout.
+    pub timeout: Span,
+}
+
+/// The result of a remote attempt that ran to completion.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RemoteOutcome {
+    /// The outcome event, which the owner proposes.
+    pub event: Event,
+    pub health: TargetHealth,
+}
+
+/// Why a node did not start a remote attempt. Delivery has certainly not begun.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AttemptRejection {
+    #[error("this node has restarted")]
+    Restarted,
+    #[error("this node lags behind the log")]
+    Lagging,
+    #[error("this node is not the leader")]
+    NotLeader,
+    #[error("this node is not accepting work")]
+    NotAcceptingWork,
+    #[error("the executor has not started yet")]
+    NotStarted,
+    #[error("the attempt is not current any more")]
+    Stale,
+    #[error("this node has no handler {name}")]
+    NoHandler { name: String },
+    #[error("this node is about to stop")]
+    Stopping,
+    #[error("this node has no room for it")]
+    NoCapacity,
+    #[error("this node's clock is behind")]
+    ClockBehind,
+    #[error("the lease under which it was to begin has run out")]
+    LeaseExpired,
+    /// A local resource is exhausted. Holds the delivery's failure text, which names it.
+    #[error("{0}")]
+    ResourceExhausted(String),
+}
+
+/// What a delivery revealed about the health of its target. A field is `None` if the delivery
+/// revealed nothing about it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct TargetHealth {
+    /// Whether the circuit breaker should count a success or a failure.
+    pub succeeded: Option<bool>,
+    /// Whether the adaptive concurrency limit should rise or fall.
+    pub has_capacity: Option<bool>,
+}
+
+/// Callbacks into the executor. A trait, because the executor is in a higher layer than this
+/// module.
+pub trait ExecutorHooks: Send + Sync + 'static {
+    /// Receives the effects of one log entry, in log order. Runs on the apply path, so it must not
+    /// block.
+    fn on_changes(&self, changes: &[Change]);
+    /// Takes back a dispatched attempt unless it has started. If this returns `true`, the attempt
+    /// will not start until [`ExecutorHooks::restore`] is called.
+    fn withdraw(&self, seq: Seq, fence: Fence) -> bool;
+    /// Lets a withdrawn attempt start again, because the event for which it was withdrawn (such as
+    /// a cancel) was rejected.
+    fn restore(&self, seq: Seq, fence: Fence);
+    /// Stops starting attempts in the given shards. Returns the attempts there that are running or
+    /// whose outcome is not yet committed.
+    fn release(&self, release: &ShardRelease) -> Vec<(Seq, Fence)>;
+    /// Reports that an entry of a new term was applied. The executor resumes any shards that an
+    /// earlier leader asked it to release but never reassigned.
+    fn on_new_term(&self, term: u64);
+    /// Returns, for each attempt, whether it is queued, running, or has an outcome awaiting commit.
+    /// Must return `true` when in doubt.
+    fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool>;
+    /// Renews the dispatch lease from `contact`, the monotonic time at which the leader was last
+    /// known to have a quorum.
+    fn renew_lease(&self, contact: Duration);
+    /// Delivers an attempt on behalf of its owner. An error means that delivery did not start;
+    /// `Ok(None)` means that it may have started but has no outcome.
+    fn remote_attempt(
+        &self,
+        remote_attempt: RemoteAttempt,
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>>;
+    /// Returns running attempts divided by capacity, from 0 to 1.
+    fn load(&self) -> f64;
+    /// Returns how overdue the oldest queued attempt is.
+    fn queue_age(&self) -> Duration;
+}
+
+/// Placeholder hooks, used until the executor is attached.
+pub(crate) struct NoopHooks;
+
+impl ExecutorHooks for NoopHooks {
+    fn on_changes(&self, _: &[Change]) {}
+    fn withdraw(&self, _: Seq, _: Fence) -> bool {
+        false
+    }
+    fn restore(&self, _: Seq, _: Fence) {}
+    fn release(&self, _: &ShardRelease) -> Vec<(Seq, Fence)> {
+        Vec::new()
+    }
+    fn on_new_term(&self, _: u64) {}
+    fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool> {
+        vec![true; open.len()]
+    }
+    fn renew_lease(&self, _: Duration) {}
+    fn remote_attempt(
+        &self,
+        _: RemoteAttempt,
+    ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
+        async { Err(AttemptRejection::NotStarted) }.boxed()
+    }
+    fn load(&self) -> f64 {
+        0.0
+    }
+    fn queue_age(&self) -> Duration {
+        Duration::ZERO
+    }
+}

@@ -1,0 +1,14 @@
+//! Building blocks of the replication layer: timing, shared node state, and the traits through
+//! which the simulator replaces the disk, threads and randomness.
+
+pub(crate) mod blocking_runner;
+pub(crate) mod checkpoint_settings;
+pub(crate) mod executor_hooks;
+pub(crate) mod latency_histogram;
+pub(crate) mod maintenance_jobs;
+pub(crate) mod node_context;
+pub(crate) mod node_health;
+pub(crate) mod retry;
+pub(crate) mod rng;
+pub(crate) mod store_dir;
+pub(crate) mod timing_profiles;

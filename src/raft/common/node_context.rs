@@ -1,0 +1,49 @@
+//! The identity, settings and runtime services of this node, fixed at startup.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+use super::blocking_runner::BlockingRunner;
+use super::timing_profiles::Timing;
+use crate::model::{Boot, Clock, NodeId};
+use crate::state::StoreFault;
+
+/// Immutable context shared by all replication components.
+pub(crate) struct NodeContext {
+    pub(crate) node: NodeId,
+    pub(crate) boot: Boot,
+    pub(crate) dir: PathBuf,
+    /// The HTTP address that this node is configured to advertise.
+    pub(crate) http: String,
+    pub(crate) peer: String,
+    pub(crate) timing: Timing,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) runner: Arc<dyn BlockingRunner>,
+    pub(crate) stop: CancellationToken,
+    /// The fatal-error callback; see [`NodeContext::fail`].
+    pub(crate) fault: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+impl NodeContext {
+    /// Returns the current time on the monotonic clock.
+    pub(crate) fn now(&self) -> Duration {
+        self.clock.steady()
+    }
+
+    /// Reports a fatal error, which stops the node.
+    pub(crate) fn fail(&self, reason: impl ToString) {
+        (self.fault)(reason.to_string());
+    }
+
+    /// Returns the value that was read. On a store error, fails the node and returns `None`.
+    pub(crate) fn ok_or_fail<T>(&self, read: Result<T, StoreFault>) -> Option<T> {
+        read.map_err(|e| self.fail(e)).ok()
+    }
+
+    /// Like [`NodeContext::ok_or_fail`], but returns the default value after failing the node.
+    pub(crate) fn value_or_fail<T: Default>(&self, read: Result<T, StoreFault>) -> T {
+        self.ok_or_fail(read).unwrap_or_default()
+    }
+}

@@ -1,0 +1,80 @@
+//! Requests that must be served by a particular node: proposals and read barriers (the leader),
+//! withdrawals (a shard's owner), remote attempts, queries and change-feed reads.
+
+pub(crate) mod change_feed_reads;
+pub(crate) mod peer_state_query;
+pub(crate) mod proposals;
+mod read_barrier;
+pub(crate) mod remote_attempt;
+pub(crate) mod withdraw_attempt;
+
+use std::sync::{Arc, OnceLock};
+
+use super::common::executor_hooks::ExecutorHooks;
+use super::common::node_context::NodeContext;
+use super::common::node_health::LocalStatus;
+use super::consensus::replica::Replica;
+use super::disk::DiskManager;
+use super::node_monitoring::Nodes;
+use super::proposal::proposer::Proposer;
+use crate::model::{Batch, CodecError, Event, Time};
+
+/// Routes requests to the responsible node, and serves those that peers route here.
+pub(crate) struct Forwarder {
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
+    replica: Arc<Replica>,
+    proposer: Arc<Proposer>,
+    nodes: Arc<Nodes>,
+    disk: Arc<DiskManager>,
+    executor: Arc<dyn ExecutorHooks>,
+    query_handler: OnceLock<Arc<dyn peer_state_query::QueryHandler>>,
+}
+
+/// A forwarded request that cannot be decoded. It has had no effect.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MalformedRequest {
+    #[error("unknown proposal class")]
+    UnknownClass,
+    #[error("the request contains no event")]
+    NoEvent,
+    #[error(transparent)]
+    Batch(#[from] CodecError),
+}
+
+impl Forwarder {
+    pub(crate) fn new(
+        local: Arc<LocalStatus>,
+        replica: Arc<Replica>,
+        proposer: Arc<Proposer>,
+        nodes: Arc<Nodes>,
+        disk: Arc<DiskManager>,
+        executor: Arc<dyn ExecutorHooks>,
+    ) -> Forwarder {
+        Forwarder {
+            ctx: replica.ctx.clone(),
+            local,
+            replica,
+            proposer,
+            nodes,
+            disk,
+            executor,
+            query_handler: OnceLock::new(),
+        }
+    }
+}
+
+/// Encodes events for an RPC, as a batch with unused timestamps.
+fn encode_events(events: Vec<Event>) -> Vec<u8> {
+    let batch = Batch {
+        stamp: Time(0),
+        now: Time(0),
+        events,
+    };
+    batch.encode()
+}
+
+/// Decodes a single event encoded by [`encode_events`].
+fn decode_event(batch: &[u8]) -> Option<Event> {
+    Batch::decode(batch).ok()?.events.pop()
+}

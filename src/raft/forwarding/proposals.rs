@@ -1,0 +1,255 @@
+//! Forwards proposals to the leader, and retries them when that is safe.
+
+use bincode::{Decode, Encode};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Forwarder, MalformedRequest, encode_events};
+use crate::bugs::{self, Bug};
+use crate::model::{Batch, Event, NodeId, Span};
+use crate::raft::common::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::peer_rpc::rpc_kind;
+use crate::raft::proposal::priority_queue::ProposalClass;
+use crate::raft::proposal::result::{Busy, CommittedEvent, ProposalResult};
+
+/// The retry delay suggested when only the leader's disk is full. If a majority has space, the
+/// leader is about to transfer leadership.
+const RETRY_AFTER_FULL_LEADER: Span = Span::seconds(1);
+
+/// A proposal forwarded to the leader.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct ProposeRequest {
+    pub(crate) class: u8,
+    /// An encoded `Batch` with unused timestamps.
+    pub(crate) events: Vec<u8>,
+}
+
+impl Forwarder {
+    /// Proposes events and returns one result per event, in order. If an event cancels, changes or
+    /// completes a task that is already dispatched, the shard's owner is first asked to withdraw
+    /// the attempt, so that it cannot start.
+    pub(crate) async fn commit(
+        self: &Arc<Self>,
+        class: ProposalClass,
+        events: Vec<Event>,
+    ) -> Vec<Result<CommittedEvent, Busy>> {
+        let may_need_owner = events
+            .iter()
+            .any(|e| matches!(e, Event::Cancel(_) | Event::Change(_) | Event::Complete(_)));
+        let originals = if may_need_owner {
+            events.clone()
+        } else {
+            Vec::new()
+        };
+        let results = self.propose(class, events).await;
+        let retry = RetryTimer::start();
+        let mut replies = Vec::with_capacity(results.len());
+        for (n, result) in results.into_iter().enumerate() {
+            replies.push(self.to_client_result(match originals.get(n) {
+                // Boxing the rare paths keeps the future of an ordinary submit small.
+                Some(event) => {
+                    Box::pin(self.withdraw_if_needed(class, event, result, &retry)).await
+                }
+                None => result,
+            }));
+        }
+        replies
+    }
+
+    /// Sends events to the leader. Retries if they certainly had no effect, or if they are
+    /// idempotent.
+    pub(super) async fn propose(
+        &self,
+        class: ProposalClass,
+        events: Vec<Event>,
+    ) -> Vec<ProposalResult> {
+        let count = events.len();
+        let retry = RetryTimer::start();
+        let idempotent = events.iter().all(is_idempotent);
+        // After a lost response, a later rejection no longer proves that nothing was committed.
+        let mut maybe_committed = false;
+        loop {
+            let (results, sent) = self.propose_once(class, &events).await;
+            let limit = match results.first() {
+                Some(ProposalResult::NotLeader) if maybe_committed => OUTCOME_TIMEOUT,
+                Some(ProposalResult::NotLeader) => LEADER_TIMEOUT,
+                Some(ProposalResult::Unknown) if sent && idempotent => OUTCOME_TIMEOUT,
+                _ => Duration::ZERO,
+            };
+            if !retry.wait_to_retry(limit).await {
+                return match results.len() == count {
+                    true => results
+                        .into_iter()
+                        .map(|v| final_result(v, maybe_committed))
+                        .collect(),
+                    false => vec![ProposalResult::Unknown; count],
+                };
+            }
+            maybe_committed |= sent && matches!(results.first(), Some(ProposalResult::Unknown));
+        }
+    }
+
+    /// Proposes the events once, without retrying. The returned flag tells whether they may have
+    /// been sent to another node.
+    async fn propose_once(
+        &self,
+        class: ProposalClass,
+        events: &[Event],
+    ) -> (Vec<ProposalResult>, bool) {
+        let all = |result: ProposalResult| vec![result; events.len()];
+        let Some(leader) = self.replica.leader() else {
+            return (all(ProposalResult::NotLeader), false);
+        };
+        if leader == self.ctx.node {
+            return (
+                self.proposer.propose_checked(class, events.to_vec()).await,
+                false,
+            );
+        }
+        Box::pin(self.propose_to(leader, class, events)).await
+    }
+
+    /// Sends the events to a remote leader once, without retrying.
+    async fn propose_to(
+        &self,
+        leader: NodeId,
+        class: ProposalClass,
+        events: &[Event],
+    ) -> (Vec<ProposalResult>, bool) {
+        let all = |result: ProposalResult| vec![result; events.len()];
+        let propose = ProposeRequest {
+            class: class as u8,
+            events: encode_events(events.to_vec()),
+        };
+        let response = self
+            .replica
+            .request(leader, rpc_kind::PROPOSE, &propose, OUTCOME_TIMEOUT);
+        match response.await {
+            Ok(results) => (results, true),
+            Err(e) if e.is_lost() => (all(ProposalResult::Unknown), true),
+            Err(_) => (all(ProposalResult::NotLeader), false),
+        }
+    }
+
+    /// Handles a forwarded proposal on the leader. An error occurs only before anything is
+    /// proposed, so it implies no effect.
+    pub(crate) async fn handle_propose(
+        &self,
+        request: ProposeRequest,
+    ) -> Result<Vec<ProposalResult>, MalformedRequest> {
+        let class =
+            ProposalClass::from_number(request.class).ok_or(MalformedRequest::UnknownClass)?;
+        let batch = Batch::decode(&request.events)?;
+        Ok(self.proposer.propose_checked(class, batch.events).await)
+    }
+
+    fn to_client_result(&self, result: ProposalResult) -> Result<CommittedEvent, Busy> {
+        match result {
+            ProposalResult::Committed { index, outcome } => Ok(CommittedEvent { index, outcome }),
+            ProposalResult::NotLeader => Err(Busy::NoLeader),
+            ProposalResult::RateLimited { retry_after_ms } => Err(Busy::RateLimited {
+                retry_after: Span(retry_after_ms),
+            }),
+            ProposalResult::DiskFull { retry_after_ms } => Err(Busy::DiskFull {
+                retry_after: match self.disk.majority_has_space() {
+                    true => RETRY_AFTER_FULL_LEADER,
+                    false => Span(retry_after_ms),
+                },
+                full: self.disk.describe_full_disks(),
+            }),
+            ProposalResult::Level { needs, reached } => Err(Busy::Level { needs, reached }),
+            ProposalResult::Overloaded { retry_after_ms } => Err(Busy::Overloaded {
+                retry_after: Span(retry_after_ms),
+            }),
+            ProposalResult::Unknown => Err(Busy::Unknown),
+        }
+    }
+}
+
+/// Returns whether an event may safely be proposed again after its outcome was unknown.
+///
+/// * A repeated submit is deduplicated, and a repeated executor report is ignored as stale.
+/// * An externally reported failure would count twice: the first ends the attempt and the second
+///   ends the task, because a task awaiting its retry keeps its fencing token.
+/// * A success without a fencing token could complete a later attempt if the task is run again.
+fn is_idempotent(event: &Event) -> bool {
+    match event {
+        _ if bugs::on(Bug::BlindRepeat) => true,
+        Event::Cancel(_) | Event::Change(_) | Event::Run(_) | Event::Replace(_) => false,
+        // These events hand task partitions to consumers. A repeat would dispatch tasks that no
+        // consumer receives, or that one already holds.
+        Event::PopShard(_) | Event::FillSets(_) => false,
+        // Repeating a pause or resume could undo the opposite request that another client made in
+        // between.
+        Event::Pause(_) | Event::Resume(_) => false,
+        Event::DeleteSchedule(_) | Event::PauseSchedule(_) => false,
+        Event::PutSchedule(put) => put.create,
+        Event::Complete(complete) => complete.ok && complete.fence.is_some(),
+        _ => true,
+    }
+}
+
+/// Turns a rejection into `Unknown` if an earlier try may have been committed.
+fn final_result(result: ProposalResult, maybe_committed: bool) -> ProposalResult {
+    match result {
+        ProposalResult::NotLeader
+        | ProposalResult::Overloaded { .. }
+        | ProposalResult::RateLimited { .. }
+        | ProposalResult::DiskFull { .. }
+        | ProposalResult::Level { .. }
+            if maybe_committed =>
+        {
+            ProposalResult::Unknown
+        }
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{By, Complete, Key, PauseSchedule};
+
+    #[test]
+    fn non_idempotent_events_are_not_retried() {
+        let complete = |ok, fence| {
+            Event::from(Complete {
+                key: Key::new("a", "b").unwrap(),
+                fence,
+                asked: None,
+                ok,
+                error: None,
+                result: None,
+                mark: false,
+                by: By::from("test"),
+            })
+        };
+        assert!(is_idempotent(&complete(true, Some(7))));
+        for (ok, fence) in [(true, None), (false, Some(7)), (false, None)] {
+            assert!(!is_idempotent(&complete(ok, fence)), "{ok} {fence:?}");
+        }
+        let paused = PauseSchedule {
+            id: "a.b".into(),
+            paused: true,
+            reason: None,
+            by: By::from("test"),
+        };
+        assert!(!is_idempotent(&paused.into()));
+    }
+
+    /// Regression test: a batch was reported as rejected (503) although it had taken effect.
+    #[test]
+    fn rejection_after_lost_response_is_unknown() {
+        let busy = ProposalResult::Overloaded { retry_after_ms: 1 };
+        for result in [ProposalResult::NotLeader, busy] {
+            assert!(matches!(
+                final_result(result.clone(), true),
+                ProposalResult::Unknown
+            ));
+            assert!(!matches!(
+                final_result(result, false),
+                ProposalResult::Unknown
+            ));
+        }
+    }
+}

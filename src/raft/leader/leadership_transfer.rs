@@ -1,0 +1,266 @@
+//! Transfers leadership to a given voter or to the healthiest one.
+//!
+//! openraft cannot abort a transfer: once it starts, the leader neither proposes nor sends
+//! heartbeats for the rest of the term. So all waiting happens beforehand: tasks due soon are
+//! triggered, no entry is in flight, and the target has the whole log. If the target still does not
+//! take over, the other voters are asked in turn. If none does, they hold an ordinary election
+//! after their timeout.
+
+use openraft::RaftMetrics;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use super::trigger_due_tasks::TRIGGER_HORIZON;
+use crate::model::{NodeId, Trigger};
+use crate::raft::common::node_context::NodeContext;
+use crate::raft::common::node_health::LocalStatus;
+use crate::raft::consensus::openraft_types::Types;
+use crate::raft::consensus::replica::{Replica, acknowledged};
+use crate::raft::disk::DiskManager;
+use crate::raft::node_monitoring::Nodes;
+use crate::raft::proposal::leader_term::LeaderTerm;
+use crate::raft::proposal::priority_queue::ProposalClass;
+use crate::raft::proposal::proposer::Proposer;
+use crate::raft::proposal::result::ProposalResult;
+
+/// How long proposals may be paused while the target catches up. That takes two fsyncs, which can
+/// be slow on a busy machine.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// How many times to wait for a lagging target. Proposals resume between tries.
+const MAX_TRIES: u32 = 5;
+
+/// Chooses a successor and transfers leadership to it.
+pub(crate) struct LeadershipTransfer {
+    pub(super) ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
+    pub(super) replica: Arc<Replica>,
+    pub(super) proposer: Arc<Proposer>,
+    nodes: Arc<Nodes>,
+    disk: Arc<DiskManager>,
+}
+
+/// A transfer did not start, because the successor does not have the whole log.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "node {successor} lags behind the log, so node {leader} remains the leader; try again later"
+)]
+pub(crate) struct SuccessorLagging {
+    successor: NodeId,
+    leader: NodeId,
+}
+
+impl LeadershipTransfer {
+    pub(crate) fn new(
+        local: Arc<LocalStatus>,
+        replica: Arc<Replica>,
+        proposer: Arc<Proposer>,
+        nodes: Arc<Nodes>,
+        disk: Arc<DiskManager>,
+    ) -> LeadershipTransfer {
+        LeadershipTransfer {
+            ctx: replica.ctx.clone(),
+            local,
+            replica,
+            proposer,
+            nodes,
+            disk,
+        }
+    }
+
+    /// Returns the reachable voters that could lead, best first: healthy nodes before those with a
+    /// full disk or a recent stall, then by free disk space and by applied index.
+    fn successors(&self) -> Vec<NodeId> {
+        let (me, nodes) = (self.ctx.node, &self.nodes);
+        let others = self.replica.voters().into_iter().filter(|id| *id != me);
+        let candidates = others
+            .filter(|id| nodes.is_reachable(*id))
+            .filter_map(|id| {
+                let (report, _) = nodes.registry.report(id)?;
+                let healthy = !nodes.declines_shards(id);
+                (healthy || self.is_healthier_standby(id)).then_some((
+                    healthy,
+                    !report.disk_low,
+                    report.applied,
+                    id,
+                ))
+            });
+        let mut candidates: Vec<(bool, bool, u64, NodeId)> = candidates.collect();
+        candidates.sort_unstable_by(|one, other| other.cmp(one));
+        candidates.into_iter().map(|(.., id)| id).collect()
+    }
+
+    /// Returns whether a node is on standby (it has a full disk or a recent stall) but strictly
+    /// healthier than this one. Equally healthy nodes would pass leadership back and forth.
+    fn is_healthier_standby(&self, id: NodeId) -> bool {
+        let local = &self.local;
+        let peer = self.nodes.profile(id).filter(|peer| peer.standby);
+        (local.declines_shards() || local.is_clock_skewed())
+            && peer.is_some_and(|peer| peer.stall.is_none() || !local.is_standby())
+    }
+
+    /// Returns the best of [`LeadershipTransfer::successors`].
+    pub(crate) fn successor(&self) -> Option<NodeId> {
+        self.successors().first().copied()
+    }
+
+    /// Returns a successor with free disk space, if only this node's disk is blocking submits.
+    fn successor_with_space(&self) -> Option<NodeId> {
+        let helps = self.local.is_disk_low() && self.disk.majority_has_space();
+        let low = self.nodes.registry.low_disk_nodes();
+        let to = self.successor().filter(|_| helps);
+        to.filter(|id| !low.contains(id))
+    }
+
+    /// Transfers leadership if only this node's disk keeps the cluster from accepting submits. A
+    /// node that is re-elected with a full disk does so again.
+    pub(super) async fn transfer_if_disk_low(&self) {
+        let Some(to) = self.successor_with_space() else {
+            return;
+        };
+        tracing::warn!(to, "the disk is nearly full: transferring leadership");
+        if let Err(error) = self.transfer_to(to).await {
+            tracing::warn!(to, "{error}");
+        }
+    }
+
+    /// Gives up leadership in favour of the healthiest voter, even one that lags. Returns whether
+    /// there was a successor.
+    pub(crate) async fn step_down(&self) -> bool {
+        let term = LeaderTerm::current(&self.replica, &self.proposer);
+        let (Some(term), Some(to)) = (term, self.successor()) else {
+            self.proposer.open(0);
+            #[allow(clippy::disallowed_methods)]
+            // Paces the caller's retries until a successor is reachable.
+            tokio::time::sleep(self.ctx.timing.heartbeat()).await;
+            return false;
+        };
+        tracing::warn!(to, "stepping down and transferring leadership");
+        let ready = self.prepare(to).await;
+        self.offer(&term, to, ready).await;
+        true
+    }
+
+    /// Like [`LeadershipTransfer::step_down`], but then waits for the term to end, for callers that
+    /// would otherwise retry immediately.
+    pub(super) async fn step_down_and_wait(&self, term: &LeaderTerm) {
+        if self.step_down().await {
+            // Each transfer request makes the voters withhold their votes for a while, so repeating
+            // it too soon would prevent an election.
+            let (_, longest) = self.ctx.timing.election_timeout();
+            let election_time = self.ctx.timing.owner_timeout() + longest * 2;
+            // On timeout, the caller notices that it still leads.
+            let _ = timeout(election_time, term.ended()).await;
+        }
+    }
+
+    /// Transfers leadership to `to` and returns whether that voter took over. If not, another voter
+    /// has taken over or will.
+    ///
+    /// # Errors
+    /// The target lags behind the log; this node remains the leader.
+    pub(crate) async fn transfer_to(&self, to: NodeId) -> Result<bool, SuccessorLagging> {
+        let Some(term) = LeaderTerm::current(&self.replica, &self.proposer) else {
+            return Ok(true);
+        };
+        for _ in 0..MAX_TRIES {
+            if let Some(ready) = self.prepare(to).await {
+                tracing::info!(to, "transferring leadership");
+                return Ok(self.offer(&term, to, Some(ready)).await);
+            }
+            if !term.is_current() {
+                return Ok(false);
+            }
+        }
+        Err(SuccessorLagging {
+            successor: to,
+            leader: self.ctx.node,
+        })
+    }
+
+    /// Triggers tasks due soon, pauses proposals and waits briefly for `to` to have the whole log.
+    /// No entry is appended while the returned permit is held.
+    async fn prepare(&self, to: NodeId) -> Option<OwnedSemaphorePermit> {
+        // Times out only if the log is stuck, in which case the next step fails too.
+        let _ = timeout(MAX_PAUSE, self.trigger_ahead()).await;
+        let ready = async {
+            let permit = self.proposer.quiesce().await?;
+            self.wait_until_replicated(to).await.then_some(permit)
+        };
+        timeout(MAX_PAUSE, ready).await.ok().flatten()
+    }
+
+    /// Triggers the tasks that are about to fall due, so that their owners can still run them while
+    /// there is no leader.
+    async fn trigger_ahead(&self) {
+        let clock = &self.ctx.clock;
+        let until = clock.wall().plus(TRIGGER_HORIZON);
+        let due = || {
+            let (now, state) = (clock.wall(), &self.replica.state);
+            self.ctx
+                .value_or_fail(state.write(|state| state.has_due(until, now)))
+        };
+        while self.proposer.is_open() && due() {
+            let max = self.replica.apply_ctx.dirty.max_batch_size() as u32;
+            let event = Trigger { until, max };
+            let proposal = self
+                .proposer
+                .propose(ProposalClass::Trigger, vec![event.into()]);
+            if !matches!(
+                proposal.await.first(),
+                Some(ProposalResult::Committed { .. })
+            ) {
+                return;
+            }
+        }
+    }
+
+    /// Waits until follower `to` has acknowledged the whole log. Returns `false` if Raft has
+    /// stopped.
+    async fn wait_until_replicated(&self, to: NodeId) -> bool {
+        let Some(raft) = self.replica.raft() else {
+            return false;
+        };
+        let is_replicated =
+            |metrics: &RaftMetrics<Types>| acknowledged(metrics, to) >= metrics.last_log_index;
+        let result = raft
+            .wait(None)
+            .metrics(is_replicated, "a follower has it all")
+            .await;
+        result.is_ok()
+    }
+
+    /// Offers leadership to `to`, then to the other voters in turn until one takes over. Returns
+    /// whether `to` did.
+    ///
+    /// Each voter is asked only once. A transfer request makes the voter withhold its ordinary
+    /// votes for a while, which delays the election that is the last resort.
+    async fn offer(
+        &self,
+        term: &LeaderTerm,
+        to: NodeId,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> bool {
+        let others = self.successors().into_iter().filter(|id| *id != to);
+        let targets: Vec<NodeId> = [to].into_iter().chain(others).collect();
+        // Queued proposals are now rejected, and their senders retry with the next leader.
+        self.proposer.open(0);
+        drop(permit);
+        // An uncontested election takes two fsyncs and two RPCs, far less than this. Asking another
+        // voter sooner would make it a rival candidate.
+        let offer_timeout = self.ctx.timing.heartbeat() * 6;
+        for id in targets {
+            if let Some(raft) = self.replica.raft() {
+                // An error means that Raft is stopping, which ends the term anyway.
+                let _ = raft.trigger().transfer_leader(id).await;
+            }
+            if timeout(offer_timeout, term.ended()).await.is_ok() {
+                return id == to;
+            }
+            tracing::warn!(to = id, "the voter did not take over leadership in time");
+        }
+        false
+    }
+}

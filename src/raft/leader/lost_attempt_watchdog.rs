@@ -1,0 +1,206 @@
+//! Finds overdue attempts that no executor holds, and redispatches them.
+//!
+//! The state records which attempts are open on which node, and that node's executor knows which
+//! are queued or running. An attempt that is overdue and unknown to the executor was lost, either
+//! in an undetected restart or because its outcome never reached the log.
+//!
+//! The leader asks every node to scan its own attempts. An attempt that is queued, running or
+//! awaiting the commit of its outcome is known, and so is never dispatched twice. Lost attempts are
+//! redispatched by an `Again` event; a scan that finds none writes nothing.
+
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::limits::ASSIGN_MAX;
+use crate::model::{Again, NodeId, Outcome, Seq, Span, Time};
+use crate::raft::common::executor_hooks::ExecutorHooks;
+use crate::raft::common::maintenance_jobs::{JobCounts, MaintenanceJob};
+use crate::raft::common::node_context::NodeContext;
+use crate::raft::consensus::replica::Replica;
+use crate::raft::forwarding::Forwarder;
+use crate::raft::peer_rpc::rpc_kind;
+use crate::raft::proposal::priority_queue::ProposalClass;
+use crate::raft::proposal::result::{Busy, from_wire};
+use crate::state::OpenAttempt;
+
+/// The redispatch cause recorded for attempts that the watchdog recovers.
+pub const CAUSE: &str = "watchdog";
+/// Open attempts read per acquisition of the state lock.
+const CHUNK_SIZE: usize = 4_096;
+/// Timeout for a peer's scan.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The watchdog's scan interval and grace period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Watch {
+    pub period: Span,
+    /// Only attempts overdue by at least this long are checked.
+    pub after: Span,
+}
+
+impl Default for Watch {
+    /// A scan is cheap: a millisecond per ten thousand overdue attempts. The grace period is half a
+    /// minute, after which no attempt can still be in transit between two threads of a node.
+    fn default() -> Watch {
+        Watch {
+            period: Span::seconds(10),
+            after: Span::seconds(30),
+        }
+    }
+}
+
+/// The maintenance job that recovers lost attempts.
+pub(crate) struct Watchdog {
+    ctx: Arc<NodeContext>,
+    replica: Arc<Replica>,
+    forward: Arc<Forwarder>,
+    executor: Arc<dyn ExecutorHooks>,
+    pub(super) settings: Watch,
+}
+
+impl Watchdog {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        forward: Arc<Forwarder>,
+        executor: Arc<dyn ExecutorHooks>,
+        settings: Watch,
+    ) -> Watchdog {
+        Watchdog {
+            ctx: replica.ctx.clone(),
+            replica,
+            forward,
+            executor,
+            settings,
+        }
+    }
+
+    /// Runs one scan on every member.
+    ///
+    /// # Errors
+    /// No node could scan, or a redispatch could not be committed.
+    pub(crate) async fn scan(&self) -> Result<JobCounts, Busy> {
+        let jobs = &self.replica.apply_ctx.jobs;
+        jobs.run(MaintenanceJob::Watchdog, self.scan_all_nodes())
+            .await
+    }
+
+    async fn scan_all_nodes(&self) -> Result<JobCounts, Busy> {
+        let members = self.replica.members();
+        let scans = members.keys().map(|id| self.scan_node(*id));
+        let results = futures::future::join_all(scans).await;
+        let mut sum = JobCounts::default();
+        let mut failed = None;
+        for counts in results {
+            match counts {
+                Ok(counts) => {
+                    sum.examined += counts.examined;
+                    sum.processed += counts.processed;
+                }
+                // A node that is down runs no attempts; the next scan asks the new owners of its
+                // shards.
+                Err(busy) => failed = Some(busy),
+            }
+        }
+        match failed {
+            Some(busy) if members.len() < 2 || matches!(busy, Busy::Unknown) => Err(busy),
+            _ => Ok(sum),
+        }
+    }
+
+    async fn scan_node(&self, node: NodeId) -> Result<JobCounts, Busy> {
+        if node == self.ctx.node {
+            return self.scan_local().await;
+        }
+        let response = self
+            .replica
+            .request(node, rpc_kind::WATCHDOG_SCAN, &(), SCAN_TIMEOUT);
+        let (examined, processed) = from_wire(response.await)?;
+        Ok(JobCounts {
+            examined,
+            processed,
+        })
+    }
+
+    /// Scans this node's open attempts and redispatches the lost ones.
+    ///
+    /// # Errors
+    /// The redispatch could not be committed.
+    pub(crate) async fn scan_local(&self) -> Result<JobCounts, Busy> {
+        let until = self.ctx.clock.wall().since(Time(self.settings.after.0));
+        let mut counts = JobCounts::default();
+        let mut lost = Vec::new();
+        let mut after = None;
+        loop {
+            let chunk = self.overdue(after, Time(until.0)).await?;
+            counts.examined += chunk.len() as u64;
+            after = chunk.last().map(|open| (open.at, open.seq));
+            lost.extend(self.find_lost(&chunk));
+            if chunk.len() < CHUNK_SIZE || lost.len() >= ASSIGN_MAX {
+                break;
+            }
+        }
+        lost.truncate(ASSIGN_MAX);
+        if !lost.is_empty() {
+            counts.processed = self.redispatch(&lost).await?;
+        }
+        Ok(counts)
+    }
+
+    /// Returns a chunk of this node's overdue attempts, after the executor has been notified of all
+    /// of them.
+    async fn overdue(
+        &self,
+        after: Option<(Time, Seq)>,
+        until: Time,
+    ) -> Result<Vec<OpenAttempt>, Busy> {
+        let (chunk, index) = self.replica.state.read(|state| {
+            let chunk = state.overdue(self.ctx.node, after, until, CHUNK_SIZE);
+            (chunk, state.applied())
+        });
+        let mut applied = self.replica.apply_ctx.applied.subscribe();
+        let caught_up = applied.wait_for(|at| *at >= index).await;
+        caught_up.map_err(|_| Busy::NoLeader)?;
+        Ok(chunk)
+    }
+
+    /// Returns the attempts that are still open but unknown to the executor.
+    fn find_lost(&self, chunk: &[OpenAttempt]) -> Vec<OpenAttempt> {
+        let known = self.executor.tracks(chunk);
+        let unknown = chunk.iter().zip(known).filter(|(_, known)| !known);
+        let unknown: Vec<OpenAttempt> = unknown.map(|(open, _)| *open).collect();
+        let me = (self.ctx.node, self.ctx.boot);
+        self.replica.state.read(|state| {
+            // Re-check the state, because the executor has also forgotten attempts that have just
+            // finished; the state records that first. Skip attempts from before a restart: they are
+            // redispatched with their shards once the leader notices the restart.
+            let lost = |open: &OpenAttempt| {
+                let ownership = state.owner_of(open.hash);
+                state.is_unstarted(open) && (ownership.node != me.0 || ownership.boot == me.1)
+            };
+            unknown.into_iter().filter(lost).collect()
+        })
+    }
+
+    async fn redispatch(&self, lost: &[OpenAttempt]) -> Result<u64, Busy> {
+        let first = lost.first().map(|open| open.seq.0);
+        tracing::warn!(
+            count = lost.len(),
+            first,
+            "redispatching overdue attempts that no executor holds"
+        );
+        let event = Again {
+            attempts: lost.iter().map(|open| (open.seq, open.fence)).collect(),
+            cause: CAUSE.into(),
+        };
+        let mut results = self
+            .forward
+            .commit(ProposalClass::Trigger, vec![event.into()])
+            .await;
+        match results.pop().unwrap_or(Err(Busy::Unknown))?.outcome {
+            Outcome::Counted { count, .. } => Ok(u64::from(count)),
+            _ => Ok(0),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Applies exclusion calendars to the occurrences that the planner proposes.
+//!
+//! Calendars are read at proposal time and the event records their versions. Every leader therefore
+//! computes the same result, and the state machine rejects the range if a calendar has changed
+//! since.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::timer_queue::PlanQueue;
+use crate::calendar::{Calendar, Plan, calendar_memo, current};
+use crate::model::{Event, Excluded, FireObserved, FireSchedules, Observed};
+use crate::state::{Memo, SharedState};
+
+/// Parsed calendars and their versions, keyed by the name of their metadata entry.
+#[derive(Default)]
+pub(super) struct CalendarCache(BTreeMap<Arc<str>, (u64, Option<Arc<Calendar>>)>);
+
+impl CalendarCache {
+    /// Adds calendar exclusions to the event if any of its schedules uses a calendar.
+    pub(super) fn with_exclusions(
+        &mut self,
+        event: FireSchedules,
+        upcoming: &PlanQueue,
+        state: &SharedState,
+    ) -> Event {
+        let plan = |id: &Arc<str>| {
+            let plan = upcoming.schedules.get(id)?.plan.as_ref()?;
+            plan.calendars().map(|_| plan)
+        };
+        let mut stretches = event.stretches.iter();
+        if !stretches.any(|stretch| plan(&stretch.id).is_some()) {
+            return event.into();
+        }
+        let mut event = FireObserved::from(event);
+        for observed in &mut event.stretches {
+            if let Some(plan) = plan(&observed.stretch.id) {
+                self.apply_calendars(observed, plan, state);
+            }
+        }
+        event.into()
+    }
+
+    fn apply_calendars(&mut self, observed: &mut Observed, plan: &Plan, state: &SharedState) {
+        for name in plan.calendars().into_iter().flat_map(|spec| &spec.except) {
+            let name: Arc<str> = calendar_memo(name).into();
+            let memo = state.read(|state| state.memo(&name).cloned());
+            let version = self.refresh(&name, memo);
+            observed.memos.push((name, version));
+        }
+        let find = |name: &str| self.0.get(&*calendar_memo(name))?.1.clone();
+        let plan = plan.clone().observing(find);
+        let planned = observed.stretch.occurrences.iter();
+        let excluded = planned.filter_map(|(planned, _)| {
+            let ruling = plan.ruling(*planned)?;
+            Some(Excluded {
+                planned: *planned,
+                calendar: ruling.calendar,
+                instead: ruling.instead,
+            })
+        });
+        observed.excluded = excluded.collect();
+    }
+
+    /// Refreshes the cached calendar and returns its version, or 0 if it does not exist.
+    fn refresh(&mut self, name: &Arc<str>, memo: Option<Memo>) -> u64 {
+        let Some(memo) = memo else {
+            self.0.remove(name);
+            return 0;
+        };
+        let cached = self.0.get(name).map(|(version, _)| *version);
+        if cached != Some(memo.version) {
+            let calendar = match current(&memo.text) {
+                Ok(calendar) => Some(Arc::new(calendar)),
+                Err(why) => {
+                    tracing::error!(
+                        calendar = &**name,
+                        why,
+                        "cannot parse the calendar; it excludes no dates"
+                    );
+                    None
+                }
+            };
+            self.0.insert(name.clone(), (memo.version, calendar));
+        }
+        memo.version
+    }
+}

@@ -1,0 +1,477 @@
+//! Operator-driven membership changes: adding, removing and replacing nodes, and transferring
+//! leadership.
+//!
+//! Any node accepts a request and forwards it to the leader. A leader that is itself being removed
+//! transfers leadership first, and its successor makes the change.
+
+use bincode::{Decode, Encode};
+use openraft::ChangeMembers;
+use openraft::errors::{ChangeMembershipError, ClientWriteError};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::MembershipManager;
+use super::bootstrap::{JoinRequest, JoinResponse, fetch_status};
+use super::error::{ChangeError, MembershipError, WipedNode};
+use crate::model::NodeId;
+use crate::raft::common::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::consensus::openraft_types::{Member, Raft};
+use crate::raft::peer_rpc::rpc_kind;
+
+/// How long a command is retried while there is no leader or leadership keeps moving.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the leader waits for a new node to catch up before it tells the caller to retry.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// A replacement fails if the new node is unreachable for this long.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node being removed may take to finish its running attempts. The rest are
+/// redispatched.
+const FINISH_ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of leadership transfers during one command.
+const MAX_TRANSFERS: u32 = 8;
+
+/// An operator's command, executed by the leader.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) enum AdminCommand {
+    Remove { id: NodeId },
+    Replace { old: NodeId, new: JoinRequest },
+    TransferLeadership { to: Option<NodeId> },
+}
+
+/// The status of a command that was not rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum CommandStatus {
+    Done,
+    /// Leadership was transferred; send the command to the new leader.
+    Transferred,
+    /// The command is not complete; retry with the current leader.
+    Retry,
+}
+
+impl MembershipManager {
+    /// Removes a node permanently and reassigns its shards.
+    pub(crate) async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
+        // Drain first if possible. An unreachable node loses its shards when its lease expires.
+        let drained = self.drain(id, true).await.is_ok();
+        if drained {
+            let is_idle = |members: &MembershipManager| members.has_no_open_attempts(id);
+            self.wait_until(is_idle, FINISH_ATTEMPTS_TIMEOUT).await;
+        }
+        if let Err(error) = self.command(AdminCommand::Remove { id }).await {
+            if drained {
+                // Fails only if the node is down, and a restart clears the drain flag anyway.
+                let _ = self.drain(id, false).await;
+            }
+            return Err(error);
+        }
+        self.wait_visible(|members| !members.is_member(id)).await;
+        Ok(())
+    }
+
+    /// Adds the node listening at `peer` and, once it has caught up, swaps it for `old` in one
+    /// membership change, so the number of voters never drops.
+    ///
+    /// # Errors
+    /// The new node may already have been added as a learner.
+    pub(crate) async fn replace(
+        &self,
+        old: NodeId,
+        id: NodeId,
+        peer: String,
+    ) -> Result<(), MembershipError> {
+        let new = self.probe_new_node(id, peer, false).await?;
+        self.command(AdminCommand::Replace { old, new }).await?;
+        self.wait_visible(|members| !members.is_member(old)).await;
+        Ok(())
+    }
+
+    /// Transfers leadership to `to`, or to the healthiest voter, and returns the new leader.
+    pub(crate) async fn transfer_leadership(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, MembershipError> {
+        let before = self.replica.leader();
+        self.command(AdminCommand::TransferLeadership { to })
+            .await?;
+        let moved = |members: &MembershipManager| {
+            let leader = members.nodes.live_leader().ok();
+            match to {
+                Some(to) => leader == Some(to),
+                None => leader.is_some() && leader != before,
+            }
+        };
+        // Wait until the new leader is active, which takes a moment after its election.
+        match self.wait_until(moved, OUTCOME_TIMEOUT).await {
+            true => self
+                .replica
+                .leader()
+                .ok_or(MembershipError::NoLeaderAfterTransfer),
+            false => Err(MembershipError::TransferTimeout),
+        }
+    }
+
+    /// Waits briefly until the leader's change is visible on this node, because the caller will
+    /// read from here next. Times out only if this node is partitioned, which its status then
+    /// shows.
+    pub(super) async fn wait_visible(
+        &self,
+        condition: impl Fn(&MembershipManager) -> bool,
+    ) -> bool {
+        self.wait_until(condition, LEADER_TIMEOUT).await
+    }
+
+    async fn wait_until(
+        &self,
+        condition: impl Fn(&MembershipManager) -> bool,
+        limit: Duration,
+    ) -> bool {
+        let retry = RetryTimer::start();
+        while !condition(self) {
+            if !retry.wait_to_retry(limit).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn is_member(&self, id: NodeId) -> bool {
+        self.replica.members().contains_key(&id)
+    }
+
+    /// Sends a command to the current leader, retrying across leader changes.
+    async fn command(&self, command: AdminCommand) -> Result<(), MembershipError> {
+        let (mut retry, mut transfers) = (RetryTimer::start(), 0);
+        loop {
+            let progress = match self.replica.leader() {
+                Some(leader) if leader == self.ctx.node => self.execute(command.clone()).await?,
+                Some(leader) => self.forward_command(leader, &command).await?,
+                None if !retry.has_elapsed(OUTCOME_TIMEOUT) => CommandStatus::Retry,
+                None => return Err(MembershipError::NoLeader),
+            };
+            match progress {
+                CommandStatus::Done => return Ok(()),
+                CommandStatus::Transferred => transfers += 1,
+                CommandStatus::Retry => {}
+            }
+            if let AdminCommand::Replace { old, new } = &command
+                && self.replica.leader().is_some()
+            {
+                // Catching up has no deadline as long as the new node responds.
+                self.wait_reachable(*old, new).await?;
+                retry = RetryTimer::start();
+            }
+            if transfers > MAX_TRANSFERS || !retry.wait_to_retry(COMMAND_TIMEOUT).await {
+                return Err(MembershipError::UnstableLeadership);
+            }
+        }
+    }
+
+    async fn forward_command(
+        &self,
+        leader: NodeId,
+        command: &AdminCommand,
+    ) -> Result<CommandStatus, MembershipError> {
+        if !self.is_member(leader) {
+            return Ok(CommandStatus::Retry);
+        }
+        let limit = match command {
+            // A leader of an older release responds only after the new node has caught up.
+            AdminCommand::Replace { .. } => COMMAND_TIMEOUT + OUTCOME_TIMEOUT,
+            _ => OUTCOME_TIMEOUT,
+        };
+        let response = self
+            .replica
+            .request(leader, rpc_kind::ADMIN_COMMAND, command, limit);
+        let result: Result<_, String> = response.await.map_err(MembershipError::OutcomeUnknown)?;
+        result.map_err(MembershipError::Remote)
+    }
+
+    /// Waits until the new node of a replacement responds to a status request.
+    async fn wait_reachable(&self, old: NodeId, new: &JoinRequest) -> Result<(), MembershipError> {
+        let retry = RetryTimer::start();
+        while let Err(source) = fetch_status(&self.replica.peers, new.id, &new.peer).await {
+            // The node may be restarting.
+            if !retry.wait_to_retry(UNREACHABLE_TIMEOUT).await {
+                return Err(MembershipError::ReplacementUnreachable {
+                    old,
+                    new: new.id,
+                    source,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Queries the node at `peer` and builds its join request.
+    async fn probe_new_node(
+        &self,
+        id: NodeId,
+        peer: String,
+        voter: bool,
+    ) -> Result<JoinRequest, MembershipError> {
+        let status = fetch_status(&self.replica.peers, id, &peer).await?;
+        if status.cluster != 0 && !status.members.iter().any(|(member, _)| *member == id) {
+            return Err(MembershipError::OtherCluster { id, peer });
+        }
+        let (http, incarnation) = (status.http, status.incarnation);
+        Ok(JoinRequest {
+            id,
+            peer,
+            http,
+            incarnation,
+            voter,
+        })
+    }
+
+    /// Adds the node listening at `peer` to the cluster, as a voter or a learner.
+    pub(crate) async fn add(
+        self: &Arc<Self>,
+        id: NodeId,
+        peer: String,
+        voter: bool,
+    ) -> Result<(), MembershipError> {
+        let join = self.probe_new_node(id, peer, voter).await?;
+        self.add_node(join).await?;
+        self.wait_visible(|members| members.is_member(id)).await;
+        Ok(())
+    }
+
+    /// Adds a node as a learner, through the leader, and starts its promotion if it is to vote.
+    pub(crate) async fn add_node(
+        self: &Arc<Self>,
+        join: JoinRequest,
+    ) -> Result<(), MembershipError> {
+        let replica = &self.replica;
+        let leader = replica.leader();
+        let leader = leader.ok_or(MembershipError::NoLeader)?;
+        if leader != self.ctx.node {
+            let response = replica.request(leader, rpc_kind::JOIN, &join, OUTCOME_TIMEOUT);
+            let joined: JoinResponse = response.await?;
+            return joined.map(drop).map_err(MembershipError::Remote);
+        }
+        let raft = replica.raft().ok_or(MembershipError::NotRunning)?;
+        let (id, voter) = (join.id, join.voter);
+        match replica.members().get(&id) {
+            Some(existing) if existing.incarnation != join.incarnation => {
+                return Err(WipedNode(id).into());
+            }
+            Some(_) if !voter || replica.voters().contains(&id) => return Ok(()),
+            Some(_) => {}
+            None => {
+                let member = member(&join);
+                let added = raft.add_learner(id, member, false).await;
+                added.map_err(|e| match is_retryable(&e) {
+                    true => MembershipError::ChangeInProgress,
+                    false => Box::new(e).into(),
+                })?;
+            }
+        }
+        if voter {
+            // Promotion continues in the background.
+            self.promote(join);
+        }
+        Ok(())
+    }
+
+    /// Handles a join request: either a node asks to be added, or the leader tells this node to
+    /// become a voter. Returns the cluster id.
+    pub(crate) async fn join(
+        self: &Arc<Self>,
+        request: JoinRequest,
+    ) -> Result<u128, MembershipError> {
+        if request.id == self.ctx.node && self.is_member(request.id) {
+            self.want_promotion();
+            return Ok(self.me().cluster);
+        }
+        self.add_node(request).await.map(|()| self.me().cluster)
+    }
+
+    /// Executes an operator's command if this node is the leader.
+    pub(crate) async fn execute(
+        &self,
+        command: AdminCommand,
+    ) -> Result<CommandStatus, MembershipError> {
+        let raft = self.replica.raft().ok_or(MembershipError::NotRunning)?;
+        if self.replica.leader() != Some(self.ctx.node) {
+            return Ok(CommandStatus::Retry);
+        }
+        match command {
+            AdminCommand::Remove { id } => self.remove_as_leader(raft, id).await,
+            AdminCommand::Replace { old, new } => self.replace_as_leader(raft, old, new).await,
+            AdminCommand::TransferLeadership { to } => self.transfer_as_leader(to).await,
+        }
+    }
+
+    async fn remove_as_leader(
+        &self,
+        raft: &Raft,
+        id: NodeId,
+    ) -> Result<CommandStatus, MembershipError> {
+        let voters = self.replica.voters();
+        if !self.is_member(id) {
+            return Err(MembershipError::NotMember(id));
+        }
+        if !voters.contains(&id) {
+            let change = ChangeMembers::RemoveNodes([id].into());
+            return apply_change(raft, change).await;
+        }
+        let remaining: Vec<NodeId> = voters
+            .iter()
+            .copied()
+            .filter(|other| *other != id)
+            .collect();
+        if remaining.is_empty() {
+            return Err(MembershipError::OnlyVoter(id));
+        }
+        self.check_quorum(&remaining)?;
+        if id == self.ctx.node {
+            let transferred = self.transfer_to(self.transfer.successor()).await;
+            return transferred.map(|_| CommandStatus::Transferred);
+        }
+        let done = apply_change(raft, ChangeMembers::RemoveVoters([id].into())).await?;
+        tracing::warn!(node = id, "removed a node from the cluster");
+        Ok(done)
+    }
+
+    /// Checks that a quorum of the remaining voters is reachable. Otherwise the cluster could
+    /// commit nothing after the change.
+    fn check_quorum(&self, remaining: &[NodeId]) -> Result<(), MembershipError> {
+        let reachable = remaining.iter().filter(|id| self.nodes.is_reachable(**id));
+        let (reachable, needed) = (reachable.count(), remaining.len() / 2 + 1);
+        match reachable >= needed {
+            true => Ok(()),
+            false => Err(MembershipError::WouldLoseQuorum {
+                reachable,
+                remaining: remaining.len(),
+                needed,
+            }),
+        }
+    }
+
+    async fn replace_as_leader(
+        &self,
+        raft: &Raft,
+        old: NodeId,
+        new: JoinRequest,
+    ) -> Result<CommandStatus, MembershipError> {
+        let id = new.id;
+        if old == id {
+            return Err(MembershipError::ReplacementHasSameId);
+        }
+        let members = self.replica.members();
+        if !members.contains_key(&old) {
+            return match members.contains_key(&id) {
+                // Already done: this is a retry after a lost response.
+                true => Ok(CommandStatus::Done),
+                false => Err(MembershipError::NotMember(old)),
+            };
+        }
+        if members
+            .get(&id)
+            .is_some_and(|existing| existing.incarnation != new.incarnation)
+        {
+            return Err(WipedNode(id).into());
+        }
+        let voters = self.replica.voters();
+        if !members.contains_key(&id) {
+            match raft.add_learner(id, member(&new), false).await {
+                Ok(_) => {}
+                Err(e) if is_retryable(&e) => return Ok(CommandStatus::Retry),
+                Err(e) => return Err(Box::new(e).into()),
+            }
+        }
+        if !self.has_caught_up(raft, id, CATCH_UP_TIMEOUT).await {
+            return Ok(CommandStatus::Retry);
+        }
+        if !voters.contains(&old) {
+            return apply_change(raft, ChangeMembers::RemoveNodes([old].into())).await;
+        }
+        let mut remaining: Vec<NodeId> = voters
+            .iter()
+            .copied()
+            .filter(|other| *other != old)
+            .collect();
+        if !remaining.contains(&id) {
+            remaining.push(id);
+        }
+        self.check_quorum(&remaining)?;
+        if old == self.ctx.node {
+            let transferred = self.transfer_to(self.transfer.successor()).await;
+            return transferred.map(|_| CommandStatus::Transferred);
+        }
+        let done = apply_change(
+            raft,
+            ChangeMembers::ReplaceAllVoters(remaining.into_iter().collect()),
+        )
+        .await?;
+        tracing::warn!(node = old, by = id, "replaced a node");
+        Ok(done)
+    }
+
+    async fn transfer_as_leader(
+        &self,
+        to: Option<NodeId>,
+    ) -> Result<CommandStatus, MembershipError> {
+        match to {
+            Some(to) if to == self.ctx.node => return Ok(CommandStatus::Done),
+            Some(to) if !self.replica.voters().contains(&to) => {
+                return Err(MembershipError::NotVoter(to));
+            }
+            Some(to) if !self.nodes.is_reachable(to) => {
+                return Err(MembershipError::NotResponding(to));
+            }
+            Some(to) if self.nodes.declines_shards(to) => {
+                return Err(MembershipError::DeclinesLeadership(to));
+            }
+            _ => {}
+        }
+        let any_target = to.is_none();
+        let to = to.or_else(|| self.transfer.successor());
+        // A slow target may have taken over by now. If not, the command is retried.
+        Ok(match self.transfer_to(to).await? || any_target {
+            true => CommandStatus::Done,
+            false => CommandStatus::Transferred,
+        })
+    }
+
+    /// Transfers leadership to `to` and returns whether that node took over.
+    async fn transfer_to(&self, to: Option<NodeId>) -> Result<bool, MembershipError> {
+        let to = to.ok_or(MembershipError::NoSuccessor)?;
+        let transfer = self.transfer.clone();
+        // Spawned, because a transfer must not be cancelled halfway.
+        let transferred = tokio::spawn(async move { transfer.transfer_to(to).await });
+        Ok(transferred.await??)
+    }
+}
+
+fn member(join: &JoinRequest) -> Member {
+    Member {
+        peer: join.peer.clone(),
+        http: join.http.clone(),
+        incarnation: join.incarnation,
+    }
+}
+
+/// Applies a membership change. Removed voters are not retained as learners.
+async fn apply_change(
+    raft: &Raft,
+    change: ChangeMembers<NodeId, Member>,
+) -> Result<CommandStatus, MembershipError> {
+    match raft.change_membership(change, false).await {
+        Ok(_) => Ok(CommandStatus::Done),
+        Err(e) if is_retryable(&e) => Ok(CommandStatus::Retry),
+        Err(e) => Err(Box::new(e).into()),
+    }
+}
+
+/// Returns whether a membership change failed without effect and can be retried: this node is not
+/// the leader, or another change is in progress.
+pub(crate) fn is_retryable(e: &ChangeError) -> bool {
+    matches!(
+        e.api_error(),
+        Some(
+            ClientWriteError::ForwardToLeader(_)
+                | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))
+        )
+    )
+}

@@ -1,0 +1,95 @@
+//! Drains a node of its shards, at an operator's request or before a graceful shutdown.
+
+use std::time::Duration;
+
+use super::MembershipManager;
+use super::error::DrainError;
+use crate::model::NodeId;
+use crate::raft::peer_rpc::rpc_kind;
+
+/// How long to wait for a drain. The node keeps draining after the timeout.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Extra time for a forwarded drain request, so that the drained node times out first.
+const FORWARDING_GRACE: Duration = Duration::from_secs(1);
+
+impl MembershipManager {
+    /// Drains a node and waits until it owns no shards, or undrains it and returns immediately.
+    pub(crate) async fn drain(&self, node: NodeId, drain: bool) -> Result<(), DrainError> {
+        if node == self.ctx.node {
+            return self.drain_local(drain).await;
+        }
+        if !self.replica.members().contains_key(&node) {
+            return Err(DrainError::NotMember(node));
+        }
+        let timeout = DRAIN_TIMEOUT + FORWARDING_GRACE;
+        let response = self.replica.request(node, rpc_kind::DRAIN, &drain, timeout);
+        let drained: Result<(), String> = response.await?;
+        drained.map_err(DrainError::Remote)?;
+        if drain {
+            self.wait_visible(|members| !members.replica.owns_shards(node))
+                .await;
+        }
+        Ok(())
+    }
+
+    /// Drains or undrains this node.
+    pub(crate) async fn drain_local(&self, drain: bool) -> Result<(), DrainError> {
+        self.local.drain(drain);
+        tracing::info!(drain, "the drain flag was changed");
+        self.nodes.announce_status();
+        if !drain {
+            return Ok(());
+        }
+        let drained = tokio::time::timeout(DRAIN_TIMEOUT, self.wait_until_drained());
+        drained.await.map_err(|_| DrainError::Timeout)
+    }
+
+    /// Drains this node for shutdown. Returns when it owns no shards or no other node can take
+    /// them.
+    pub(crate) async fn drain_for_shutdown(&self) {
+        self.local.set_stopping();
+        self.nodes.announce_status();
+        let no_successor = async {
+            while self.has_successor() {
+                #[allow(clippy::disallowed_methods)]
+                // Polls, because peers come and go without a notification.
+                tokio::time::sleep(self.ctx.timing.heartbeat()).await;
+            }
+        };
+        tokio::select! {
+            () = self.wait_until_drained() => {}
+            () = no_successor => {}
+        }
+    }
+
+    /// Returns whether another voter is reachable and accepts shards.
+    fn has_successor(&self) -> bool {
+        let (now, lease) = (self.ctx.now(), self.ctx.timing.owner_lease());
+        let (me, registry) = (self.ctx.node, &self.nodes.registry);
+        let others = self.replica.voters().into_iter().filter(|id| *id != me);
+        let accepts_shards = |id: NodeId| {
+            let last_heard = registry.time_since_report(id, now);
+            let report = registry.report(id);
+            last_heard.is_some_and(|silent| silent < lease)
+                && report.is_some_and(|(f, _)| !f.declines_shards)
+        };
+        others.into_iter().any(accepts_shards)
+    }
+
+    /// Returns whether a drained node has finished all its attempts, according to the local state.
+    pub(super) fn has_no_open_attempts(&self, node: NodeId) -> bool {
+        let state = &self.replica.state;
+        state.read(|state| state.attempts_in_foreign_shards(node).is_empty())
+    }
+
+    /// Waits until this node owns no shards.
+    async fn wait_until_drained(&self) {
+        let mut applied = self.replica.apply_ctx.applied.subscribe();
+        let is_own = |(owner, _): &(NodeId, u64)| *owner == self.ctx.node;
+        while self.nodes.current_owners().await.iter().any(is_own) {
+            // Wait with a timeout, because a stalled node applies no entries and so is never
+            // notified.
+            let _ = tokio::time::timeout(self.ctx.timing.heartbeat(), applied.changed()).await;
+        }
+    }
+}

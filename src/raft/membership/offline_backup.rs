@@ -1,0 +1,151 @@
+//! Builds a backup from a copy of a stopped node's files: its checkpoint, then its log.
+//!
+//! The log is replayed to its end, not just to the commit index that the node recorded. A follower
+//! learns of a commit after the client does, so any of its entries may have been acknowledged.
+//!
+//! Salvage mode, for corrupt files, stops at the first unreadable entry. Later entries refer to the
+//! results of earlier ones, so replaying across a gap would produce a state that never existed.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::quorum_recovery::BoxError;
+use crate::log::{EngineKind, Entry, Identity, LogEntryKind, LogFault, LogStore, SalvagedLog};
+use crate::model::{Batch, Level, NodeId};
+use crate::raft::common::store_dir::FsStoreDir;
+use crate::raft::consensus::data_dir_consistency;
+use crate::raft::consensus::openraft_types::position;
+use crate::raft::consensus::snapshot_store::SnapshotStore;
+use crate::state::{BackupEncoder, State};
+
+/// Log bytes replayed between two checkpoints, which bounds memory.
+const REPLAY_BYTES: usize = 8 << 20;
+
+/// The part of a node's log that a backup covers.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct BackupCoverage {
+    /// The node's id, or `None` if a corrupt directory was salvaged without its identity file.
+    pub node: Option<NodeId>,
+    /// The term of the last entry. Among nodes, the one with the highest term and index has the
+    /// most complete log.
+    pub term: u64,
+    pub index: u64,
+    /// Entries replayed on top of the checkpoint.
+    pub replayed: u64,
+    /// Number of replayed entries that the node did not know to be committed. When salvaging
+    /// corrupt files, that is all of them.
+    pub unconfirmed: u64,
+    /// When salvaging corrupt files, the highest index found in the log. The log may have been
+    /// longer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_found: Option<u64>,
+}
+
+enum OfflineLog {
+    Intact(LogStore),
+    Salvaged(SalvagedLog),
+}
+
+impl OfflineLog {
+    fn read(&self, from: u64) -> Result<Vec<Entry>, LogFault> {
+        match self {
+            OfflineLog::Intact(log) => log.read(from..u64::MAX, REPLAY_BYTES),
+            OfflineLog::Salvaged(log) => log.read(from, REPLAY_BYTES),
+        }
+    }
+}
+
+/// Replays the log in `copy` into the store there, which leaves `copy` unfit to start a node. With
+/// `salvage`, the log and the identity may be missing, stale or corrupt.
+///
+/// # Errors
+/// Files are missing, corrupt or from a newer version, or the disk is full.
+pub fn backup_offline(
+    copy: &Path,
+    identity: Option<Identity>,
+    salvage: bool,
+    version: &str,
+) -> Result<(BackupEncoder, BackupCoverage), BoxError> {
+    const EMPTY: &str = "this node has no data: it never joined a cluster";
+    let store_dir = Arc::new(FsStoreDir::open(copy.join("state"))?);
+    let (mut state, metadata) = SnapshotStore::open(store_dir)?.open_state()?;
+    let checkpoint = metadata.applied().map(|id| position(&id));
+    let first = checkpoint.map_or(0, |at| at.index + 1);
+    let log = if salvage {
+        OfflineLog::Salvaged(SalvagedLog::open(copy, first)?)
+    } else {
+        let log = LogStore::open(copy, EngineKind::Auto)?;
+        data_dir_consistency::check(&identity.ok_or(EMPTY)?, &log, &metadata)?;
+        if let Some(purged) = log.bounds().purged.filter(|at| at.index >= first) {
+            return Err(format!(
+                "entries {first} to {} are in neither the checkpoint nor the log; use another node",
+                purged.index
+            )
+            .into());
+        }
+        OfflineLog::Intact(log)
+    };
+
+    let (mut last, mut next) = (checkpoint, first);
+    loop {
+        let entries = log.read(next)?;
+        // Entries of an older term were superseded by a snapshot just before the node stopped.
+        let continues = |entry: &Entry| last.is_none_or(|at| at.term <= entry.at.term);
+        if !entries.first().is_some_and(continues) {
+            break;
+        }
+        for entry in entries {
+            if entry.at.index != next {
+                return Err(format!("log entry {next} is missing; use another node").into());
+            }
+            replay(&mut state, &entry)?;
+            (last, next) = (Some(entry.at), next + 1);
+        }
+        state.checkpoint_now(Vec::new())?;
+    }
+    check_level(state.level())?;
+
+    let last = last.ok_or(match salvage {
+        true => "there is no checkpoint, and the beginning of the log is missing or corrupt",
+        false => EMPTY,
+    })?;
+    let (committed, last_found) = match &log {
+        OfflineLog::Intact(log) => (log.committed(), None),
+        OfflineLog::Salvaged(log) => (None, log.last_index()),
+    };
+    let confirmed = committed.map_or(0, |at| at.index + 1).max(first);
+    let coverage = BackupCoverage {
+        node: identity.map(|identity| identity.node),
+        term: last.term,
+        index: last.index,
+        replayed: next - first,
+        unconfirmed: next.saturating_sub(confirmed),
+        last_found,
+    };
+    let (image, ..) = state.image()?.ok_or(EMPTY)?;
+    let cluster = identity.map_or(0, |identity| identity.cluster);
+    let backup = BackupEncoder::new(image, version, format!("{cluster:032x}"))?;
+    Ok((backup.ok_or(EMPTY)?, coverage))
+}
+
+fn replay(state: &mut State, entry: &Entry) -> Result<(), BoxError> {
+    match entry.kind {
+        LogEntryKind::Batch => {
+            let batch = Batch::decode(&entry.payload)?;
+            state.prepare(&batch)?;
+            state.apply(entry.at.index, batch, &mut Vec::new());
+        }
+        LogEntryKind::Blank | LogEntryKind::Membership => state.advance(entry.at.index),
+    }
+    Ok(())
+}
+
+/// Fails if the state's feature level is higher than this release supports.
+pub(super) fn check_level(level: Level) -> Result<(), BoxError> {
+    if level > Level::NEWEST {
+        return Err(format!("the data is at feature level {level}: use a newer horolog").into());
+    }
+    Ok(())
+}

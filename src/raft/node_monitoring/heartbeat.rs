@@ -1,0 +1,235 @@
+//! Heartbeats between all members. They carry soft state (clocks, load, state hashes and dispatch
+//! leases) outside the log, so that an idle cluster writes nothing.
+
+use bincode::{Decode, Encode};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Nodes;
+use super::status_report::NodeReport;
+use super::up_down_logging::LivenessLog;
+use crate::model::{Level, NodeId};
+use crate::raft::consensus::openraft_types::Member;
+use crate::raft::peer_rpc::{CallError, rpc_kind};
+
+/// Part of the fatal error of a removed node. The CLI matches it to exit with a distinct status,
+/// because restarting will not help.
+pub const REMOVED: &str = "is no longer a member of its cluster";
+/// How long a removed node keeps running to finish in-flight requests, which may include its own
+/// removal. It starts no attempts, because its lease is not renewed.
+const REMOVAL_GRACE: Duration = Duration::from_secs(2);
+
+/// Timeout for small control requests to a peer.
+pub(super) const CONTROL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A heartbeat request or response.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct Heartbeat {
+    pub(crate) report: NodeReport,
+    /// In a response: the sender's term if it is the leader and the requester is not a member;
+    /// otherwise 0.
+    pub(crate) removed_in: u64,
+    /// The sender's wall clock in microseconds.
+    pub(crate) wall_us: u64,
+    /// In a request: the sender wants a dispatch lease. In a response: the sender is the leader and
+    /// has a quorum.
+    pub(crate) wants_lease_or_leads: bool,
+    /// In a response: a lease is granted, based on a quorum that the leader confirmed this many
+    /// microseconds ago.
+    pub(crate) lease_age_us: Option<u64>,
+}
+
+fn ticker(period: Duration) -> tokio::time::Interval {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    ticks
+}
+
+impl Nodes {
+    /// Pings every peer, and checks clock skew and state hashes, until shutdown.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let period = self.ctx.timing.heartbeat();
+        let mut ticks = ticker(period);
+        let mut electable = true;
+        let mut liveness = LivenessLog::default();
+        let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
+        loop {
+            tokio::select! {
+                () = self.ctx.stop.cancelled() => return,
+                Some(id) = pings.next() => {
+                    in_flight.remove(&id);
+                    // Evaluate once all peers have responded, or when the next round starts.
+                    if !in_flight.is_empty() {
+                        continue;
+                    }
+                }
+                _ = ticks.tick() => self.ping_all(&mut in_flight, &pings),
+                () = self.heartbeat_now.notified() => self.ping_all(&mut in_flight, &pings),
+                // Request a lease from the new leader now, because the one from the previous leader
+                // may be about to expire.
+                () = self.replica.apply_ctx.new_term.notified() => {
+                    self.record_new_leader();
+                    self.ping_all(&mut in_flight, &pings);
+                }
+            }
+            if self.check_clock(period) != electable {
+                electable = !electable;
+                if let Some(raft) = self.replica.raft() {
+                    raft.runtime_config().elect(electable);
+                }
+            }
+            let interval = self.heartbeat_interval();
+            if interval != ticks.period() {
+                ticks = ticker(interval);
+            }
+            self.check_state_hashes();
+            liveness.update(&self);
+        }
+    }
+
+    /// Treats a term's first applied entry as evidence that its leader has a quorum, unless the
+    /// entry was replayed from this node's own log.
+    fn record_new_leader(&self) {
+        let new = self.replica.applied() > self.replica.index_at_startup();
+        if let Some(leader) = self.replica.leader().filter(|_| new) {
+            self.leader_tracker.record_leader(leader, self.ctx.now());
+        }
+    }
+
+    /// Pings each peer that has no ping in flight, so that a hanging peer delays no other lease.
+    fn ping_all(
+        self: &Arc<Self>,
+        in_flight: &mut BTreeSet<NodeId>,
+        pings: &FuturesUnordered<BoxFuture<'static, NodeId>>,
+    ) {
+        for (id, member) in self.replica.members() {
+            self.replica.peers.set_recorded_address(id, &member.peer);
+            if id != self.ctx.node && in_flight.insert(id) {
+                let nodes = self.clone();
+                let ping = async move {
+                    // A response that takes longer than a lease is useless, because the lease is
+                    // counted from the request.
+                    let timeout = nodes.ctx.timing.owner_lease();
+                    nodes.ping(id, member, timeout).await;
+                    id
+                };
+                pings.push(ping.boxed());
+            }
+        }
+    }
+
+    /// Sends one heartbeat and processes the response. The clock offset is estimated at the
+    /// midpoint of the round trip.
+    async fn ping(&self, id: NodeId, member: Member, timeout: Duration) {
+        let sent_us = self.ctx.clock.raw_us();
+        let sent = self.ctx.now();
+        let ping = Heartbeat {
+            report: self.report(false),
+            removed_in: 0,
+            wall_us: sent_us,
+            wants_lease_or_leads: !self.local.is_clock_skewed(),
+            lease_age_us: None,
+        };
+        let to = (id, member.peer.as_str());
+        let request = self
+            .replica
+            .peers
+            .request(to, rpc_kind::PING, &ping, timeout);
+        let response: Heartbeat = match request.await {
+            Ok(response) => response,
+            Err(error) => {
+                self.stale_check.mark_unreachable(id);
+                if matches!(error, CallError::Rejected { .. }) {
+                    self.leader_tracker.record_rejection(&error.to_string());
+                }
+                return;
+            }
+        };
+        self.check_removal(id, response.removed_in);
+        if let Some(age) = response.lease_age_us
+            && !self.local.is_clock_skewed()
+        {
+            // Count the lease from when the request was sent. The leader counts from its response,
+            // which is later, so the lease expires on this node first.
+            let contact = sent.saturating_sub(Duration::from_micros(age));
+            self.accept_lease((id, response.report.boot), contact);
+        }
+        let now = self.ctx.now();
+        if response.wants_lease_or_leads || response.lease_age_us.is_some() {
+            self.leader_tracker.record_leader(id, sent);
+            let applied = self.replica.applied();
+            self.leader_tracker
+                .record_progress(response.report.applied, applied, now);
+        }
+        let middle_us = sent_us as i64 + (now.saturating_sub(sent).as_micros() / 2) as i64;
+        self.registry.record(
+            response.report.clone(),
+            now,
+            response.wall_us as i64 - middle_us,
+        );
+        self.send_high_water_mark(&member, &response.report).await;
+        self.refresh_profile(id, &response).await;
+    }
+
+    /// Responds to a peer's heartbeat, granting a dispatch lease if possible.
+    pub(crate) fn handle_heartbeat(&self, from: NodeId, ping: Heartbeat) -> Heartbeat {
+        if ping.report.level < Level::GUARDED {
+            self.stale_check.confirm(from);
+        }
+        let granted = self.grant_lease(ping.report, ping.wants_lease_or_leads);
+        Heartbeat {
+            report: self.report(false),
+            removed_in: 0,
+            wall_us: self.ctx.clock.raw_us(),
+            wants_lease_or_leads: self.has_quorum(self.ctx.now(), self.ctx.timing.owner_lease()),
+            lease_age_us: granted.map(|age| age.as_micros() as u64),
+        }
+    }
+
+    /// Returns a heartbeat response that only tells the peer of its removal, or `None` if this node
+    /// is not the leader.
+    pub(crate) fn removal_notice(&self) -> Option<Heartbeat> {
+        Some(Heartbeat {
+            removed_in: self.replica.leader_term()?,
+            report: NodeReport {
+                node: self.ctx.node,
+                ..NodeReport::default()
+            },
+            wall_us: self.ctx.clock.raw_us(),
+            wants_lease_or_leads: false,
+            lease_age_us: None,
+        })
+    }
+
+    /// Fails this node, after a grace period, if the leader reports it as removed. Ignores leaders
+    /// of earlier terms, whose membership may be outdated.
+    fn check_removal(&self, leader: NodeId, removed_in: u64) {
+        let removed = removed_in > 0 && removed_in >= self.replica.term();
+        let now = self.ctx.now();
+        if removed && now.saturating_sub(*self.removed.get_or_init(|| now)) >= REMOVAL_GRACE {
+            self.ctx.fail(format!(
+                "node {} {REMOVED}, according to the leader, node {leader}; delete its data \
+                 directory and rejoin with a new --id and --join",
+                self.ctx.node
+            ));
+        }
+    }
+
+    /// Fails this node if its state hash differs from the majority's at the same index, so that
+    /// corrupt state is not served.
+    fn check_state_hashes(&self) {
+        let ours: Vec<_> = self.replica.state.read(|state| state.hashes().collect());
+        let recent = &ours[ours.len().saturating_sub(4)..];
+        let voters = self.replica.voters();
+        if let Some((index, ours, majority)) = self.registry.find_divergence(&voters, recent) {
+            self.ctx.fail(format!(
+                "this node's state differs from the majority's at log index {index} ({ours} here, \
+                 {majority} there); replace it: wipe its directory and add it under a new id"
+            ));
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The nodes that are available to run remote attempts, used for placement.
+
+use std::collections::BTreeMap;
+
+use super::Nodes;
+use crate::model::NodeId;
+use crate::raft::common::executor_hooks::HandlerNames;
+
+/// A node that can accept remote attempts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LiveNode {
+    pub node: NodeId,
+    /// Executor utilisation, from 0 to 1.
+    pub load: f64,
+    pub labels: BTreeMap<String, String>,
+    /// Names of the handlers registered by the embedding program.
+    pub handlers: HandlerNames,
+}
+
+/// The leader and the available nodes, according to recent heartbeats.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LiveNodes {
+    pub leader: Option<NodeId>,
+    /// This node, and the peers that responded within the lease and are not draining, ordered by
+    /// id.
+    pub live: Vec<LiveNode>,
+}
+
+impl Nodes {
+    /// Returns the leader and the nodes available for placement.
+    pub(crate) fn live_nodes(&self) -> LiveNodes {
+        let (now, lease) = (self.ctx.now(), self.ctx.timing.owner_lease());
+        let live_node = |node: NodeId| {
+            if node == self.ctx.node {
+                return Some(LiveNode {
+                    node,
+                    load: self.executor.load(),
+                    labels: self.labels.clone(),
+                    handlers: self.handlers.clone(),
+                });
+            }
+            let silent = self.registry.time_since_report(node, now)?;
+            let (report, _) = self.registry.report(node)?;
+            (silent < lease && !report.declines_shards).then(|| LiveNode {
+                node,
+                load: f64::from(report.load) / 1_000.0,
+                labels: report.labels,
+                handlers: report.handlers,
+            })
+        };
+        LiveNodes {
+            leader: self.replica.leader(),
+            live: self
+                .replica
+                .members()
+                .into_keys()
+                .filter_map(live_node)
+                .collect(),
+        }
+    }
+}

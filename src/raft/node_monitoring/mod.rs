@@ -1,0 +1,174 @@
+//! Heartbeats between nodes, and what is derived from them: liveness, the current leader and
+//! dispatch leases.
+//!
+//! ```text
+//! heartbeat.rs           pings every peer
+//! status_report.rs       the status report in each heartbeat, and the registry of reports
+//! timing_and_stalls.rs   each peer's timing profile and stall state
+//! clock_skew.rs          detects a skewed local clock
+//! up_down_logging.rs     logs peers that go down and come back
+//! leader_tracking.rs     whether a leader is alive and this node has caught up
+//! dispatch_lease.rs      dispatch leases granted to owners
+//! leader_lease.rs        the leader's own lease, based on quorum acknowledgements
+//! peer_authorization.rs  which requests non-members may make
+//! stale_data_dir.rs      detects a data directory that was rolled back
+//! live_nodes.rs          the nodes available for remote attempts
+//! shard_owners.rs        shard owners, also on a stalled node
+//! ```
+
+pub(crate) mod clock_skew;
+pub(crate) mod dispatch_lease;
+pub(crate) mod heartbeat;
+pub(crate) mod leader_lease;
+pub(crate) mod leader_tracking;
+pub(crate) mod live_nodes;
+pub(crate) mod peer_authorization;
+mod shard_owners;
+pub(crate) mod stale_data_dir;
+pub(crate) mod status_report;
+pub(crate) mod timing_and_stalls;
+pub(crate) mod up_down_logging;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+use crate::model::NodeId;
+use crate::model::limits::HASHES_KEPT;
+use crate::raft::common::executor_hooks::{ExecutorHooks, HandlerNames};
+use crate::raft::common::node_context::NodeContext;
+use crate::raft::common::node_health::LocalStatus;
+use crate::raft::consensus::replica::Replica;
+use crate::raft::proposal::proposer::Proposer;
+
+use dispatch_lease::Leases;
+use leader_tracking::LeaderTracker;
+use stale_data_dir::StaleCheck;
+use status_report::{NodeReport, PeerRegistry};
+use timing_and_stalls::PeerProfiles;
+
+/// This node's knowledge of its peers, maintained by heartbeats.
+pub(crate) struct Nodes {
+    ctx: Arc<NodeContext>,
+    local: Arc<LocalStatus>,
+    replica: Arc<Replica>,
+    proposer: Arc<Proposer>,
+    executor: Arc<dyn ExecutorHooks>,
+    /// This node's labels, matched by task placement rules.
+    labels: BTreeMap<String, String>,
+    handlers: HandlerNames,
+    pub(crate) registry: PeerRegistry,
+    pub(crate) leases: Leases,
+    leader_tracker: LeaderTracker,
+    stale_check: StaleCheck,
+    profiles: PeerProfiles,
+    /// When this node last accepted an append from a member, in monotonic microseconds.
+    last_append_us: AtomicU64,
+    /// When this node first learned of its removal, on the monotonic clock.
+    removed: OnceLock<Duration>,
+    /// How far this node's clock is ahead of the cluster's median.
+    skew_us: AtomicI64,
+    /// Requests an immediate heartbeat round.
+    heartbeat_now: Notify,
+    /// Wakes the lease loop when this node becomes the leader.
+    became_leader: Notify,
+}
+
+impl Nodes {
+    pub(crate) fn new(
+        local: Arc<LocalStatus>,
+        replica: Arc<Replica>,
+        proposer: Arc<Proposer>,
+        executor: Arc<dyn ExecutorHooks>,
+        labels: BTreeMap<String, String>,
+        handlers: HandlerNames,
+    ) -> Nodes {
+        Nodes {
+            ctx: replica.ctx.clone(),
+            local,
+            replica,
+            proposer,
+            executor,
+            labels,
+            handlers,
+            registry: PeerRegistry::default(),
+            leases: Leases::default(),
+            leader_tracker: LeaderTracker::default(),
+            stale_check: StaleCheck::default(),
+            profiles: PeerProfiles::default(),
+            last_append_us: AtomicU64::new(0),
+            removed: OnceLock::new(),
+            skew_us: AtomicI64::new(0),
+            heartbeat_now: Notify::new(),
+            became_leader: Notify::new(),
+        }
+    }
+
+    /// Builds this node's status report, with all retained state hashes if `all` is set.
+    pub(crate) fn report(&self, all: bool) -> NodeReport {
+        let kept = if all { HASHES_KEPT } else { 3 };
+        let (applied, mut hashes) = self.replica.state.read(|state| {
+            let mut hashes: Vec<_> = state.hashes().collect();
+            if all {
+                hashes.push((state.applied(), state.hash()));
+                hashes.dedup_by_key(|(index, _)| *index);
+            }
+            (state.applied(), hashes)
+        });
+        let surplus = hashes.len().saturating_sub(kept + usize::from(all));
+        hashes.drain(..surplus);
+        // Report only entries whose effects have reached the executor, because leases are granted
+        // on this index.
+        let applied = applied.min(self.replica.applied());
+        // Report only fsynced entries, because peers use this index to detect a data directory that
+        // was rolled back.
+        let applied = applied.min(self.replica.durable());
+        NodeReport {
+            node: self.ctx.node,
+            boot: self.ctx.boot,
+            version: env!("CARGO_PKG_VERSION").into(),
+            load: (self.executor.load() * 1_000.0) as u16,
+            applied,
+            checkpoint: self.replica.checkpoint(),
+            hashes,
+            scrub: self.local.scrub_stats(),
+            disk_low: self.local.is_disk_low(),
+            declines_shards: self.local.declines_shards()
+                || self.local.is_clock_skewed()
+                || self.local.is_on_probation(),
+            queue_age_ms: self.executor.queue_age().as_millis() as u64,
+            monotonic_us: self.ctx.now().as_micros() as u64,
+            level: self.replica.apply_ctx.levels.supported(),
+            labels: self.labels.clone(),
+            handlers: self.handlers.clone(),
+        }
+    }
+
+    /// Returns whether `id` is this node or has responded within the last eight heartbeats.
+    pub(crate) fn is_reachable(&self, id: NodeId) -> bool {
+        let fresh = self.ctx.timing.heartbeat() * 8;
+        let silent = self.registry.time_since_report(id, self.ctx.now());
+        id == self.ctx.node || silent.is_some_and(|silent| silent <= fresh)
+    }
+
+    /// Returns whether a peer wants to own no shards (it is draining or stalled), according to its
+    /// last lease request or heartbeat response.
+    pub(crate) fn declines_shards(&self, id: NodeId) -> bool {
+        let latest = self.leases.last_request(id).map(|request| request.report);
+        let latest = latest.or_else(|| self.registry.report(id).map(|(report, _)| report));
+        latest.is_some_and(|report| report.declines_shards)
+    }
+
+    /// Reports a change in this node's status to the leader immediately.
+    pub(crate) fn announce_status(&self) {
+        self.heartbeat_now.notify_one();
+        self.replica.apply_ctx.owners_changed.notify_one();
+    }
+
+    /// Returns whether this node has learned that it was removed from the cluster.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed.get().is_some()
+    }
+}

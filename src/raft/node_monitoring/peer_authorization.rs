@@ -1,0 +1,98 @@
+//! Decides which requests a peer may make. Knowing the cluster's secret and id does not prove
+//! membership: the peer may have been removed or not yet added.
+//!
+//! A node that lags may not know a new member, and may need to replicate from it or vote for it. So
+//! an unknown peer is treated as a non-member only while this node is up to date, that is, while it
+//! follows a member or leads a quorum, or if the peer is known to have been removed.
+
+use std::sync::atomic::Ordering;
+
+use super::Nodes;
+use crate::raft::peer_rpc::{Hello, rpc_kind};
+
+/// A peer's membership status, as far as this node can tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallerStatus {
+    Member,
+    /// Possibly a member that this node does not know yet.
+    Unknown,
+    /// Certainly not a member.
+    NonMember,
+}
+
+impl CallerStatus {
+    /// Returns whether such a caller may make requests of this kind.
+    pub(crate) fn allows(self, kind: u8) -> bool {
+        match kind {
+            rpc_kind::STATUS | rpc_kind::JOIN => true,
+            rpc_kind::APPEND
+            | rpc_kind::SNAPSHOT
+            | rpc_kind::VOTE
+            | rpc_kind::PRE_VOTE
+            | rpc_kind::PING
+            | rpc_kind::HIGH_WATER_MARK => self != CallerStatus::NonMember,
+            _ => self == CallerStatus::Member,
+        }
+    }
+}
+
+impl Nodes {
+    /// Classifies the peer that sent `hello`.
+    pub(crate) fn classify_caller(&self, hello: &Hello, cluster: u128) -> CallerStatus {
+        if hello.cluster == 0 || hello.cluster != cluster {
+            return CallerStatus::NonMember;
+        }
+        match self.replica.incarnation_of(hello.from) {
+            // This node is still joining and has no membership to check against.
+            Err(()) => return CallerStatus::Member,
+            Ok(Some(incarnation)) if incarnation == hello.incarnation => {
+                return CallerStatus::Member;
+            }
+            Ok(_) => {}
+        }
+        let (_, longest) = self.ctx.timing.election_timeout();
+        let (now, last_append_us) = (self.ctx.now(), self.last_append_us.load(Ordering::SeqCst));
+        let since_us = (now.as_micros() as u64).saturating_sub(last_append_us);
+        let has_leader = last_append_us > 0 && since_us < longest.as_micros() as u64;
+        // Use the lease, because a partitioned leader believes that it leads indefinitely.
+        let is_leader = self.leases.is_valid(now, self.ctx.timing);
+        let removed = &self.replica.apply_ctx.removed;
+        match has_leader || is_leader || removed.contains((hello.from, hello.incarnation)) {
+            true => CallerStatus::NonMember,
+            false => CallerStatus::Unknown,
+        }
+    }
+
+    /// Records that this node has just accepted an append from a member.
+    pub(crate) fn record_leader_contact(&self) {
+        let now_us = self.ctx.now().as_micros() as u64;
+        self.last_append_us.store(now_us, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn non_members_may_only_query_status_and_join() {
+        use CallerStatus::{Member, NonMember, Unknown};
+        let all = 0..=u8::MAX;
+        let allowed = |caller: CallerStatus| -> Vec<u8> {
+            all.clone().filter(|k| caller.allows(*k)).collect()
+        };
+        assert_eq!(allowed(NonMember), [rpc_kind::STATUS, rpc_kind::JOIN]);
+        let for_catching_up = [
+            rpc_kind::STATUS,
+            rpc_kind::APPEND,
+            rpc_kind::VOTE,
+            rpc_kind::PRE_VOTE,
+            rpc_kind::SNAPSHOT,
+            rpc_kind::PING,
+            rpc_kind::HIGH_WATER_MARK,
+            rpc_kind::JOIN,
+        ];
+        assert_eq!(allowed(Unknown), for_catching_up);
+        assert_eq!(allowed(Member).len(), 256);
+    }
+}

@@ -1,0 +1,217 @@
+//! The RPC client: a pool of peer connections, opened on demand and reopened after a failure.
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::Mutex as AsyncMutex;
+
+use super::cluster_secret::ClusterSecret;
+use super::connection_rejection::{PeerRejection, RejectionLog};
+use super::handshake::{self, NodeIdentity};
+use super::rpc_connection::{CallError, RpcConnection};
+use super::tls::explain_tls_error;
+use super::{ConnectionClass, Network, rpc_kind};
+use crate::model::{NodeId, decode, encode};
+
+type ConnectionSlot = Arc<AsyncMutex<Option<Arc<RpcConnection>>>>;
+
+/// The pool of outbound connections, one per address and connection class.
+pub(crate) struct PeerClient {
+    me: Mutex<NodeIdentity>,
+    secret: ClusterSecret,
+    network: Arc<dyn Network>,
+    connections: Mutex<BTreeMap<(String, ConnectionClass), ConnectionSlot>>,
+    rejections: RejectionLog,
+    addresses: Mutex<BTreeMap<NodeId, PeerAddress>>,
+}
+
+/// The address of a member.
+struct PeerAddress {
+    /// The address in the membership.
+    recorded: String,
+    /// The address at which the member was actually found. If all nodes move at once, there is no
+    /// leader to update the membership.
+    discovered: Option<String>,
+}
+
+impl PeerClient {
+    pub(crate) fn new(
+        me: NodeIdentity,
+        secret: ClusterSecret,
+        network: Arc<dyn Network>,
+    ) -> PeerClient {
+        PeerClient {
+            me: Mutex::new(me),
+            secret,
+            network,
+            connections: Mutex::default(),
+            rejections: RejectionLog::default(),
+            addresses: Mutex::default(),
+        }
+    }
+
+    /// Sets the cluster id that this node presents, and closes the connections that were opened
+    /// with the previous one.
+    pub(crate) fn set_cluster_id(&self, cluster: u128) {
+        self.me
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .cluster = cluster;
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
+    }
+
+    /// Replaces the secret for new connections in both directions.
+    pub(crate) fn reload_secret(&self, text: &str) {
+        self.secret.reload(text);
+    }
+
+    pub(crate) fn me(&self) -> NodeIdentity {
+        *self.me.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a member's address from the membership.
+    pub(crate) fn set_recorded_address(&self, node: NodeId, address: &str) {
+        let mut addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if addresses
+            .get(&node)
+            .is_none_or(|entry| entry.recorded != address)
+        {
+            let (recorded, discovered) = (address.to_owned(), None);
+            addresses.insert(
+                node,
+                PeerAddress {
+                    recorded,
+                    discovered,
+                },
+            );
+        }
+    }
+
+    /// Overrides a member's recorded address with the one at which it responds. Returns whether
+    /// that is a change.
+    pub(crate) fn set_discovered_address(&self, node: NodeId, address: &str) -> bool {
+        let mut addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(entry) = addresses.get_mut(&node) else {
+            return false;
+        };
+        let discovered = (address != entry.recorded).then(|| address.to_owned());
+        let changed = entry.discovered != discovered;
+        entry.discovered = discovered;
+        changed
+    }
+
+    /// Returns the address to dial for a member whose recorded address is `address`.
+    pub(crate) fn resolve(&self, node: NodeId, address: &str) -> String {
+        let addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let entry = addresses
+            .get(&node)
+            .filter(|entry| entry.recorded == address);
+        let discovered = entry.and_then(|entry| entry.discovered.clone());
+        discovered.unwrap_or_else(|| address.to_owned())
+    }
+
+    /// Returns a member's latest recorded address.
+    pub(crate) fn recorded_address(&self, node: NodeId) -> Option<String> {
+        let addresses = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        addresses.get(&node).map(|entry| entry.recorded.clone())
+    }
+
+    /// Sends a raw request to a peer. `to` is the expected node id, or 0 to accept any node.
+    pub(crate) async fn call(
+        &self,
+        (to, address): (NodeId, &str),
+        class: ConnectionClass,
+        kind: u8,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        let address = &*self.resolve(to, address);
+        let unsent = |reason: String| CallError::Unsent {
+            address: address.into(),
+            reason,
+        };
+        let start = tokio::time::Instant::now();
+        let conn = tokio::time::timeout(timeout, self.connect(to, address, class))
+            .await
+            .map_err(|_| unsent("connecting took too long".into()))??;
+        conn.call(kind, body, timeout.saturating_sub(start.elapsed()))
+            .await
+    }
+
+    /// Sends a typed request to a peer. A response that cannot be decoded counts as lost.
+    pub(crate) async fn request<A: Decode<()>>(
+        &self,
+        to: (NodeId, &str),
+        kind: u8,
+        message: &impl Encode,
+        timeout: Duration,
+    ) -> Result<A, CallError> {
+        let (class, body) = (rpc_kind::connection_class(kind), encode(message).into());
+        let response = self.call(to, class, kind, body, timeout).await?;
+        decode(&response).map_err(|e| CallError::Lost {
+            address: to.1.into(),
+            reason: e.to_string(),
+        })
+    }
+
+    async fn connect(
+        &self,
+        to: NodeId,
+        address: &str,
+        class: ConnectionClass,
+    ) -> Result<Arc<RpcConnection>, CallError> {
+        let shared = {
+            let mut connections = self
+                .connections
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            connections
+                .entry((address.to_owned(), class))
+                .or_default()
+                .clone()
+        };
+        let mut slot = shared.lock().await;
+        if let Some(conn) = slot.as_ref().filter(|conn| conn.is_open()) {
+            return Ok(conn.clone());
+        }
+        let failed = |e: std::io::Error| match PeerRejection::from_io_error(&e) {
+            Some(rejection) => {
+                self.rejections
+                    .warn(address, &format!("cannot connect to {address}: {e}"));
+                CallError::rejected(address, rejection)
+            }
+            None => CallError::Unsent {
+                address: address.into(),
+                reason: e.to_string(),
+            },
+        };
+        let handshaken = async {
+            let mut connection = self.network.dial(address.to_owned()).await?;
+            let expected = (to, connection.certificate_node);
+            let (stream, class) = (&mut *connection.stream, class as u8);
+            let macs = handshake::dial(stream, self.me(), expected, class, &self.secret).await?;
+            Ok((connection.stream, macs))
+        };
+        let (stream, macs) = handshaken.await.map_err(|e| failed(explain_tls_error(e)))?;
+        let conn = Arc::new(RpcConnection::new(address.to_owned(), stream, macs));
+        *slot = Some(conn.clone());
+        Ok(conn)
+    }
+}

@@ -1,0 +1,137 @@
+//! The cluster secret. It may have several values, so that it can be rotated node by node: all are
+//! accepted, and they are tried in order.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use subtle::ConstantTimeEq;
+
+use crate::model::NodeId;
+
+/// Maximum number of values in the cluster secret. Each enlarges the handshake, and a rotation
+/// needs only two.
+pub(super) const SECRET_VALUES_MAX: usize = 4;
+/// Maximum number of protocol 1 dialers for which the next key to try is remembered. When it is
+/// exceeded, all restart at the first key.
+const MAX_LEGACY_DIALERS: usize = 256;
+
+/// The key derived from one value of the secret, or `None` if no secret is configured.
+#[derive(Clone, Copy)]
+pub(super) struct SecretKey(Option<[u8; 32]>);
+
+impl SecretKey {
+    /// Computes a MAC over the handshake transcript, so that the proof cannot be reused elsewhere.
+    pub(super) fn proof(&self, parts: &[&[u8]]) -> [u8; 32] {
+        let Some(key) = &self.0 else { return [0; 32] };
+        let mut hasher = blake3::Hasher::new_keyed(key);
+        for part in parts {
+            hasher.update(part);
+        }
+        *hasher.finalize().as_bytes()
+    }
+
+    /// Returns the password for the key exchange: all zeros if no secret is configured.
+    pub(super) fn bytes(&self) -> [u8; 32] {
+        self.0.unwrap_or_default()
+    }
+}
+
+/// The keys of the cluster secret. Clones share them.
+#[derive(Clone)]
+pub(crate) struct ClusterSecret(Arc<Inner>);
+
+struct Inner {
+    /// One key per value of the secret. Never empty.
+    keys: RwLock<Arc<[SecretKey]>>,
+    /// The number of failed handshakes per protocol 1 dialer, which selects the key to try next.
+    legacy_failures: Mutex<BTreeMap<NodeId, usize>>,
+    require_signing: Arc<AtomicBool>,
+}
+
+impl Default for ClusterSecret {
+    fn default() -> ClusterSecret {
+        ClusterSecret::new(None)
+    }
+}
+
+impl ClusterSecret {
+    /// Parses whitespace-separated values.
+    pub(crate) fn new(text: Option<&str>) -> ClusterSecret {
+        ClusterSecret::require_signing(text, Arc::default())
+    }
+
+    /// Like [`ClusterSecret::new`], but rejects peers that do not sign once `require_signing` is
+    /// set.
+    pub(crate) fn require_signing(text: Option<&str>, required: Arc<AtomicBool>) -> ClusterSecret {
+        let keys = text.and_then(derive_keys);
+        ClusterSecret(Arc::new(Inner {
+            keys: RwLock::new(keys.unwrap_or_else(|| Arc::new([SecretKey(None)]))),
+            legacy_failures: Mutex::default(),
+            require_signing: required,
+        }))
+    }
+
+    /// Replaces the values for future handshakes. Empty text is ignored, so a reload cannot disable
+    /// authentication.
+    pub(super) fn reload(&self, text: &str) {
+        let Some(keys) = derive_keys(text) else {
+            return;
+        };
+        *self.0.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
+    }
+
+    pub(super) fn requires_signing(&self) -> bool {
+        self.0.require_signing.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn keys(&self) -> Arc<[SecretKey]> {
+        let keys = self.0.keys.read().unwrap_or_else(PoisonError::into_inner);
+        keys.clone()
+    }
+
+    /// Returns the key that produced `proof`, if any.
+    pub(super) fn find_key(&self, proof: &[u8; 32], parts: &[&[u8]]) -> Option<SecretKey> {
+        let keys = self.keys();
+        let matches_proof = |key: &&SecretKey| bool::from(key.proof(parts).ct_eq(proof));
+        keys.iter().find(matches_proof).copied()
+    }
+
+    /// Returns the key to try with a protocol 1 dialer. In that protocol the acceptor proves the
+    /// secret first, so it has to guess which value the dialer knows.
+    pub(super) fn legacy_key(&self, dialer: NodeId) -> SecretKey {
+        let keys = self.keys();
+        let legacy_failures = self
+            .0
+            .legacy_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        keys[legacy_failures.get(&dialer).unwrap_or(&0) % keys.len()]
+    }
+
+    /// Advances to the next key after a legacy dialer disconnected or proved another value.
+    pub(super) fn advance_legacy_key(&self, dialer: NodeId) {
+        let mut legacy_failures = self
+            .0
+            .legacy_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if legacy_failures.len() >= MAX_LEGACY_DIALERS {
+            legacy_failures.clear();
+        }
+        let failures = legacy_failures.entry(dialer).or_default();
+        *failures = failures.wrapping_add(1);
+    }
+}
+
+fn derive_keys(text: &str) -> Option<Arc<[SecretKey]>> {
+    let key = |value: &str| {
+        let key = blake3::derive_key("horolog peer handshake v1", value.as_bytes());
+        SecretKey(Some(key))
+    };
+    let values = text.split_ascii_whitespace();
+    let keys: Arc<[SecretKey]> = values.clone().take(SECRET_VALUES_MAX).map(key).collect();
+    if values.count() > SECRET_VALUES_MAX {
+        tracing::warn!("only the first {SECRET_VALUES_MAX} values of the cluster secret are used");
+    }
+    (!keys.is_empty()).then_some(keys)
+}

@@ -1,0 +1,223 @@
+//! The RPC server: accepts peer connections, authenticates them and dispatches their requests.
+
+use bytes::Bytes;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncWriteExt, BufReader, BufWriter};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::cluster_secret::ClusterSecret;
+use super::connection_limits::{ConnectionLimiter, HANDSHAKE_TIMEOUT, PeerConnectionPermit};
+use super::connection_rejection::{PeerRejection, RejectionLog};
+use super::frame::{BODY_BYTES_MAX, FAILED, Frame, FrameMac};
+use super::handshake::{self, FrameMacs, Hello, NodeIdentity};
+use super::tls::explain_tls_error;
+use super::{Connecting, InboundConnection, Listener, PeerConnection};
+
+/// Maximum number of concurrent requests per connection.
+const MAX_CONCURRENT_REQUESTS: usize = 512;
+/// Delay after a failed accept, which usually means that the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A pending response. An error is sent to the caller immediately, so that it does not wait for its
+/// timeout.
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
+
+/// Handles requests from authenticated peers.
+pub(crate) trait RpcHandler: Send + Sync + 'static {
+    /// Returns this node's current identity.
+    fn me(&self) -> NodeIdentity;
+    /// Decides whether to accept a peer that has proved that it knows the cluster secret.
+    fn admit(&self, hello: &Hello) -> Result<(), PeerRejection>;
+    /// Handles one request.
+    fn handle(self: Arc<Self>, hello: Arc<Hello>, kind: u8, body: Bytes) -> ResponseFuture;
+}
+
+/// Serves peer connections until shutdown.
+pub(crate) async fn serve(
+    mut listener: Box<dyn Listener>,
+    handler: Arc<impl RpcHandler>,
+    secret: ClusterSecret,
+    stop: CancellationToken,
+) {
+    let rejections = Arc::new(RejectionLog::default());
+    let (limiter, tracker) = (ConnectionLimiter::default(), TaskTracker::new());
+    loop {
+        let accepted = tokio::select! {
+            () = stop.cancelled() => break,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok(InboundConnection { connection, from }) => {
+                let (handler, secret, stop) = (handler.clone(), secret.clone(), stop.clone());
+                let (rejections, permit) = (rejections.clone(), limiter.admit(&from));
+                let close = permit.close.clone();
+                tracker.spawn(async move {
+                    tokio::select! {
+                        () = stop.cancelled() => {}
+                        () = close.cancelled() => {}
+                        ended = serve_connection(connection, handler, secret, permit) => match ended {
+                            // This node rejected the peer. Warn, because the peer's log may go
+                            // unread.
+                            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
+                                rejections.warn(&from, &format!("rejected a peer at {from}: {e}"));
+                            }
+                            Err(e) => tracing::debug!("peer connection ended: {e}"),
+                            Ok(()) => {}
+                        }
+                    }
+                });
+            }
+            Err(e) => {
+                rejections.warn("", &format!("cannot accept a peer: {e}"));
+                #[allow(clippy::disallowed_methods)] // Gives other connections time to close.
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+    tracker.close();
+    tracker.wait().await;
+}
+
+async fn serve_connection(
+    connecting: Connecting,
+    handler: Arc<impl RpcHandler>,
+    secret: ClusterSecret,
+    mut permit: PeerConnectionPermit,
+) -> io::Result<()> {
+    let authenticate = async {
+        let PeerConnection {
+            mut stream,
+            certificate_node,
+        } = connecting.await.map_err(explain_tls_error)?;
+        let (me, admit) = (handler.me(), |hello: &Hello| handler.admit(hello));
+        let result = handshake::accept(&mut *stream, me, certificate_node, &secret, admit).await;
+        result
+            .map_err(explain_tls_error)
+            .map(|(hello, macs)| (Arc::new(hello), macs, stream))
+    };
+    let (hello, macs, stream) = match tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticate).await {
+        Ok(result) => result?,
+        Err(_) => return Err(io::Error::other("the handshake timed out")),
+    };
+    permit.authenticate(&hello);
+    let FrameMacs {
+        outbound,
+        mut inbound,
+    } = macs;
+    let (read, write) = tokio::io::split(stream);
+    let (responses, inbox) = mpsc::channel(MAX_CONCURRENT_REQUESTS);
+    let sender = send(BufWriter::new(write), outbound, inbox);
+    let receiver = async {
+        let mut read = BufReader::with_capacity(64 << 10, read);
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
+        loop {
+            let frame = Frame::read(&mut read, &mut inbound, BODY_BYTES_MAX).await?;
+            let Ok(permit) = permits.clone().acquire_owned().await else {
+                return Ok(());
+            };
+            // Queries do not hold a request permit: they may be long polls, which have a limit of
+            // their own and would otherwise block the requests that extend workers' leases.
+            let permit = (frame.kind != super::rpc_kind::QUERY).then_some(permit);
+            let response = handler
+                .clone()
+                .handle(hello.clone(), frame.kind, frame.body);
+            let responses = responses.clone();
+            tokio::spawn(async move {
+                let (kind, body) = match response.await {
+                    Ok(body) => (frame.kind, body),
+                    Err(reason) => (FAILED, reason.into()),
+                };
+                let id = frame.id;
+                // The connection may have ended meanwhile.
+                let _ = responses.send(Frame { id, kind, body }).await;
+                drop(permit);
+            });
+        }
+    };
+    tokio::select! {
+        ended = sender => ended,
+        ended = receiver => ended,
+    }
+}
+
+async fn send(
+    mut write: impl tokio::io::AsyncWrite + Unpin,
+    mut mac: FrameMac,
+    mut inbox: mpsc::Receiver<Frame>,
+) -> io::Result<()> {
+    while let Some(frame) = inbox.recv().await {
+        frame.write(&mut write, &mut mac).await?;
+        while let Ok(frame) = inbox.try_recv() {
+            frame.write(&mut write, &mut mac).await?;
+        }
+        write.flush().await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::PeerListener;
+    use super::*;
+    use crate::raft::peer_rpc::{CallError, ConnectionClass, PeerClient, Tcp};
+
+    const ME: NodeIdentity = NodeIdentity {
+        cluster: 0,
+        node: 1,
+        incarnation: 1,
+    };
+
+    struct FailingHandler;
+
+    impl RpcHandler for FailingHandler {
+        fn me(&self) -> NodeIdentity {
+            ME
+        }
+        fn admit(&self, _: &Hello) -> Result<(), PeerRejection> {
+            Ok(())
+        }
+        fn handle(self: Arc<Self>, _: Arc<Hello>, _: u8, _: Bytes) -> ResponseFuture {
+            Box::pin(async { Err("not yet".into()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn handler_error_is_returned_immediately() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let stop = CancellationToken::new();
+        let server = serve(
+            Box::new(PeerListener {
+                listener,
+                acceptor: Arc::new(Tcp),
+            }),
+            Arc::new(FailingHandler),
+            ClusterSecret::default(),
+            stop.clone(),
+        );
+        let server = tokio::spawn(server);
+        let peers = PeerClient::new(ME, ClusterSecret::default(), Arc::new(Tcp));
+        let long = Duration::from_secs(60);
+        let response = peers
+            .call(
+                (1, &address),
+                ConnectionClass::Urgent,
+                1,
+                Bytes::new(),
+                long,
+            )
+            .await;
+        assert!(
+            matches!(&response, Err(CallError::Failed { reason, .. }) if reason == "not yet"),
+            "{response:?}"
+        );
+        stop.cancel();
+        server.await.unwrap();
+    }
+}

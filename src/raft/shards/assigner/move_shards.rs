@@ -1,0 +1,152 @@
+//! Executes shard moves: the old owner releases its shards or loses its lease, then an `Assign`
+//! event is committed.
+
+use std::collections::BTreeMap;
+
+use super::owner_eligibility::OwnerStatus;
+use super::{ShardAssigner, cause};
+use crate::model::limits::ASSIGN_MAX;
+use crate::model::{Again, Assign, Boot, Fence, NodeId, Seq, Shard};
+use crate::raft::peer_rpc::rpc_kind;
+use crate::raft::shards::balance::ShardMove;
+use crate::state::ShardRelease;
+
+impl ShardAssigner<'_> {
+    /// Takes shards from an owner whose lease has expired, or assigns shards that have no owner.
+    pub(super) async fn revoke(&self, from: NodeId, to: (NodeId, Boot), shards: Vec<Shard>) {
+        let (nodes, ctx) = (&self.deps.nodes, &self.deps.ctx);
+        if from == 0 {
+            return self.assign(to, shards, cause::START, &[]).await;
+        }
+        // The owner may return at any moment, so deny it a lease until the assignment is committed.
+        // After that, it gets none before it has applied the assignment.
+        if !nodes
+            .leases
+            .deny(from, ctx.now(), nodes.lease_bound(ctx.timing))
+        {
+            return;
+        }
+        tracing::warn!(
+            from,
+            to = to.0,
+            count = shards.len(),
+            "an owner's lease has expired; reassigning its shards"
+        );
+        // An owner that still responds, for example one with a skewed clock, keeps its running
+        // attempts.
+        let last_heard = nodes.registry.time_since_report(from, ctx.now());
+        let still_running = match last_heard.is_some_and(|silent| silent < ctx.timing.owner_lease())
+        {
+            true => self.release_shards(from, &shards).await.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        self.assign(to, shards, cause::LEASE, &still_running).await;
+        nodes.leases.allow(from);
+    }
+
+    /// Moves shards gracefully: the owner releases them first and finishes its running attempts.
+    pub(super) async fn hand_off(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        shards: Vec<Shard>,
+        cause: &str,
+        statuses: &BTreeMap<NodeId, OwnerStatus>,
+    ) {
+        let Some(boot) = statuses.get(&to).and_then(|status| status.boot) else {
+            return;
+        };
+        let Some(still_running) = self.release_shards(from, &shards).await else {
+            let moves = shards
+                .into_iter()
+                .map(|shard| ShardMove { shard, from, to });
+            self.unfinished.extend(moves);
+            return;
+        };
+        tracing::info!(from, to, count = shards.len(), cause, "moving shards");
+        self.assign((to, boot), shards, cause, &still_running).await;
+    }
+
+    /// Asks an owner to stop starting attempts in `shards`, and returns the attempts that it has
+    /// started and not finished. Returns `None` if there is no response, in which case the owner
+    /// may or may not have released them.
+    async fn release_shards(&self, node: NodeId, shards: &[Shard]) -> Option<Vec<(Seq, Fence)>> {
+        let deps = self.deps;
+        let (total, epoch) = deps.replica.state.read(|state| {
+            let epochs = state.shards().map(|(_, ownership)| ownership.epoch);
+            (state.shard_total(), epochs.max().unwrap_or_default())
+        });
+        let release = ShardRelease {
+            term: self.term.number,
+            total,
+            shards: shards.to_vec(),
+            epoch,
+        };
+        if node == deps.ctx.node {
+            return Some(deps.executor.release(&release));
+        }
+        let timeout = deps.ctx.timing.heartbeat() * 2;
+        let response = deps
+            .replica
+            .request(node, rpc_kind::RELEASE, &release, timeout);
+        response.await.ok()
+    }
+
+    /// Commits the assignment, split into events that are each quick to apply.
+    pub(super) async fn assign(
+        &self,
+        (node, boot): (NodeId, Boot),
+        shards: Vec<Shard>,
+        cause: &str,
+        still_running: &[(Seq, Fence)],
+    ) {
+        let open = self.deps.replica.state.read(|state| state.open_by_shard());
+        let mut batches: Vec<Vec<Shard>> = Vec::new();
+        let mut size = usize::MAX;
+        for shard in shards {
+            let attempts = open.get(usize::from(shard.0)).copied().unwrap_or(0);
+            if size.saturating_add(attempts) > ASSIGN_MAX {
+                batches.push(Vec::new());
+                size = 0;
+            }
+            size += attempts;
+            if let Some(batch) = batches.last_mut() {
+                batch.push(shard);
+            }
+        }
+        for shards in batches {
+            let event = Assign {
+                shards,
+                node,
+                boot,
+                cause: cause.into(),
+                kept: still_running.to_vec(),
+            };
+            if !self.term.commit(event.into()).await {
+                return;
+            }
+        }
+    }
+
+    /// Redispatches the attempts that `node` still has open in shards that it no longer owns.
+    pub(super) async fn redispatch_strays(&self, node: NodeId, cause: &str) {
+        loop {
+            let attempts = self
+                .deps
+                .replica
+                .state
+                .read(|state| state.attempts_in_foreign_shards(node));
+            let more = attempts.len() >= ASSIGN_MAX;
+            if attempts.is_empty() {
+                return;
+            }
+            let event = Again {
+                attempts,
+                cause: cause.into(),
+            };
+            if !self.term.commit(event.into()).await || !more {
+                return;
+            }
+        }
+    }
+}

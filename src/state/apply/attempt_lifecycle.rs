@@ -1,0 +1,285 @@
+//! Handles the life cycle of attempts: trigger, start, result, timeout and retry.
+//!
+//! A report about an attempt counts only if it carries the fencing token of the task's current,
+//! unfinished attempt. Duplicate and late reports therefore do not change the task.
+
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::limits::{OUTCOME_GRACE, TRIGGER_MAX};
+use crate::model::{
+    Accepted, AttemptEnd, Decision, Done, Failed, Fence, NodeId, Outcome, Refusal, RowKind, Seq,
+    Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
+};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+use crate::state::records::task_record::NewRow;
+
+/// How far a start or end time reported by another node may be ahead of the leader's clock. Later
+/// times are clamped.
+const MAX_REPORTED_SKEW: Span = Span::seconds(1);
+
+impl State {
+    /// Times out the attempts whose deadline has passed, then triggers due tasks. Handles at most
+    /// `event.max` tasks in total.
+    pub(super) fn trigger(&mut self, entry: EntryContext, event: &Trigger) -> Outcome {
+        let max = event.max.min(TRIGGER_MAX) as usize;
+        let (expired, more_expired) = self.table.take_deadlines(entry.now, max);
+        for seq in &expired {
+            self.handle_deadline(entry, *seq);
+        }
+        let (due, more_due) = self.table.take_due(event.until, max - expired.len());
+        let mut last = None;
+        for seq in &due {
+            let Some(task) = self.table.task(*seq) else {
+                continue;
+            };
+            let at = task.at;
+            last = Some(at);
+            if !self.skip_if_paused(entry, *seq) {
+                self.trigger_attempt(entry, *seq, RowKind::Triggered, at, None);
+            }
+        }
+        // Invariant: no waiting task is due at or before `triggered_until`, which keeps new tasks
+        // in order. If due tasks remain, one may have the same due time as the last triggered task,
+        // so stop 1 ms before that time.
+        let reached = match (more_due, last) {
+            (false, _) => event.until,
+            (true, Some(at)) => Time(at.0.saturating_sub(1)),
+            (true, None) => self.core.triggered_until,
+        };
+        self.core.triggered_until = self.core.triggered_until.max(reached);
+        Outcome::Counted {
+            count: (expired.len() + due.len()) as u32,
+            more: more_expired || more_due,
+        }
+    }
+
+    fn handle_deadline(&mut self, entry: EntryContext, seq: Seq) {
+        if bugs::on(Bug::DeadlineIgnored) {
+            return;
+        }
+        let Some(task) = self.table.task(seq) else {
+            return;
+        };
+        if task.stage.decide(Verb::Deadline) != Decision::RetryOrDead {
+            return;
+        }
+        let error: Arc<str> = match task.stage {
+            Stage::Accepted => "accepted, but not marked done in time".into(),
+            _ => "no outcome came from the attempt in time".into(),
+        };
+        let row = NewRow::of(RowKind::Retry);
+        self.retry_or_dead(entry, seq, (entry.now, Span::ZERO), error, row);
+    }
+
+    pub(super) fn started(&mut self, entry: EntryContext, event: Started) -> Outcome {
+        let mut count = 0;
+        for (seq, fence, at) in event.attempts {
+            if self.is_current_attempt(seq, fence) && self.stage(seq) == Some(Stage::Triggered) {
+                self.record_start_delay(entry, seq, at);
+                let timeout = self.spec(seq).map_or(Span::ZERO, |spec| spec.timeout());
+                let from = entry.now.max(clamp_reported_time(at, entry.now));
+                let until = from.plus(timeout).plus(OUTCOME_GRACE);
+                let row = NewRow {
+                    node: event.node,
+                    until,
+                    ..NewRow::of(RowKind::Started)
+                };
+                self.table.edit(entry, seq, row, |task| {
+                    task.stage = Stage::Running;
+                    task.at = until;
+                });
+                count += 1;
+            }
+        }
+        Outcome::Counted { count, more: false }
+    }
+
+    pub(super) fn accepted(&mut self, entry: EntryContext, event: Accepted) -> Outcome {
+        if !self.is_current_attempt(event.seq, event.fence) {
+            return self.reject_stale_result(entry, event.seq, event.fence, event.node, event.end);
+        }
+        self.record_start_delay(entry, event.seq, event.end.started);
+        let wait = self
+            .spec(event.seq)
+            .map_or(Span::ZERO, |spec| spec.accept_timeout());
+        let until = entry.now.plus(wait);
+        self.close_attempt(event.seq);
+        let row = NewRow {
+            until,
+            ..attempt_end_row(RowKind::Accepted, event.node, event.end)
+        };
+        self.table.edit(entry, event.seq, row, |task| {
+            task.stage = Stage::Accepted;
+            task.at = until;
+        });
+        Outcome::Folded
+    }
+
+    pub(super) fn done(&mut self, entry: EntryContext, event: Done) -> Outcome {
+        if !self.is_current_attempt(event.seq, event.fence) {
+            return self.reject_stale_result(entry, event.seq, event.fence, event.node, event.end);
+        }
+        self.record_start_delay(entry, event.seq, event.end.started);
+        let row = attempt_end_row(RowKind::Done, event.node, event.end);
+        self.finish(entry, event.seq, Stage::Done, "delivered", row);
+        Outcome::Folded
+    }
+
+    pub(super) fn failed(&mut self, entry: EntryContext, event: Failed) -> Outcome {
+        if !self.is_current_attempt(event.seq, event.fence) {
+            return self.reject_stale_result(entry, event.seq, event.fence, event.node, event.end);
+        }
+        if event.verdict != Verdict::Expired {
+            self.record_start_delay(entry, event.seq, event.end.started);
+            self.delay_stats.record_failure(entry.now);
+        }
+        let error = event.end.error.clone().unwrap_or_else(|| "failed".into());
+        match event.verdict {
+            Verdict::Retry { not_before } => {
+                // The back-off and the receiver's requested delay both count from the end of the
+                // attempt, even if the reporting node's clock is slightly ahead.
+                let from = entry
+                    .now
+                    .max(clamp_reported_time(event.end.ended, entry.now));
+                let row = attempt_end_row(RowKind::Retry, event.node, event.end);
+                self.retry_or_dead(entry, event.seq, (from, not_before), error, row);
+            }
+            Verdict::Final => {
+                let row = attempt_end_row(RowKind::Dead, event.node, event.end);
+                self.dead_letter(entry, event.seq, error, row);
+            }
+            Verdict::Expired => {
+                let stage = self.stage(event.seq).unwrap_or(Stage::Dead);
+                if stage.decide(Verb::Expired) == Decision::Refuse {
+                    return Outcome::Refused(Refusal::Stage { stage });
+                }
+                let row = attempt_end_row(RowKind::Expired, event.node, event.end);
+                self.dead_letter(entry, event.seq, error, row);
+            }
+        }
+        Outcome::Folded
+    }
+
+    /// Records how late an attempt started. Only the first report about the attempt is counted.
+    fn record_start_delay(&mut self, entry: EntryContext, seq: Seq, started: Time) {
+        let task = self.table.task(seq);
+        if let Some(task) = task.filter(|task| task.stage == Stage::Triggered) {
+            self.delay_stats.record_start(task.at, started, entry.now);
+        }
+    }
+
+    /// Schedules a retry if the policy allows one, and otherwise dead-letters the task. The
+    /// back-off counts from `from` and is at least `not_before`.
+    pub(super) fn retry_or_dead(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        (from, not_before): (Time, Span),
+        error: Arc<str>,
+        row: NewRow,
+    ) {
+        let Some(task) = self.table.task(seq) else {
+            return;
+        };
+        let tries = task.tries.saturating_add(1);
+        let policy = self.spec(seq).map(|spec| spec.retry()).unwrap_or_default();
+        let jitter_seed = match bugs::on(Bug::RandomJitter) {
+            true => Seq(bugs::any_number(seq.0)),
+            false => seq,
+        };
+        let next = match bugs::on(Bug::BackoffIgnored) {
+            true => from,
+            false => from.plus(policy.delay(tries, jitter_seed).max(not_before)),
+        };
+        let too_old = policy.max_age.is_some_and(|age| next > task.due.plus(age));
+        let allowed = policy.attempts() + u32::from(bugs::on(Bug::OneRetryTooMany));
+        if tries >= allowed || too_old {
+            let reason = match too_old && tries < policy.attempts() {
+                true => format!("{error}; the next attempt would come after max_age").into(),
+                false => error,
+            };
+            self.dead_letter(
+                entry,
+                seq,
+                reason,
+                NewRow {
+                    kind: RowKind::Dead,
+                    ..row
+                },
+            );
+            return;
+        }
+        self.close_attempt(seq);
+        let row = NewRow {
+            until: next,
+            error: Some(error.clone()),
+            ..row
+        };
+        self.table.edit(entry, seq, row, |task| {
+            task.stage = Stage::Retrying;
+            task.at = next;
+            task.tries = tries;
+            task.error = Some(error);
+        });
+        self.trigger_if_due(entry, seq);
+    }
+
+    /// Returns whether `fence` is the fencing token of the task's current, unfinished attempt.
+    pub(super) fn is_current_attempt(&self, seq: Seq, fence: Fence) -> bool {
+        self.table.task(seq).is_some_and(|task| {
+            (task.fence == fence || bugs::on(Bug::FenceUnchecked)) && task.stage.is_open()
+        })
+    }
+
+    pub(super) fn stage(&self, seq: Seq) -> Option<Stage> {
+        self.table.task(seq).map(|task| task.stage)
+    }
+
+    /// Decodes a task's spec. Specs are validated on submission, so decoding does not fail.
+    pub(super) fn spec(&self, seq: Seq) -> Option<Spec> {
+        self.table
+            .task(seq)
+            .and_then(|task| Spec::decode(&task.spec).ok())
+    }
+
+    /// Rejects a result with a stale fencing token and records it in the task's history.
+    fn reject_stale_result(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        fence: Fence,
+        node: NodeId,
+        end: AttemptEnd,
+    ) -> Outcome {
+        self.end_revoked_lease(seq, fence);
+        let Some(current) = self.table.task(seq).map(|task| task.fence) else {
+            return Outcome::Stale {
+                held: Fence::default(),
+            };
+        };
+        let row = NewRow {
+            fence: Some(fence),
+            ..attempt_end_row(RowKind::Stale, node, end)
+        };
+        self.table.append_history(entry, seq, row);
+        Outcome::Stale { held: current }
+    }
+}
+
+/// Caps a time reported by another node at `now` plus the tolerated clock skew.
+fn clamp_reported_time(reported: Time, now: Time) -> Time {
+    reported.min(now.plus(MAX_REPORTED_SKEW))
+}
+
+fn attempt_end_row(kind: RowKind, node: NodeId, end: AttemptEnd) -> NewRow {
+    let error = end.error.clone();
+    NewRow {
+        node,
+        error,
+        until: Time(0),
+        end: Some(Box::new(end)),
+        ..NewRow::of(kind)
+    }
+}

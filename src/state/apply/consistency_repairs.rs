@@ -1,0 +1,45 @@
+//! Applies the repairs that the consistency check proposes.
+
+use crate::model::{Outcome, Repair, Task};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+
+impl State {
+    /// Returns whether a task is still waiting although all tasks due at its time should already
+    /// have been triggered.
+    pub(crate) fn missed_trigger(&self, task: &Task) -> bool {
+        task.stage.is_waiting() && task.at <= self.core.triggered_until
+    }
+
+    /// Applies each repair whose inconsistency still exists, so repeating a repair is harmless.
+    pub(super) fn apply_repairs(&mut self, entry: EntryContext, repairs: &[Repair]) -> Outcome {
+        let repaired = repairs
+            .iter()
+            .filter(|repair| self.apply_repair(entry, repair));
+        Outcome::Counted {
+            count: repaired.count() as u32,
+            more: false,
+        }
+    }
+
+    fn apply_repair(&mut self, entry: EntryContext, repair: &Repair) -> bool {
+        match repair {
+            Repair::Run { schedule, seq } => {
+                let stage = self.table.task(*seq).map(|task| task.stage);
+                self.repair_run(entry, schedule, *seq, stage)
+            }
+            Repair::Stray { seq } => self.remove_orphan_run(*seq),
+            Repair::Line { schedule, line } => self.repair_queued_entry(entry, schedule, *line),
+            Repair::Wake { seq } => {
+                let missed = self
+                    .table
+                    .task(*seq)
+                    .is_some_and(|task| self.missed_trigger(task));
+                if missed {
+                    self.trigger_if_due(entry, *seq);
+                }
+                missed
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Small replicated metadata entries (`Memo`), such as a bridge's offset.
+//!
+//! Writes are compare-and-swap on the entry's version, which is the log index of its last change.
+//! The handler treats the text as opaque.
+
+use std::sync::Arc;
+
+use crate::model::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
+use crate::model::{KeepMemo, Outcome, Refusal};
+use crate::state::apply::State;
+use crate::state::records::{EntryContext, Memo, revoked_leases};
+
+impl State {
+    /// Writes or deletes a metadata entry if its version equals `if_version` (0 if it must not
+    /// exist yet). The new version is the current log index.
+    pub(super) fn write_memo(&mut self, entry: EntryContext, event: KeepMemo) -> Outcome {
+        let existing = self.memos.get(&event.name);
+        if existing.map_or(0, |memo| memo.version) != event.if_version {
+            return Outcome::Refused(Refusal::MemoChanged);
+        }
+        let Some(text) = event.text else {
+            self.memos.remove(&event.name);
+            return Outcome::Folded;
+        };
+        // Revoked worker leases are stored as metadata entries too. Exclude them from the limit, so
+        // that they cannot crowd out tokens or settings. The number of leases bounds them.
+        let count = || self.memos.len() - revoked_leases::entries(&self.memos).count();
+        if text.len() > MEMO_BYTES_MAX || existing.is_none() && count() >= MEMOS_MAX {
+            return Outcome::Refused(Refusal::MemosFull);
+        }
+        let version = entry.index;
+        self.memos.insert(event.name, Memo { version, text });
+        Outcome::Folded
+    }
+
+    /// Returns all metadata entries, sorted by name.
+    pub fn memos(&self) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
+        self.memos.iter()
+    }
+
+    pub fn memo(&self, name: &str) -> Option<&Memo> {
+        self.memos.get(name)
+    }
+}

@@ -1,0 +1,143 @@
+//! Withdraws runs that were planned but are not due yet when their schedule is deleted or paused.
+//! With `jitter` or paced catch-up, a run may be due a day after it was planned.
+//!
+//! Deleting a schedule cancels such runs immediately. Pausing lets them wait: a run that becomes
+//! due during the pause is skipped. If the schedule is resumed first, the run happens on time and
+//! only once, because it is not planned again.
+
+use super::version_mut;
+use crate::bugs::{self, Bug};
+use crate::model::{Cause, Fate, Level, RowKind, Running, Schedule, Seq, Stage, Time};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+use crate::state::records::task_record::NewRow;
+
+impl State {
+    /// Returns whether the cluster's feature level lets a pause or a deletion withdraw runs that
+    /// are already planned. At lower levels, every planned run executes.
+    fn can_withdraw_runs(&self) -> bool {
+        self.core.level >= Level::DEFAULTS
+    }
+
+    /// Returns whether a run due at `at` would start immediately although its schedule has been
+    /// paused since before `at`. This happens when an occurrence is processed late.
+    pub(super) fn would_run_while_paused(&self, s: &Schedule, at: Time, now: Time) -> bool {
+        let paused = s.paused.as_ref().is_some_and(|pause| at > pause.since);
+        paused
+            && at <= now.max(self.core.triggered_until)
+            && self.can_withdraw_runs()
+            && !bugs::on(Bug::PauseIgnored)
+    }
+
+    /// Skips a due run if its schedule is paused. Returns whether the run was skipped.
+    pub(in crate::state) fn skip_if_paused(&mut self, entry: EntryContext, seq: Seq) -> bool {
+        if !self.can_withdraw_runs() || bugs::on(Bug::PauseIgnored) {
+            return false;
+        }
+        let Some(id) = self.table.run_of(seq).cloned() else {
+            return false;
+        };
+        let at = self.table.task(seq).map(|task| task.at);
+        let Some(s) = self.table.schedule(&id) else {
+            return false;
+        };
+        if s.paused
+            .as_ref()
+            .is_none_or(|pause| at <= Some(pause.since))
+        {
+            return false;
+        }
+        // If a restore from backup paused the schedule, do not skip the run: it waits with the
+        // other overdue tasks.
+        let by_restore = s
+            .paused
+            .as_ref()
+            .is_some_and(|pause| &*pause.by == State::RESTORE_ACTOR);
+        let task = self.table.task(seq);
+        if by_restore && task.is_some_and(|task| self.is_held_by_restore(&task.key.app)) {
+            return false;
+        }
+        let run = s.running.iter().find(|run| run.seq == seq).copied();
+        let Some(run) = run.filter(|run| self.is_pending_planned_run(s, *run)) else {
+            return false;
+        };
+        self.edit_schedule(&id, |state, s| {
+            state.withdraw_run(entry, s, run, Fate::SkippedPaused, "its schedule is paused");
+        });
+        self.request_replan(&id);
+        true
+    }
+
+    /// Cancels the runs of a deleted schedule that have not been triggered yet.
+    pub(super) fn withdraw_pending_runs(&mut self, entry: EntryContext, s: &mut Schedule) {
+        if !self.can_withdraw_runs() {
+            return;
+        }
+        for run in s.running.clone() {
+            let pending = self
+                .table
+                .task(run.seq)
+                .is_some_and(|task| task.stage == Stage::Scheduled && task.fence.attempt == 0);
+            if pending {
+                self.withdraw_run(entry, s, run, Fate::Cancelled, "its schedule was deleted");
+            }
+        }
+    }
+
+    /// Returns whether a run is a planned (not manual) occurrence that has not been triggered yet.
+    fn is_pending_planned_run(&self, s: &Schedule, run: Running) -> bool {
+        let task = self.table.task(run.seq);
+        let pending = task.is_some_and(|t| t.stage == Stage::Scheduled && t.fence.attempt == 0);
+        pending && self.is_planned(s, run)
+    }
+
+    /// Returns whether a run was planned rather than requested. If its run history entry was
+    /// evicted, the task id decides: only a planned run's id contains a version number.
+    fn is_planned(&self, s: &Schedule, run: Running) -> bool {
+        let by_id = || {
+            let id = &self.table.task(run.seq)?.key.id;
+            id.rsplit(':').nth(1)?.parse::<u32>().ok()
+        };
+        match s.line(run.line) {
+            Some(fire) => fire.cause == Cause::Planned,
+            None => by_id().is_some(),
+        }
+    }
+
+    fn withdraw_run(
+        &mut self,
+        entry: EntryContext,
+        s: &mut Schedule,
+        run: Running,
+        fate: Fate,
+        reason: &str,
+    ) {
+        let planned = self.is_planned(s, run);
+        s.running.retain(|other| other.seq != run.seq);
+        self.table.schedules.runs.remove(&run.seq);
+        let row = NewRow::of(RowKind::Cancelled);
+        self.finish(entry, run.seq, Stage::Cancelled, reason, row);
+        let line = s.line(run.line).map(|f| (f.fate, f.version));
+        let previous = line.map_or(Fate::Fired, |(fate, _)| fate);
+        if planned {
+            let counted = [previous, Fate::Fired, Fate::Late].into_iter();
+            let counted = counted.map(|fate| fate as usize).find(|n| s.totals[*n] > 0);
+            if let Some(n) = counted {
+                s.totals[n] -= 1;
+                s.totals[fate as usize] += 1;
+            }
+            // A withdrawn run does not count towards `max_runs`.
+            if let Some(version) = line.and_then(|(_, number)| version_mut(s, number)) {
+                version.runs = version.runs.saturating_sub(1);
+            }
+        }
+        s.rewrite(run.line, |fire| {
+            fire.fate = fate;
+            // Clear the calendar's name, because no calendar caused this skip.
+            fire.tag = fire.tag.take().filter(|_| fire.cause != Cause::Planned);
+            fire.decided = entry.now;
+            fire.index = entry.index;
+            fire.ended = Some((entry.now, Stage::Cancelled));
+        });
+    }
+}

@@ -1,0 +1,481 @@
+//! Handles client commands on tasks: submit, cancel, change, run and complete.
+//!
+//! A submit is idempotent: the same key with the same content returns the existing task. A
+//! completion that carries a fencing token is rejected unless the token is the task's current one.
+
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::limits::REPLACE_REPEATED_WITHIN;
+use crate::model::{
+    Cancel, Change, ChangeTask, Complete, Decision, Fence, Key, Level, Outcome, Refusal, RowKind,
+    Run, Seq, Span, Spec, Stage, Submit, Task, Time, Verb, is_fetched,
+};
+use crate::state::apply::State;
+use crate::state::records::task_record::NewRow;
+use crate::state::records::{CompletionMark, EntryContext};
+use crate::state::task_table::Lookup;
+
+impl State {
+    pub(super) fn submit(&mut self, entry: EntryContext, event: Submit) -> Outcome {
+        let Some(task) = self.table.find(&event.key) else {
+            return self.create_task(entry, event, None);
+        };
+        if self.has_same_content(task, &event) || bugs::on(Bug::ContentIgnored) {
+            return Outcome::Task {
+                new: false,
+                task: Box::new(task.clone()),
+            };
+        }
+        let stage = task.stage;
+        Outcome::Refused(
+            match stage.is_final() && self.core.level >= Level::DEFAULTS {
+                true => Refusal::Ended { stage },
+                false => Refusal::Content,
+            },
+        )
+    }
+
+    /// Submits a task, replacing a finished task with the same key. A recently created task with
+    /// the same content counts as a retry of this request after a lost response, and is not
+    /// replaced unless it was cancelled.
+    pub(super) fn replace(&mut self, entry: EntryContext, event: Submit) -> Outcome {
+        let repeated = |task: &Task| {
+            task.stage != Stage::Cancelled
+                && entry.now.since(task.created) < REPLACE_REPEATED_WITHIN
+                && self.has_same_content(task, &event)
+        };
+        let previous = self.table.find(&event.key);
+        match previous.filter(|task| task.stage.is_final() && !repeated(task)) {
+            Some(previous) => {
+                let previous = previous.clone();
+                self.create_task(entry, event, Some(&previous))
+            }
+            None => self.submit(entry, event),
+        }
+    }
+
+    fn has_same_content(&self, task: &Task, event: &Submit) -> bool {
+        match self.core.level >= Level::DEFAULTS {
+            true => Spec::is_content_of(task, &event.digest, event.when),
+            false => task.digest == event.digest,
+        }
+    }
+
+    /// Creates a task. If it replaces `previous`, that task is purged and the new task continues
+    /// its fencing tokens, so late reports about the old task are still rejected.
+    pub(super) fn create_task(
+        &mut self,
+        entry: EntryContext,
+        event: Submit,
+        previous: Option<&Task>,
+    ) -> Outcome {
+        let group = match self.validate_group(&event) {
+            Ok(group) => group,
+            Err(refusal) => return Outcome::Refused(refusal),
+        };
+        if let Some(previous) = previous {
+            self.uncount_replaced_member(entry, previous, &event);
+            self.table
+                .purge(previous.seq, self.core.history_floor, entry.stamp);
+        }
+        let due = event.when.resolve(entry.now);
+        let seq = Seq(self.core.next_seq);
+        self.core.next_seq += 1;
+        let task = Task {
+            seq,
+            key: event.key,
+            spec: event.spec,
+            digest: event.digest,
+            stage: Stage::Scheduled,
+            due,
+            at: due,
+            fence: previous.map_or_else(Fence::default, |previous| previous.fence),
+            tries: 0,
+            owner: 0,
+            created: entry.now,
+            finished: None,
+            submitted: entry.index,
+            index: entry.index,
+            version: 1,
+            outcome: None,
+            error: None,
+            ended: false,
+            group,
+        };
+        let mark = self.table.take_mark(&task.key);
+        let mark = mark.filter(|_| !bugs::on(Bug::MarkIgnored));
+        let row = NewRow {
+            until: due,
+            by: Some(event.by),
+            fence: Some(Fence::default()),
+            ..NewRow::of(RowKind::Submitted)
+        };
+        self.table.create(entry, task, row);
+        self.track_unfinished(seq);
+        match mark {
+            Some(mark) => {
+                let row = NewRow {
+                    by: Some(mark.by),
+                    ..NewRow::of(RowKind::Done)
+                };
+                self.finish(
+                    entry,
+                    seq,
+                    Stage::Done,
+                    "marked done before it was submitted",
+                    row,
+                );
+            }
+            None => self.trigger_if_due(entry, seq),
+        }
+        self.task_outcome(seq, true)
+    }
+
+    pub(super) fn cancel(&mut self, entry: EntryContext, event: &Cancel) -> Outcome {
+        let (seq, decision) = match self.find_transition(&event.key, event.if_match, Verb::Cancel) {
+            Ok(found) => found,
+            Err(refusal) => return Outcome::Refused(refusal),
+        };
+        if let Err(refusal) = self.check_still_triggered(seq, event.withdrawn) {
+            return Outcome::Refused(refusal);
+        }
+        match decision {
+            Decision::Same => {}
+            Decision::To(_) if bugs::on(Bug::CancelledFires) => {
+                return self.task_outcome_with_stage(seq, Stage::Cancelled);
+            }
+            Decision::To(_) => self.finish_cancelled(entry, seq, event),
+            Decision::Withdraw(_) => match self.check_withdrawn(seq, event.withdrawn) {
+                Ok(()) => self.finish_cancelled(entry, seq, event),
+                Err(refusal) => return Outcome::Refused(refusal),
+            },
+            _ => return self.reject_for_stage(seq),
+        }
+        self.task_outcome(seq, false)
+    }
+
+    fn finish_cancelled(&mut self, entry: EntryContext, seq: Seq, event: &Cancel) {
+        let row = NewRow {
+            by: Some(event.by.clone()),
+            ..NewRow::of(RowKind::Cancelled)
+        };
+        self.finish(entry, seq, Stage::Cancelled, "cancelled", row);
+    }
+
+    pub(super) fn change(&mut self, entry: EntryContext, event: ChangeTask) -> Outcome {
+        let (seq, decision) = match self.find_transition(&event.key, event.if_match, Verb::Change) {
+            Ok(found) => found,
+            Err(refusal) => return Outcome::Refused(refusal),
+        };
+        if let Err(refusal) = self.check_still_triggered(seq, event.withdrawn) {
+            return Outcome::Refused(refusal);
+        }
+        let stage = match decision {
+            Decision::To(stage) => stage,
+            Decision::Withdraw(stage) => match self.check_withdrawn(seq, event.withdrawn) {
+                Ok(()) => stage,
+                Err(refusal) => return Outcome::Refused(refusal),
+            },
+            _ => return self.reject_for_stage(seq),
+        };
+        self.close_attempt(seq);
+        let due = event.when.map(|when| when.resolve(entry.now));
+        let until = due
+            .or_else(|| self.table.task(seq).map(|task| task.at))
+            .unwrap_or_default();
+        let row = NewRow {
+            until,
+            by: Some(event.by),
+            ..NewRow::of(RowKind::Changed)
+        };
+        self.table.edit(entry, seq, row, |task| {
+            task.stage = stage;
+            if let Some(due) = due {
+                task.due = due;
+                task.at = due;
+            }
+            if let Some(spec) = event.spec {
+                task.spec = spec;
+            }
+        });
+        self.trigger_if_due(entry, seq);
+        self.task_outcome(seq, false)
+    }
+
+    pub(super) fn run(&mut self, entry: EntryContext, event: &Run) -> Outcome {
+        let (seq, decision) = match self.find_transition(&event.key, event.if_match, Verb::Run) {
+            Ok(found) => found,
+            Err(refusal) => return Outcome::Refused(refusal),
+        };
+        match decision {
+            Decision::Same => {}
+            Decision::To(_) => self.run_now(entry, seq, event),
+            Decision::Again(_) if event.again || bugs::on(Bug::DoneRevived) => {
+                self.run_now(entry, seq, event);
+            }
+            Decision::Again(_) => return Outcome::Refused(Refusal::AlreadyDone),
+            _ => return self.reject_for_stage(seq),
+        }
+        self.task_outcome(seq, false)
+    }
+
+    fn run_now(&mut self, entry: EntryContext, seq: Seq, event: &Run) {
+        self.trigger_attempt(entry, seq, RowKind::Run, entry.now, Some(event.by.clone()));
+    }
+
+    pub(super) fn complete(&mut self, entry: EntryContext, event: Complete) -> Outcome {
+        let Some(task) = self.table.find(&event.key) else {
+            return self.record_early_completion(entry, event);
+        };
+        let (seq, stage, current) = (task.seq, task.stage, task.fence.number());
+        // A task that has had no attempt yet has not given out a fencing token. A non-zero token
+        // must therefore come from an earlier task with the same key, which this one replaced.
+        let token_is_inherited =
+            stage == Stage::Scheduled && task.tries == 0 && self.core.level >= Level::DEFAULTS;
+        if let Some(fence) = event.fence
+            && (fence != current || token_is_inherited && fence != 0)
+        {
+            return Outcome::Refused(Refusal::StaleFence { held: current });
+        }
+        let verb = if event.ok {
+            Verb::CompleteOk
+        } else {
+            Verb::CompleteFailed
+        };
+        let in_flight = matches!(stage, Stage::Running | Stage::Accepted);
+        if !(in_flight && event.asked == Some(task.fence))
+            && let Err(refusal) = self.check_still_triggered(seq, event.asked)
+        {
+            return Outcome::Refused(refusal);
+        }
+        // Without a fencing token, the owner must first withdraw the attempt so that it cannot
+        // start later. A caller with the token got it from the delivery, so the attempt has already
+        // started.
+        if stage.asks_owner(verb)
+            && event.fence.is_none()
+            && !self.targets_queue(seq)
+            && let Err(refusal) = self.check_withdrawn(seq, event.asked)
+        {
+            return Outcome::Refused(refusal);
+        }
+        // A completion without a fencing token does not come from the worker that holds the lease,
+        // so revoke the lease.
+        if event.fence.is_none() && stage.decide(verb) != Decision::Refuse {
+            self.revoke_lease(entry, seq);
+        }
+        let by = Some(event.by);
+        let result = |kind| NewRow {
+            by: by.clone(),
+            ..NewRow::of(kind)
+        };
+        match stage.decide(verb) {
+            Decision::Same => {}
+            Decision::To(Stage::Done) => {
+                let reason = event.result.as_deref().unwrap_or("marked done");
+                self.finish(entry, seq, Stage::Done, reason, result(RowKind::Done));
+            }
+            Decision::To(_) => {
+                let error = event.error.unwrap_or_else(|| "marked failed".into());
+                self.dead_letter(entry, seq, error, result(RowKind::Dead));
+            }
+            Decision::RetryOrDead => {
+                let error = event.error.unwrap_or_else(|| "marked failed".into());
+                let from = (entry.now, Span::ZERO);
+                self.retry_or_dead(entry, seq, from, error, result(RowKind::Retry));
+            }
+            _ => return self.reject_for_stage(seq),
+        }
+        self.task_outcome(seq, false)
+    }
+
+    fn record_early_completion(&mut self, entry: EntryContext, event: Complete) -> Outcome {
+        // Only a success can be recorded before the task is submitted.
+        if !event.mark || !event.ok {
+            return Outcome::Refused(Refusal::Unknown);
+        }
+        let mark = CompletionMark {
+            at: entry.now,
+            by: event.by,
+        };
+        if !matches!(self.table.lookup_mark(&event.key), Lookup::Found(_)) {
+            self.table.put_mark(event.key, mark);
+        }
+        Outcome::Marked
+    }
+
+    /// Finds a task, checks `if_match`, and looks up the stage transition for `verb`.
+    fn find_transition(
+        &self,
+        key: &Key,
+        if_match: Option<(Seq, u32)>,
+        verb: Verb,
+    ) -> Result<(Seq, Decision), Refusal> {
+        let task = self.table.find(key).ok_or(Refusal::Unknown)?;
+        if if_match.is_some_and(|expected| expected != (task.seq, task.version)) {
+            return Err(Refusal::Changed);
+        }
+        let decision = task.stage.decide(verb);
+        Ok((
+            task.seq,
+            match is_fetched(&task.spec) {
+                true => adjust_for_queue(decision, verb, task.stage),
+                false => decision,
+            },
+        ))
+    }
+
+    /// If the event says that the owner withdrew an attempt, checks that the task is still
+    /// `Triggered`. If not, the event may be a duplicate that was resent after a lost response.
+    fn check_still_triggered(
+        &self,
+        seq: Seq,
+        withdrawn_fence: Option<Fence>,
+    ) -> Result<(), Refusal> {
+        let stage = self.table.task(seq).map(|task| task.stage);
+        match withdrawn_fence.is_some() && stage != Some(Stage::Triggered) {
+            true => Err(Refusal::Moved),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that the owner node has withdrawn the task's current attempt, so that it cannot
+    /// start. Otherwise the error names the owner, which the proposer must ask to withdraw it.
+    fn check_withdrawn(&self, seq: Seq, withdrawn: Option<Fence>) -> Result<(), Refusal> {
+        let Some(task) = self.table.task(seq) else {
+            return Err(Refusal::Unknown);
+        };
+        if withdrawn == Some(task.fence) || bugs::on(Bug::OwnerNotAsked) {
+            return Ok(());
+        }
+        Err(Refusal::Withdraw {
+            seq,
+            fence: task.fence,
+            owner: task.owner,
+        })
+    }
+
+    fn reject_for_stage(&self, seq: Seq) -> Outcome {
+        let stage = self.table.task(seq).map_or(Stage::Done, |task| task.stage);
+        Outcome::Refused(Refusal::Stage { stage })
+    }
+
+    pub(super) fn task_outcome(&self, seq: Seq, new: bool) -> Outcome {
+        match self.table.task(seq) {
+            Some(task) => Outcome::Task {
+                new,
+                task: Box::new(task.clone()),
+            },
+            None => Outcome::Refused(Refusal::Unknown),
+        }
+    }
+
+    /// Returns an outcome that deliberately reports the wrong stage. Used only by the [`bugs`] that
+    /// tests inject.
+    fn task_outcome_with_stage(&self, seq: Seq, stage: Stage) -> Outcome {
+        match self.task_outcome(seq, false) {
+            Outcome::Task { new, mut task } => {
+                task.stage = stage;
+                Outcome::Task { new, task }
+            }
+            other => other,
+        }
+    }
+
+    /// Triggers a waiting task immediately if it is already due.
+    pub(super) fn trigger_if_due(&mut self, entry: EntryContext, seq: Seq) {
+        let Some(task) = self.table.task(seq) else {
+            return;
+        };
+        if task.stage.is_waiting() && task.at <= self.core.triggered_until.max(entry.now) {
+            self.trigger_attempt(entry, seq, RowKind::Triggered, task.at, None);
+        }
+    }
+
+    /// Notifies the owner node that the task's current attempt has ended.
+    pub(super) fn close_attempt(&mut self, seq: Seq) {
+        if let Some(task) = self.table.task(seq)
+            && task.stage.is_open()
+            && !is_fetched(&task.spec)
+        {
+            self.changes.push(Change::Closed {
+                seq,
+                fence: task.fence,
+            });
+        }
+    }
+
+    /// Moves a task to a final stage. This is the only transition to a final stage.
+    pub(super) fn finish(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        stage: Stage,
+        outcome: &str,
+        row: NewRow,
+    ) {
+        if !self.stage(seq).is_none_or(Stage::is_final) {
+            self.track_finished(seq);
+        }
+        if stage == Stage::Cancelled {
+            self.revoke_lease(entry, seq);
+        }
+        self.close_attempt(seq);
+        let outcome: Arc<str> = outcome.into();
+        let error = row.error.clone();
+        // An attempt that was withdrawn or never started does not count.
+        let tried = !matches!(row.kind, RowKind::Cancelled | RowKind::Expired);
+        let mut first = false;
+        self.table.edit(entry, seq, row, |task| {
+            if tried && (task.stage.is_open() || task.stage == Stage::Accepted) {
+                task.tries = task.tries.saturating_add(1);
+            }
+            first = !std::mem::replace(&mut task.ended, true);
+            task.stage = stage;
+            task.finished = Some(entry.now);
+            task.at = entry.now;
+            task.outcome = Some(outcome);
+            if error.is_some() || stage == Stage::Done {
+                task.error = error;
+            }
+        });
+        self.changes.push(Change::Finished { seq, stage });
+        self.on_run_finished(entry, seq, stage);
+        self.submit_successor(entry, seq, stage);
+        if first {
+            self.count_group_member(entry, seq, stage);
+        }
+    }
+
+    /// Dead-letters a task.
+    pub(super) fn dead_letter(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        error: Arc<str>,
+        row: NewRow,
+    ) {
+        let row = NewRow {
+            error: Some(error),
+            until: Time(0),
+            ..row
+        };
+        let outcome = match row.kind {
+            RowKind::Expired => "expired",
+            _ => "given up",
+        };
+        self.finish(entry, seq, Stage::Dead, outcome, row);
+    }
+}
+
+/// Adjusts a stage transition for a task in a worker queue:
+///
+/// * the owner need not withdraw the attempt first, because the log shows whether it is leased;
+/// * a leased task can be cancelled, because its worker is notified.
+fn adjust_for_queue(decision: Decision, verb: Verb, stage: Stage) -> Decision {
+    match (decision, verb, stage) {
+        (Decision::Withdraw(stage), ..) => Decision::To(stage),
+        (Decision::Refuse, Verb::Cancel, Stage::Running) => Decision::To(Stage::Cancelled),
+        _ => decision,
+    }
+}

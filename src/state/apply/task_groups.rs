@@ -1,0 +1,118 @@
+//! Task groups: a group is a task that becomes due when its members have finished.
+//!
+//! ```text
+//! Submit(group, waits_for 3, delay 1d)      due in a day at the latest
+//! Submit(member, part_of group) × 3
+//! Done | Dead | Cancelled(member) ─► finish(member) ─► count at the group; the third makes it due
+//! ```
+//!
+//! The counts are in the group's record and change atomically with the member's stage, so a crash
+//! cannot separate the two. The last member only triggers the group and never finishes another
+//! task, which bounds the work per event.
+
+use crate::model::{Group, Key, Level, Refusal, RowKind, Seq, Spec, Stage, Submit, Task};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+use crate::state::records::task_record::NewRow;
+
+impl State {
+    /// Returns the initial counts if the new task is a group. Rejects a member whose group does not
+    /// exist or is no longer waiting.
+    pub(super) fn validate_group(&self, event: &Submit) -> Result<Option<Group>, Refusal> {
+        if !Spec::concerns_others(&event.spec) && !Spec::waits(&event.spec) {
+            return Ok(None);
+        }
+        let Ok(spec) = Spec::decode(&event.spec) else {
+            return Ok(None);
+        };
+        if let Some(group) = spec.next.group_of(&event.key) {
+            let task = self.table.find(&group);
+            if !task.is_some_and(|task| task.group.is_some() && task.stage == Stage::Scheduled) {
+                let group = group.to_string();
+                return Err(Refusal::NoGroup { group });
+            }
+        }
+        Ok(spec.next.waits_for.map(Group::of))
+    }
+
+    /// Adds a finished task to the counts of its group. The last member to finish makes the group
+    /// task due.
+    pub(super) fn count_group_member(&mut self, entry: EntryContext, seq: Seq, end: Stage) {
+        let member = self.table.task(seq);
+        let Some(member) = member.filter(|task| Spec::concerns_others(&task.spec)) else {
+            return;
+        };
+        let spec = Spec::decode(&member.spec);
+        let Some(group) = spec.ok().and_then(|spec| spec.next.group_of(&member.key)) else {
+            return;
+        };
+        let name = member.key.to_string();
+        // A member that is older than the group belonged to an earlier group with the same id.
+        let is_same_group =
+            |task: &&Task| task.seq < member.seq || self.core.level < Level::DEFAULTS;
+        let Some(task) = self.table.find(&group).filter(is_same_group) else {
+            return;
+        };
+        let Some(mut counts) = task.group.filter(|_| task.stage == Stage::Scheduled) else {
+            return;
+        };
+        counts.add(end);
+        let (seq, last) = (task.seq, counts.left() == 0);
+        let due = if last { entry.now } else { task.at };
+        let row = NewRow {
+            until: due,
+            error: (end != Stage::Done).then(|| end.name().into()),
+            by: Some(name.into()),
+            ..NewRow::of(RowKind::Gathered)
+        };
+        self.table.edit(entry, seq, row, |task| {
+            task.group = Some(counts);
+            if last {
+                (task.due, task.at) = (due, due);
+            }
+        });
+        // Only the last member makes the group task due early. Until then its due time is
+        // unchanged.
+        if last {
+            self.trigger_if_due(entry, seq);
+        }
+    }
+
+    /// When a finished member is replaced by a new member of the same group, removes the old one
+    /// from the group's finished count, so that the group waits for the replacement.
+    pub(super) fn uncount_replaced_member(
+        &mut self,
+        entry: EntryContext,
+        previous: &Task,
+        event: &Submit,
+    ) {
+        let group_of = |key: &Key, spec: &[u8]| match Spec::concerns_others(spec) {
+            true => Spec::decode(spec).ok()?.next.group_of(key),
+            false => None,
+        };
+        let group = group_of(&event.key, &event.spec);
+        let Some(group) = group.filter(|_| previous.ended) else {
+            return;
+        };
+        if group_of(&previous.key, &previous.spec).as_ref() != Some(&group) {
+            return;
+        }
+        let task = self.table.find(&group);
+        let Some(task) = task.filter(|task| task.seq < previous.seq) else {
+            return;
+        };
+        let (seq, until, counts) = (task.seq, task.at, task.group);
+        let row = NewRow {
+            until,
+            error: Some("replaced".into()),
+            by: Some(event.key.to_string().into()),
+            ..NewRow::of(RowKind::Gathered)
+        };
+        self.table.edit(entry, seq, row, |task| {
+            task.group = counts.map(|mut counts| {
+                counts.take_back(previous.stage);
+                counts
+            });
+        });
+    }
+}

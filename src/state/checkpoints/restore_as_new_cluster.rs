@@ -1,0 +1,255 @@
+//! Turns the state in a backup into the initial state of a new cluster, in which nothing runs yet.
+//!
+//! Log indexes and epochs jump ahead, so that feed positions and fencing tokens are above those of
+//! the old cluster. The jump grows with the age of the backup, so that they are also above those of
+//! an earlier restore of the same backup.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::limits::ASSIGN_MAX;
+use crate::model::{
+    Again, Batch, Boot, By, Epoch, Event, Fence, Key, Level, NodeId, PauseSchedule, Paused,
+    Schedule, Seq, Span, Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
+};
+use crate::state::apply::State;
+use crate::state::apply::post_restore_pause::RESTORE_MEMO;
+use crate::state::queries::{ListScan, TaskFilter};
+use crate::state::records::change_layer::has_deadline;
+use crate::state::records::{Memo, Ownership};
+use crate::state::store::StoreFault;
+use crate::state::task_table::deadline_index::Suspended;
+use crate::state::task_table::timer_queue::TimerQueue;
+
+/// Base amount by which a restore advances the log index, to pass any index that the old cluster
+/// reached after the backup.
+const INDEXES_AHEAD: u64 = 1 << 32;
+/// Base amount by which a restore advances the ownership epoch, to pass any epoch that the old
+/// cluster reached after the backup.
+const EPOCHS_AHEAD: u64 = 1 << 18;
+/// Additional log index advance per millisecond of the backup's age. It exceeds the write rate of
+/// any cluster, so a later restore of a backup gets higher indexes than an earlier one.
+const INDEXES_PER_MS: u64 = 64;
+/// Number of tasks read per page.
+const PAGE_SIZE: usize = 128;
+
+/// The tasks of an application whose next attempt is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overdue {
+    pub tasks: u64,
+    pub oldest: Time,
+}
+
+/// The work that stays paused after a restore until an operator resumes it.
+#[derive(Debug, Default)]
+pub struct HeldWork {
+    pub apps: BTreeMap<Arc<str>, Overdue>,
+    /// Accepted and leased tasks by application.
+    pub in_flight: BTreeMap<Arc<str>, u64>,
+    /// Schedules that the restore paused.
+    pub schedules: Vec<Arc<Schedule>>,
+}
+
+/// The result of one pass over all tasks and schedules.
+#[derive(Default)]
+struct Inventory {
+    /// Every application that the backup names, with the deadlines of its tasks.
+    apps: Suspended,
+    /// Attempts that wait for a worker, or that belong to a node of the old cluster.
+    redispatch: Vec<(Seq, Fence)>,
+    report: HeldWork,
+}
+
+impl State {
+    /// Prepares a restored state for a new cluster, and returns the work that is due at `now`.
+    ///
+    /// * Pauses every schedule and application, recording `by` as the actor, and suspends task
+    ///   timeouts.
+    /// * Assigns every shard to `owner`, a boot of the first node that has already ended. Otherwise
+    ///   a node that joins with the id of an old one would inherit its shards and fencing tokens.
+    /// * Raises the feature level to [`Level::SAFETY`], which suspending timeouts requires. That is
+    ///   safe because the new cluster has no other member yet.
+    ///
+    /// # Errors
+    /// The store cannot be read or written.
+    pub fn restore_as_new_cluster(
+        &mut self,
+        owner: (NodeId, Boot),
+        by: &By,
+        reason: &Arc<str>,
+        now: Time,
+    ) -> Result<HeldWork, StoreFault> {
+        let inventory = self.inventory(owner.0, now)?;
+        self.jump_ahead(owner, now.since(self.core.stamp));
+        self.core.level = self.core.level.max(Level::SAFETY);
+        self.hold_apps(inventory.apps, by, reason);
+        let pauses = inventory.report.schedules.iter().map(|schedule| {
+            Event::from(PauseSchedule {
+                id: schedule.id.clone(),
+                paused: true,
+                reason: Some(reason.clone()),
+                by: by.clone(),
+            })
+        });
+        self.apply_unlogged(pauses.collect())?;
+        // When the first node starts, it renews the fencing tokens only of its own attempts.
+        // Redispatch the other attempts here, because the old cluster may have run or leased them
+        // too.
+        for attempts in inventory.redispatch.chunks(ASSIGN_MAX) {
+            let again = Again {
+                attempts: attempts.to_vec(),
+                cause: by.clone(),
+            };
+            self.apply_unlogged(vec![again.into()])?;
+            if attempts.len() == ASSIGN_MAX {
+                self.checkpoint_now(Vec::new())?;
+            }
+        }
+        Ok(inventory.report)
+    }
+
+    fn jump_ahead(&mut self, (node, boot): (NodeId, Boot), age: Span) {
+        self.core.applied += INDEXES_AHEAD + age.0 * INDEXES_PER_MS;
+        let epoch = u64::from(self.core.epoch.0) + epochs_ahead(age);
+        if !bugs::on(Bug::RestoreKeepsEpoch) {
+            self.core.epoch = Epoch(u32::try_from(epoch).unwrap_or(u32::MAX));
+        }
+        let epoch = self.core.epoch;
+        self.core.shards.fill(Ownership { node, boot, epoch });
+        self.hashes.clear();
+    }
+
+    /// Pauses `apps` and suspends their timeouts. Edits the state directly, because pause events
+    /// are limited in how many applications they can pause.
+    fn hold_apps(&mut self, mut apps: Suspended, by: &By, reason: &Arc<str>) {
+        let index = self.core.applied;
+        for app in apps.keys() {
+            self.core.paused.entry(app.clone()).or_insert(Paused {
+                at: self.core.stamp,
+                index,
+                reason: Some(reason.clone()),
+                by: by.clone(),
+            });
+        }
+        if !self.core.paused.is_empty() {
+            let memo = Memo {
+                version: index,
+                text: reason.clone(),
+            };
+            self.memos.insert(RESTORE_MEMO.into(), memo);
+        }
+        self.load_holds();
+        self.table.suspended.append(&mut apps);
+        self.table.deadlines = TimerQueue::new();
+    }
+
+    /// Applies events as if they were the next log entry, using the backup's timestamp, without
+    /// writing them to a log.
+    fn apply_unlogged(&mut self, events: Vec<Event>) -> Result<(), StoreFault> {
+        let batch = Batch {
+            stamp: self.core.stamp,
+            now: self.core.stamp,
+            events,
+        };
+        self.prepare(&batch)?;
+        self.apply(self.core.applied + 1, batch, &mut Vec::new());
+        Ok(())
+    }
+
+    fn inventory(&self, node: NodeId, now: Time) -> Result<Inventory, StoreFault> {
+        let mut inventory = Inventory::default();
+        for schedule in self.schedules().filter(|s| s.deleted.is_none()) {
+            inventory.add_schedule(schedule);
+        }
+        let (all, mut after) = (TaskFilter::default(), None);
+        loop {
+            let mut listing = ListScan::new(&all, after.as_ref(), PAGE_SIZE);
+            while !self.list_step(&mut listing)? {}
+            let page = listing.into_page();
+            for task in &page.tasks {
+                inventory.add_task(task, node, now);
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(inventory);
+            }
+        }
+    }
+}
+
+/// Returns how far a restore advances the ownership epoch, for a backup of this age.
+///
+/// A later restore of a backup gets higher epochs than an earlier one, provided that the earlier
+/// cluster reassigns shards more slowly than this value grows: by 100 a minute when the backup is a
+/// day old, and by 5 a minute when it is a year old.
+///
+/// The value grows with the square root of the age, because fencing tokens appear as JSON numbers.
+/// Many parsers read those exactly only up to 2^53, that is, up to epoch 2^21. The square root
+/// stays below that for five weeks.
+fn epochs_ahead(age: Span) -> u64 {
+    EPOCHS_AHEAD + age.0.saturating_mul(1_024).isqrt()
+}
+
+impl Inventory {
+    /// Records the application of the task `key`, and those of all its follow-up tasks.
+    fn add_chain(&mut self, key: &Key, spec: &[u8]) {
+        self.apps.entry(key.app.clone()).or_default();
+        for successor in all_that_follow(key, spec) {
+            self.apps.entry(successor.app).or_default();
+        }
+    }
+
+    fn add_schedule(&mut self, schedule: &Arc<Schedule>) {
+        if schedule.paused.is_none() {
+            self.report.schedules.push(schedule.clone());
+        }
+        let (app, name) = split_schedule_id(&schedule.id);
+        let run = Key {
+            app: app.into(),
+            id: name.into(),
+        };
+        for version in &schedule.versions {
+            self.add_chain(&run, &version.definition.task);
+        }
+    }
+
+    fn add_task(&mut self, task: &Task, node: NodeId, now: Time) {
+        self.add_chain(&task.key, &task.spec);
+        let app = &task.key.app;
+        if has_deadline(task.stage) {
+            let deadlines = self.apps.entry(app.clone()).or_default();
+            deadlines.insert((task.at, task.seq));
+        }
+        let queued = is_fetched(&task.spec);
+        let redispatch = match (task.stage, queued) {
+            (Stage::Triggered, true) => true,
+            (Stage::Triggered | Stage::Running, false) => task.owner != node,
+            _ => false,
+        };
+        if redispatch {
+            self.redispatch.push((task.seq, task.fence));
+        }
+        match (task.stage, queued) {
+            (Stage::Accepted, _) | (Stage::Running, true) => {
+                *self.report.in_flight.entry(app.clone()).or_default() += 1;
+            }
+            // A delivery that was in flight at the time of the backup is due again as soon as its
+            // shard has an owner.
+            (Stage::Running, false) => self.add_overdue(app, task.due),
+            _ => {}
+        }
+        if TaskFilter::awaits_attempt_before(task, now) {
+            self.add_overdue(app, task.at);
+        }
+    }
+
+    fn add_overdue(&mut self, app: &Arc<str>, since: Time) {
+        let overdue = self.report.apps.entry(app.clone()).or_insert(Overdue {
+            tasks: 0,
+            oldest: since,
+        });
+        overdue.tasks += 1;
+        overdue.oldest = overdue.oldest.min(since);
+    }
+}

@@ -1,0 +1,218 @@
+//! Model-based test of look-ups and filtered lists, for tasks in memory and on disk.
+//!
+//! Random steps submit, change, cancel, finish and purge tasks, between checkpoints, paginated
+//! scans and restarts. The model is a map with four stages and no disk. Every outcome must match
+//! the model's, and every page must equal the model's tasks after the cursor at that moment.
+
+mod model_checker;
+mod pagination;
+
+use proptest::prelude::*;
+use std::collections::BTreeMap;
+
+use crate::model::*;
+use crate::state::{MemoryStore, TaskFilter, tests};
+use model_checker::{ModelChecker, StoreBackend};
+
+const HOUR: u64 = 3_600_000;
+const DAY: u64 = 24 * HOUR;
+const APPS: [&str; 3] = ["a", "a-b", "b"];
+/// The label names that test tasks use.
+const NAMES: [&str; 2] = ["order", "orders"];
+const VALUES: [&str; 3] = ["1", "17", "7"];
+
+/// One random test step. Small numbers select from a few keys, labels and times.
+#[derive(Clone, Debug)]
+enum Step {
+    Submit {
+        key: u8,
+        due: u64,
+        labels: u8,
+    },
+    Change {
+        key: u8,
+        due: Option<u64>,
+        labels: Option<u8>,
+    },
+    Cancel {
+        key: u8,
+    },
+    Done {
+        key: u8,
+    },
+    /// Advances the clock and triggers due tasks.
+    AdvanceClock {
+        ms: u64,
+    },
+    /// Purges tasks that finished at least `age` ago.
+    Purge {
+        age: u64,
+        max: u32,
+    },
+    /// Starts a checkpoint, or finishes the one in progress.
+    Checkpoint,
+    /// Writes changes to the store and evicts records from memory.
+    Evict {
+        seed: u64,
+    },
+    /// Restarts from the last checkpoint and replays the log.
+    Restart,
+    /// Reads the next page of the current scan, or starts a new scan.
+    Page {
+        filter: FilterSeed,
+        limit: usize,
+    },
+}
+
+/// A task filter encoded as small numbers.
+#[derive(Clone, Debug)]
+struct FilterSeed {
+    app: Option<u8>,
+    stage: Option<u8>,
+    labels: [Option<u8>; 2],
+    due: Option<(u64, u64)>,
+}
+
+fn due() -> impl Strategy<Value = u64> {
+    // Due within a minute, within an hour, or much later.
+    prop_oneof![0..HOUR / 60, 0..HOUR, HOUR..40 * DAY].prop_map(|ms| ms / 500 * 500)
+}
+
+fn filter_seed() -> impl Strategy<Value = FilterSeed> {
+    let labels = || prop::array::uniform2(prop::option::weighted(0.6, 0u8..3));
+    let due = prop::option::weighted(0.3, (due(), due()));
+    let app = prop::option::weighted(0.3, 0u8..4);
+    let stage = prop::option::weighted(0.3, 0u8..8);
+    (app, stage, labels(), due).prop_map(|(app, stage, labels, due)| FilterSeed {
+        app,
+        stage,
+        labels,
+        due,
+    })
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let key = || 0u8..30;
+    prop_oneof![
+        12 => (key(), due(), 0u8..16).prop_map(|(key, due, labels)| Step::Submit { key, due, labels }),
+        5 => (key(), prop::option::of(due()), prop::option::of(0u8..16))
+            .prop_map(|(key, due, labels)| Step::Change { key, due, labels }),
+        3 => key().prop_map(|key| Step::Cancel { key }),
+        3 => key().prop_map(|key| Step::Done { key }),
+        3 => prop_oneof![0..HOUR, 0..10 * DAY].prop_map(|ms| Step::AdvanceClock { ms }),
+        2 => (0..12 * DAY, 0u32..4).prop_map(|(age, max)| Step::Purge { age, max }),
+        4 => Just(Step::Checkpoint),
+        2 => any::<u64>().prop_map(|seed| Step::Evict { seed }),
+        1 => Just(Step::Restart),
+        12 => (filter_seed(), 1usize..5).prop_map(|(filter, limit)| Step::Page { filter, limit }),
+    ]
+}
+
+fn key(n: u8) -> Key {
+    let id = char::from(b'a' + n / 3 % 10).to_string();
+    Key::new(APPS[usize::from(n % 3)], &id).unwrap()
+}
+
+/// Builds a spec with up to two labels. Each base-4 digit of `labels` selects a value, and 0 means
+/// no label.
+fn spec(labels: u8) -> Spec {
+    let picked = [labels % 4, labels / 4].into_iter().zip(NAMES);
+    let labels = picked
+        .filter(|(value, _)| *value > 0)
+        .map(|(value, name)| (name.into(), VALUES[usize::from(value) - 1].into()));
+    Spec {
+        labels: labels.collect(),
+        ..tests::spec()
+    }
+}
+
+impl FilterSeed {
+    fn filter(&self, now: u64) -> TaskFilter {
+        let picked = self.labels.iter().zip(NAMES);
+        let labels = picked
+            .filter_map(|(value, name)| Some((name, (*value)?)))
+            .map(|(name, value)| (name.into(), VALUES[usize::from(value)].into()));
+        TaskFilter {
+            // The last choice is a prefix of an application name, not an application.
+            app: self.app.map(|app| {
+                let named = APPS.get(usize::from(app));
+                named.copied().unwrap_or("a-").to_string()
+            }),
+            stage: self.stage.map(|stage| Stage::ALL[usize::from(stage)]),
+            labels: labels.collect(),
+            due_from: self.due.map(|(from, _)| Time(now + from)),
+            due_to: self.due.map(|(_, to)| Time(now + to)),
+            ..TaskFilter::default()
+        }
+    }
+}
+
+fn run(backend: StoreBackend, steps: &[Step]) -> BTreeMap<&'static str, u32> {
+    let mut checker = ModelChecker::new(backend);
+    for step in steps {
+        checker.run_step(step);
+    }
+    checker.assert_matches_model();
+    checker.restart();
+    checker.assert_matches_model();
+    checker.coverage
+}
+
+fn disk() -> StoreBackend {
+    StoreBackend::Disk(tempfile::tempdir().unwrap())
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    prop::collection::vec(step(), 1..200)
+}
+
+proptest! {
+    #![proptest_config(crate::test_config::cases(150))]
+
+    #[test]
+    fn queries_match_model_with_memory_store(steps in steps()) {
+        run(StoreBackend::Memory(MemoryStore::default()), &steps);
+    }
+}
+
+proptest! {
+    #![proptest_config(crate::test_config::cases(24))]
+
+    #[test]
+    fn queries_match_model_with_disk_store(steps in steps()) {
+        run(disk(), &steps);
+    }
+}
+
+/// The property tests prove nothing unless the random steps reach every case.
+#[test]
+fn steps_cover_all_cases() {
+    use proptest::strategy::ValueTree;
+    use proptest::test_runner::TestRunner;
+    let mut runner = TestRunner::deterministic();
+    let mut coverage: BTreeMap<&str, u32> = BTreeMap::new();
+    for _ in 0..60 {
+        let steps = steps().new_tree(&mut runner).unwrap().current();
+        for (case, n) in run(StoreBackend::Memory(MemoryStore::default()), &steps) {
+            *coverage.entry(case).or_default() += n;
+        }
+    }
+    println!("{coverage:?}");
+    for case in [
+        "submit of a disk-only id",
+        "change of a disk-only task",
+        "cancel of a disk-only task",
+        "duplicate submit",
+        "purged",
+        "evicted",
+        "checkpoint",
+        "restart",
+        "multi-page scan",
+        "two labels",
+    ] {
+        assert!(
+            coverage.get(case).is_some_and(|n| *n >= 20),
+            "{case}: {coverage:?}"
+        );
+    }
+}

@@ -1,0 +1,405 @@
+//! Read-only queries: tasks by id, paginated lists and counts. No query scans all tasks in one
+//! call.
+
+pub mod activity_in_time_window;
+pub mod consistency_check;
+pub mod due_task_forecast;
+pub mod task_history;
+pub mod tasks_by_time;
+pub mod worker_queues;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::limits::PAGE_EXAMINED_MAX;
+use crate::model::{
+    Fence, Group, Key, Level, Mistake, NodeId, Row, Seq, Shard, Spec, Stage, Task, Time,
+};
+use crate::state::apply::State;
+use crate::state::apply::shard_ownership::OpenAttempt;
+use crate::state::records::delay_stats::DelayStats;
+use crate::state::records::label_index::LabelHash;
+use crate::state::store::StoreFault;
+use crate::state::task_table::Lookup;
+
+/// Number of keys that a list query examines before it releases the state lock. Reading a record
+/// from disk takes about 10 µs. Small in tests, to exercise batch boundaries.
+const LIST_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 128 };
+
+/// The data that an owner needs to execute one attempt.
+#[derive(Clone, Debug)]
+pub struct Dispatch {
+    pub seq: Seq,
+    pub fence: Fence,
+    pub key: Key,
+    /// An encoded `Spec`.
+    pub spec: Arc<[u8]>,
+    pub due: Time,
+    /// The earliest time at which the attempt may start.
+    pub at: Time,
+    /// Number of finished attempts since the task was submitted or rerun.
+    pub tries: u32,
+    /// Whether the task's `expires_at`, if any, applies to this attempt.
+    pub may_expire: bool,
+    /// The member counts, if the task is a group.
+    pub group: Option<Group>,
+}
+
+/// Selects the tasks of a list.
+#[derive(Clone, Debug, Default)]
+pub struct TaskFilter {
+    pub app: Option<String>,
+    pub stage: Option<Stage>,
+    pub labels: Vec<(String, String)>,
+    /// Inclusive lower bound on the due time.
+    pub due_from: Option<Time>,
+    /// Exclusive upper bound on the due time.
+    pub due_to: Option<Time>,
+    /// Only tasks that wait for an attempt that is due before this time.
+    pub next_attempt_to: Option<Time>,
+    /// Only tasks in this shard, given as (shard, total number of shards).
+    pub shard: Option<(Shard, u16)>,
+    /// Only unfinished tasks.
+    pub unfinished_only: bool,
+    /// Only dead tasks in this error group; see [`Mistake::id`].
+    pub error_group: Option<u64>,
+}
+
+/// One page of a list, in (app, id) order.
+#[derive(Clone, Debug, Default)]
+pub struct TaskListPage {
+    pub tasks: Vec<Task>,
+    /// Number of records examined.
+    pub examined: usize,
+    /// The next page starts after this key. `None` on the last page.
+    pub next: Option<Key>,
+}
+
+/// A list query in progress. It runs in steps, between which log entries are applied, so each task
+/// appears as it was when it was read.
+#[derive(Debug)]
+pub struct ListScan<'a> {
+    filter: &'a TaskFilter,
+    limit: usize,
+    from: Option<Key>,
+    /// The label whose index is scanned. `None` until the first step has chosen; `Some(None)` to
+    /// scan all keys.
+    label: Option<Option<LabelHash>>,
+    page: TaskListPage,
+}
+
+impl<'a> ListScan<'a> {
+    /// Starts a query for up to `limit` tasks after the key `after`.
+    pub fn new(filter: &'a TaskFilter, after: Option<&Key>, limit: usize) -> ListScan<'a> {
+        ListScan {
+            filter,
+            limit,
+            from: after.cloned().max(filter.start_key()),
+            label: None,
+            page: TaskListPage::default(),
+        }
+    }
+
+    /// Returns the page. Call this after the last step of the query.
+    pub fn into_page(self) -> TaskListPage {
+        self.page
+    }
+}
+
+impl TaskFilter {
+    /// Returns whether a task matches every condition except `app`.
+    pub fn matches(&self, task: &Task) -> bool {
+        let labelled = || {
+            let labels = Spec::labels_of(&task.spec);
+            let has = |name: &str, value: &str| labels.contains(&(name, value));
+            self.labels.iter().all(|(name, value)| has(name, value))
+        };
+        self.stage.is_none_or(|stage| stage == task.stage)
+            && self.due_from.is_none_or(|from| from <= task.due)
+            && self.due_to.is_none_or(|to| task.due < to)
+            && self
+                .next_attempt_to
+                .is_none_or(|to| TaskFilter::awaits_attempt_before(task, to))
+            && self
+                .shard
+                .is_none_or(|(shard, total)| task.shard(total) == shard)
+            && !(self.unfinished_only && task.stage.is_final())
+            && (self.error_group)
+                .is_none_or(|id| task.stage == Stage::Dead && Mistake::of(task).id() == id)
+            && (self.labels.is_empty() || labelled())
+    }
+
+    /// Whether the task's next attempt is due before `time` and is not known to have started.
+    pub(crate) fn awaits_attempt_before(task: &Task, time: Time) -> bool {
+        (task.stage.is_waiting() || task.stage == Stage::Triggered) && task.at < time
+    }
+
+    fn matches_app(&self, key: &Key) -> bool {
+        self.app.as_deref().is_none_or(|app| app == &*key.app)
+    }
+
+    /// Returns a key that sorts just before all keys of the selected application.
+    fn start_key(&self) -> Option<Key> {
+        self.app.as_deref().map(|app| Key {
+            app: app.into(),
+            id: "".into(),
+        })
+    }
+}
+
+type StoreResult<T> = Result<T, StoreFault>;
+
+/// Queries across memory and the store. An error means that the store cannot be read and the node
+/// must stop.
+impl State {
+    /// Returns the last applied log index.
+    pub fn applied(&self) -> u64 {
+        self.core.applied
+    }
+
+    /// Returns the highest applied log timestamp.
+    pub fn stamp(&self) -> Time {
+        self.core.stamp
+    }
+
+    /// Returns the cluster's feature level, which is zero before the first leader.
+    pub fn level(&self) -> Level {
+        self.core.level
+    }
+
+    /// Returns the time up to which all due tasks have been triggered.
+    pub fn triggered_until(&self) -> Time {
+        self.core.triggered_until
+    }
+
+    /// Returns lower bounds on the next due time and the next deadline.
+    pub fn next_due_and_deadline(&self) -> StoreResult<(Option<Time>, Option<Time>)> {
+        let beyond_horizon = self.table.first_beyond_horizon()?;
+        let due = self
+            .table
+            .waiting
+            .next()
+            .into_iter()
+            .chain(beyond_horizon)
+            .min();
+        Ok((due, self.table.deadlines.next()))
+    }
+
+    /// Returns the earliest due time or deadline in memory. This covers every change since the last
+    /// checkpoint.
+    pub fn next_due_in_memory(&self) -> Option<Time> {
+        let table = &self.table;
+        let beyond_horizon = table.dirty.beyond_horizon.first().map(|(at, _)| *at);
+        let queued = [table.waiting.next(), table.deadlines.next()];
+        queued.into_iter().flatten().chain(beyond_horizon).min()
+    }
+
+    /// Returns whether a trigger event could find work: a task due by `until`, or a deadline that
+    /// has passed at `now`.
+    pub fn has_due(&mut self, until: Time, now: Time) -> StoreResult<bool> {
+        if self.table.take_deadlines(now, 0).1 {
+            return Ok(true);
+        }
+        while !self.table.take_due(until, 0).1 {
+            if self.table.horizon_covers(until) {
+                return Ok(false);
+            }
+            self.table.advance_horizon(until)?;
+        }
+        Ok(true)
+    }
+
+    /// Returns the data for executing an attempt, or `None` if the attempt has finished or its
+    /// fencing token is stale.
+    pub fn dispatch(&self, seq: Seq, fence: Fence) -> StoreResult<Option<Dispatch>> {
+        let Some(task) = self.task_by_seq(seq)? else {
+            return Ok(None);
+        };
+        if task.fence != fence || !task.stage.is_open() {
+            return Ok(None);
+        }
+        Ok(Some(Dispatch {
+            seq,
+            fence,
+            may_expire: task.may_expire() && !self.is_held_by_restore(&task.key.app),
+            key: task.key,
+            spec: task.spec,
+            due: task.due,
+            at: task.at,
+            tries: task.tries,
+            group: task.group,
+        }))
+    }
+
+    /// Returns whether an attempt has finished or been superseded. Returns `false` if this node
+    /// lags and has not applied the attempt's trigger yet.
+    pub fn is_attempt_finished(&self, seq: Seq, fence: Fence) -> StoreResult<bool> {
+        if seq.0 >= self.core.next_seq {
+            return Ok(false);
+        }
+        let finished = |task: Task| match task.fence == fence {
+            true => !task.stage.is_open(),
+            false => task.fence > fence,
+        };
+        Ok(self.task_by_seq(seq)?.is_none_or(finished))
+    }
+
+    /// Returns the attempts that were dispatched to `node` and not reported as started, in (time,
+    /// seq) order after the cursor `after`. Used to refill an executor queue that overflowed.
+    pub fn open_after(
+        &self,
+        node: NodeId,
+        after: Option<(Time, Seq)>,
+        limit: usize,
+    ) -> Vec<OpenAttempt> {
+        self.unstarted_attempts(node, after).take(limit).collect()
+    }
+
+    pub fn task(&self, key: &Key) -> StoreResult<Option<Task>> {
+        match self.seq(key)? {
+            Some(seq) => self.task_by_seq(seq),
+            None => Ok(None),
+        }
+    }
+
+    fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
+        match self.table.lookup_key(key) {
+            Lookup::Found(seq) => Ok(Some(seq)),
+            Lookup::Absent => Ok(None),
+            Lookup::NotCached => self.table.store.seq(key),
+        }
+    }
+
+    pub fn task_by_seq(&self, seq: Seq) -> StoreResult<Option<Task>> {
+        match self.table.lookup_record(seq) {
+            Lookup::Found(record) => Ok(Some(record.task.clone())),
+            Lookup::Absent => Ok(None),
+            Lookup::NotCached => Ok(self.table.store.record(seq)?.map(|record| record.task)),
+        }
+    }
+
+    /// Returns a task and its history, oldest event first.
+    pub fn task_with_history(&self, key: &Key) -> StoreResult<Option<(Task, Vec<Row>)>> {
+        let Some(seq) = self.seq(key)? else {
+            return Ok(None);
+        };
+        let Some(task) = self.task_by_seq(seq)? else {
+            return Ok(None);
+        };
+        Ok(Some((task, self.table.history(seq)?)))
+    }
+
+    /// Runs one bounded step of a list query, and returns whether the page is complete.
+    ///
+    /// A page examines at most [`PAGE_EXAMINED_MAX`] records, so it may be short or empty although
+    /// more tasks follow. With a label filter, only the tasks in one label's index are examined.
+    pub fn list_step(&self, listing: &mut ListScan<'_>) -> StoreResult<bool> {
+        let filter = listing.filter;
+        let label = match listing.label {
+            Some(label) => label,
+            None => {
+                let rarest = self.rarest_label(filter, listing.from.as_ref())?;
+                *listing.label.insert(rarest)
+            }
+        };
+        let page = &mut listing.page;
+        let max = LIST_BATCH_SIZE.min(PAGE_EXAMINED_MAX - page.examined);
+        let batch = self.table.keys_after(label, listing.from.as_ref(), max)?;
+        for (key, seq) in batch.keys {
+            if !filter.matches_app(&key) {
+                return Ok(true);
+            }
+            page.examined += 1;
+            let found = match bugs::on(Bug::ListSkipsFar) {
+                true => self.table.task(seq).cloned(),
+                false => self.task_by_seq(seq)?,
+            };
+            if let Some(task) = found.filter(|task| filter.matches(task)) {
+                page.tasks.push(task);
+                if page.tasks.len() == listing.limit {
+                    page.next = Some(key);
+                    return Ok(true);
+                }
+            }
+        }
+        let Some(next) = batch.next.filter(|next| filter.matches_app(next)) else {
+            return Ok(true);
+        };
+        if page.examined == PAGE_EXAMINED_MAX {
+            page.next = Some(next);
+            return Ok(true);
+        }
+        listing.from = Some(next);
+        Ok(false)
+    }
+
+    /// Runs a list query to completion.
+    #[cfg(test)]
+    pub(crate) fn list(
+        &self,
+        filter: &TaskFilter,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> StoreResult<TaskListPage> {
+        let mut listing = ListScan::new(filter, after, limit);
+        while !self.list_step(&mut listing)? {}
+        Ok(listing.into_page())
+    }
+
+    /// Chooses the most selective of the filter's labels by reading one batch of each label's
+    /// index. The smallest batch wins. If all batches are full, the one that ends at the highest
+    /// key wins, because its tasks are the sparsest.
+    fn rarest_label(
+        &self,
+        filter: &TaskFilter,
+        from: Option<&Key>,
+    ) -> StoreResult<Option<LabelHash>> {
+        let labels = filter.labels.iter();
+        let mut labels = labels.map(|(name, value)| LabelHash::new(name, value));
+        if filter.labels.len() < 2 {
+            return Ok(labels.next_back());
+        }
+        let mut rarest = None;
+        for label in labels {
+            let mut batch = self.table.keys_after(Some(label), from, LIST_BATCH_SIZE)?;
+            let within = |(key, _): &(Key, Seq)| filter.matches_app(key);
+            batch.keys.truncate(batch.keys.partition_point(within));
+            let next = batch.next.filter(|next| filter.matches_app(next));
+            let count = next.is_none().then_some(batch.keys.len());
+            let rank = (count.unwrap_or(usize::MAX), Reverse(next));
+            if rarest.as_ref().is_none_or(|(least, _)| rank < *least) {
+                rarest = Some((rank, label));
+            }
+        }
+        Ok(rarest.map(|(_, label)| label))
+    }
+
+    /// Returns the number of tasks ever created.
+    pub fn submitted(&self) -> u64 {
+        self.core.next_seq - 1
+    }
+
+    /// Returns recent scheduling delay statistics.
+    pub fn delay_stats(&self) -> &DelayStats {
+        &self.delay_stats
+    }
+
+    /// Returns [`State::stats`] for each application that has tasks.
+    pub fn stats_by_app(&self) -> impl Iterator<Item = (&Arc<str>, &[u64; 8])> {
+        self.table.counts().iter()
+    }
+
+    /// Returns the task counts per stage (indexed as [`Stage::ALL`]) for one application or for
+    /// all.
+    pub fn stats(&self, app: Option<&str>) -> [u64; 8] {
+        let counts = self.table.counts();
+        match app {
+            Some(app) => counts.get(app).copied().unwrap_or_default(),
+            None => counts.values().fold([0; 8], |mut sum, row| {
+                sum.iter_mut().zip(row).for_each(|(a, b)| *a += b);
+                sum
+            }),
+        }
+    }
+}

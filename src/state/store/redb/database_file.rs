@@ -1,0 +1,106 @@
+//! Creates, opens and checks the store's file.
+//!
+//! redb may panic on a corrupt page instead of returning an error, so every read catches panics and
+//! reports them as corruption.
+
+use redb::Database;
+use std::path::Path;
+
+use super::table_schema::*;
+use crate::log::{
+    BlockChecker, ChecksummedFile, GuardedDatabase, catch_engine_panic, remove_if_exists,
+    rename_durably,
+};
+use crate::state::store::{StoreFault, StoreResult};
+
+/// Size of redb's page cache. Due tasks are prefetched, so a larger cache would barely help.
+const CACHE_BYTES: usize = 64 << 20;
+
+pub(super) const READING: &str = "reading the store";
+
+pub(super) fn read_error(e: impl std::fmt::Display) -> StoreFault {
+    fault(READING, e)
+}
+
+/// Runs a redb operation and converts a panic into a store fault.
+pub(super) fn catch_corruption<T>(
+    context: &str,
+    work: impl FnOnce() -> StoreResult<T>,
+) -> StoreResult<T> {
+    catch_engine_panic(work).unwrap_or_else(|reason| {
+        let reason = format!("the file is corrupt ({reason}); {RECOVERY_HINT}");
+        Err(fault(context, reason))
+    })
+}
+
+/// Converts an open error into a store fault, adding recovery advice if the file is corrupt.
+fn open_error(context: &str, e: redb::DatabaseError) -> StoreFault {
+    use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+    let corrupt = match &e {
+        redb::DatabaseError::Storage(redb::StorageError::Corrupted(_)) => true,
+        redb::DatabaseError::Storage(redb::StorageError::Io(e)) => {
+            matches!(e.kind(), InvalidData | UnexpectedEof)
+        }
+        _ => false,
+    };
+    match corrupt {
+        true => fault(
+            context,
+            format!("the file is corrupt ({e}); {RECOVERY_HINT}"),
+        ),
+        false => fault(context, e),
+    }
+}
+
+/// Opens an existing file through the backend that keeps block checksums.
+pub(super) fn open_database(path: &Path) -> StoreResult<(Database, BlockChecker)> {
+    let context = format!("opening {}", path.display());
+    catch_corruption(&context, || {
+        let result = ChecksummedFile::open(path)
+            .and_then(|(watched, blocks)| Ok((builder().create_with_backend(watched)?, blocks)));
+        result.map_err(|e| open_error(&context, e))
+    })
+}
+
+/// Verifies every page's checksum. redb also repairs its metadata after an unclean shutdown.
+pub(super) fn check_pages(db: &mut GuardedDatabase) -> StoreResult<bool> {
+    catch_corruption("checking the store's pages", || {
+        let checked = db.get_mut().check_integrity();
+        checked.map_err(|e| open_error("checking the store's pages", e))
+    })
+}
+
+pub(super) fn builder() -> redb::Builder {
+    let mut builder = redb::Builder::new();
+    builder.set_cache_size(CACHE_BYTES);
+    builder
+}
+
+/// Atomically creates an empty store file with all tables.
+pub(super) fn create(path: &Path) -> StoreResult<()> {
+    let failed = |e: &dyn std::fmt::Display| fault(&format!("creating {}", path.display()), e);
+    let temp = path.with_extension("part");
+    remove_if_exists(&temp).map_err(|e| failed(&e))?;
+    let db = Database::create(&temp).map_err(|e| failed(&e))?;
+    create_tables(&db).map_err(|e| failed(&e))?;
+    drop(db);
+    rename_durably(&temp, path).map_err(|e| failed(&e))
+}
+
+pub(super) fn create_tables(db: &Database) -> Result<(), redb::Error> {
+    let txn = db.begin_write()?;
+    txn.open_table(TASKS)?;
+    txn.open_table(IDS)?;
+    txn.open_table(LABELS)?;
+    txn.open_table(WAITING)?;
+    txn.open_table(OPEN)?;
+    txn.open_table(FINISHED)?;
+    txn.open_table(HISTORY)?;
+    txn.open_table(MARKS)?;
+    txn.open_table(MARKS_BY_TIME)?;
+    txn.open_table(SCHEDULES)?;
+    txn.open_table(ARCHIVE)?;
+    txn.open_table(ARCHIVE_IDS)?;
+    txn.open_table(META)?;
+    Ok(txn.commit()?)
+}

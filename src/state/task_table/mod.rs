@@ -1,0 +1,552 @@
+//! The task table: the only place where records change.
+//!
+//! The queues, in-flight attempts, finish order, counts and state hash are all derived from the
+//! records. [`Table::edit`] removes a record from these indexes, lets the handler change it, and
+//! indexes it again, so a handler cannot leave an index stale.
+//!
+//! A look-up tries these sources in order:
+//!
+//! 1. the *dirty* layer, with the newest changes;
+//! 2. the *frozen* layer, with the changes that a checkpoint is writing;
+//! 3. the read cache;
+//! 4. the *settled* layer, with the changes that the last checkpoint wrote;
+//! 5. the store, but only for `prepare` and queries.
+
+mod archive_lookup;
+pub mod deadline_index;
+mod key_scan;
+pub mod merge_boundary;
+pub mod prefetch;
+pub mod schedule_table;
+#[cfg(test)]
+mod test_only_full_scans;
+pub mod timer_queue;
+pub mod worker_queue_index;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Stage, Task, Ticket, Time};
+use crate::state::records::RetentionClass;
+use crate::state::records::archived_task::ArchivedTask;
+use crate::state::records::change_layer::{
+    IndexEntry, Layer, TaskDelta, has_deadline, has_deadline_at, is_due_at,
+};
+use crate::state::records::state_hash::StateHash;
+use crate::state::records::task_record::{NewRow, Record};
+use crate::state::records::{CompletionMark, EntryContext};
+use crate::state::store::Store;
+use crate::state::task_table::schedule_table::ScheduleTable;
+use crate::state::task_table::timer_queue::{Liveness, TimerQueue};
+use crate::state::task_table::worker_queue_index::WorkerQueues;
+
+/// The index entry for an unfinished attempt, usable without loading the task's record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OpenAttemptEntry {
+    pub(crate) fence: Fence,
+    pub(crate) owner: NodeId,
+    /// The hash of the task's key, which determines its shard for any shard count.
+    pub(crate) hash: u64,
+    /// Whether the attempt was reported as started.
+    pub(crate) started: bool,
+}
+
+pub(crate) struct Table {
+    /// The changes made since the latest checkpoint began.
+    pub(crate) dirty: Layer,
+    /// The changes that a checkpoint is currently writing.
+    pub(crate) frozen: Option<Arc<Layer>>,
+    /// The changes that the last checkpoint wrote, retained as a read cache.
+    pub(crate) settled: Option<Arc<Layer>>,
+    /// Records loaded from the store, in two generations: since the latest checkpoint began, and
+    /// during the checkpoint interval before that.
+    pub(crate) read_cache: [BTreeMap<Seq, Box<Record>>; 2],
+    /// Read cache for key look-ups.
+    pub(crate) cached_keys: BTreeMap<Key, Seq>,
+    /// Read cache for completions that arrived before their task was submitted.
+    pub(crate) cached_marks: BTreeMap<Key, CompletionMark>,
+    pub(crate) store: Box<dyn Store>,
+    /// The prefetch horizon. Waiting tasks at or before this position are in `waiting`; later ones
+    /// are not.
+    pub(crate) horizon: Option<(Time, Seq)>,
+    pub(crate) waiting: TimerQueue,
+    pub(crate) deadlines: TimerQueue,
+    pub(crate) suspended: deadline_index::Suspended,
+    /// Stored finished tasks that `prepare` has loaded for purging, per retention class.
+    pub(crate) purge_candidates: [BTreeSet<(Time, Seq)>; 2],
+    /// The position up to which `prepare` has scanned the store for purge candidates.
+    pub(crate) purge_cursor: [Option<(Time, Seq)>; 2],
+    /// Expired completions of never-submitted tasks, which `prepare` has loaded for purging.
+    pub(crate) mark_purge_candidates: BTreeSet<(Time, Key)>,
+    open: BTreeMap<(Time, Seq), OpenAttemptEntry>,
+    /// The ready and leased tasks in worker queues. They are not in `open`.
+    pub(crate) queues: WorkerQueues,
+    pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
+    pub(crate) hash: StateHash,
+    pub(crate) schedules: ScheduleTable,
+    /// Change-feed events that have not been taken yet. `None` if recording is disabled.
+    pub(crate) feed_events: Option<Vec<News>>,
+}
+
+/// The result of an in-memory look-up.
+pub(crate) enum Lookup<T> {
+    Found(T),
+    /// The item was removed or never existed.
+    Absent,
+    /// The item is not in memory; the store must be asked.
+    NotCached,
+}
+
+impl Table {
+    pub(crate) fn new(store: Box<dyn Store>) -> Table {
+        Table {
+            dirty: Layer::default(),
+            frozen: None,
+            settled: None,
+            read_cache: [BTreeMap::new(), BTreeMap::new()],
+            cached_keys: BTreeMap::new(),
+            cached_marks: BTreeMap::new(),
+            store,
+            horizon: None,
+            waiting: TimerQueue::new(),
+            deadlines: TimerQueue::new(),
+            suspended: BTreeMap::new(),
+            purge_candidates: [BTreeSet::new(), BTreeSet::new()],
+            purge_cursor: [None; 2],
+            mark_purge_candidates: BTreeSet::new(),
+            open: BTreeMap::new(),
+            queues: WorkerQueues::default(),
+            counts: BTreeMap::new(),
+            hash: StateHash::ZERO,
+            schedules: ScheduleTable::default(),
+            feed_events: None,
+        }
+    }
+
+    // In-memory look-ups.
+
+    /// Returns the in-memory change buffers, newest first. The read cache takes precedence only
+    /// over `settled`, and never holds a record that a newer buffer has.
+    pub(crate) fn layers(&self) -> impl Iterator<Item = &Layer> {
+        let older = self
+            .frozen
+            .as_deref()
+            .into_iter()
+            .chain(self.settled.as_deref());
+        std::iter::once(&self.dirty).chain(older)
+    }
+
+    pub(crate) fn lookup_record(&self, seq: Seq) -> Lookup<&Record> {
+        if let Some(record) = self
+            .read_cache
+            .iter()
+            .find_map(|read_cache| read_cache.get(&seq))
+        {
+            return Lookup::Found(record);
+        }
+        match self.layers().find_map(|layer| layer.deltas.get(&seq)) {
+            Some(TaskDelta {
+                record: Some(record),
+                ..
+            }) => Lookup::Found(record),
+            Some(_) => Lookup::Absent,
+            None => Lookup::NotCached,
+        }
+    }
+
+    pub(crate) fn lookup_key(&self, key: &Key) -> Lookup<Seq> {
+        let hash = key.hash();
+        let layered = self.layers().find_map(|layer| layer.ids.get(key, hash));
+        match layered.or_else(|| self.cached_keys.get(key).map(|seq| Some(*seq))) {
+            Some(Some(seq)) => Lookup::Found(seq),
+            Some(None) => Lookup::Absent,
+            None => Lookup::NotCached,
+        }
+    }
+
+    pub(crate) fn task(&self, seq: Seq) -> Option<&Task> {
+        match self.lookup_record(seq) {
+            Lookup::Found(record) => Some(&record.task),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn find(&self, key: &Key) -> Option<&Task> {
+        match self.lookup_key(key) {
+            Lookup::Found(seq) => self.task(seq),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn open(&self) -> &BTreeMap<(Time, Seq), OpenAttemptEntry> {
+        &self.open
+    }
+
+    /// Returns the (time, seq) of up to `max` unfinished attempts after `after`, including those in
+    /// worker queues.
+    pub(crate) fn open_after(&self, after: Option<(Time, Seq)>, max: usize) -> Vec<(Time, Seq)> {
+        let range = (after.map_or(Unbounded, Excluded), Unbounded);
+        let delivered = self.open.range(range).map(|(position, _)| *position);
+        let queued = self.queues.positions().range(range).copied();
+        let mut positions: Vec<_> = delivered.take(max).chain(queued.take(max)).collect();
+        positions.sort_unstable();
+        positions.truncate(max);
+        positions
+    }
+
+    pub(crate) fn counts(&self) -> &BTreeMap<Arc<str>, [u64; 8]> {
+        &self.counts
+    }
+
+    pub(crate) fn hash(&self) -> StateHash {
+        self.hash
+    }
+
+    // Mutations.
+
+    /// Records a change-feed event if recording is enabled.
+    pub(crate) fn emit(&mut self, event: impl FnOnce() -> News) {
+        if let Some(events) = &mut self.feed_events {
+            events.push(event());
+        }
+    }
+
+    fn emit_row(&mut self, task: &Task, row: &Row) {
+        if row.kind != RowKind::Stale {
+            self.emit(|| News::Task(Arc::new((task.clone(), row.clone()))));
+        }
+    }
+
+    /// Inserts a new task with its first history event.
+    pub(crate) fn create(&mut self, entry: EntryContext, task: Task, row: NewRow) {
+        let mut record = Record::new(task);
+        let row = record.append_row(entry, row);
+        self.emit_row(&record.task, &row);
+        record.hash = record.content_hash();
+        self.hash.add(record.hash);
+        self.count(&record.task, true);
+        self.index(&record.task);
+        let seq = record.task.seq;
+        self.dirty.index_task(&record.task);
+        self.dirty.deltas.insert(
+            seq,
+            TaskDelta {
+                old_index: None,
+                record: Some(Box::new(record)),
+                rows: vec![row],
+            },
+        );
+    }
+
+    /// Changes a task and appends an event to its history. Does nothing if the task does not exist.
+    pub(crate) fn edit(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        row: NewRow,
+        f: impl FnOnce(&mut Task),
+    ) {
+        let Some(mut delta) = self.take_delta(seq) else {
+            return;
+        };
+        if let Some(record) = &mut delta.record {
+            self.unindex(&record.task);
+            self.hash.remove(record.hash);
+            let (stage, spec) = (record.task.stage, record.task.spec.clone());
+            f(&mut record.task);
+            if !Arc::ptr_eq(&spec, &record.task.spec) {
+                record.spec_hash = xxhash_rust::xxh3::xxh3_64(&record.task.spec);
+                self.dirty.relabel(&spec, &record.task);
+            }
+            record.task.index = entry.index;
+            record.task.version = record.task.version.wrapping_add(1);
+            let row = record.append_row(entry, row);
+            self.emit_row(&record.task, &row);
+            delta.rows.push(row);
+            record.hash = record.content_hash();
+            self.hash.add(record.hash);
+            self.index(&record.task);
+            if stage != record.task.stage {
+                self.recount(&record.task, stage);
+            }
+        }
+        self.dirty.deltas.insert(seq, delta);
+    }
+
+    /// Appends an event to a task's history without changing the task.
+    pub(crate) fn append_history(&mut self, entry: EntryContext, seq: Seq, row: NewRow) {
+        let Some(mut delta) = self.take_delta(seq) else {
+            return;
+        };
+        if let Some(record) = &mut delta.record {
+            self.hash.remove(record.hash);
+            let row = record.append_row(entry, row);
+            self.emit_row(&record.task, &row);
+            delta.rows.push(row);
+            record.hash = record.content_hash();
+            self.hash.add(record.hash);
+            // Re-index the task: its record has moved to the newest change buffer, whose index of
+            // finished tasks must list it if it has finished.
+            self.unindex(&record.task);
+            self.index(&record.task);
+        }
+        self.dirty.deltas.insert(seq, delta);
+    }
+
+    /// Purges a task at log timestamp `now`. Its history is archived if it finished after
+    /// `history_floor`.
+    pub(crate) fn purge(&mut self, seq: Seq, history_floor: Time, now: Time) {
+        let Some(delta) = self.take_delta(seq) else {
+            return;
+        };
+        let Some(record) = delta.record else { return };
+        self.emit(|| News::Retired(Arc::new((record.task.clone(), now))));
+        self.unindex(&record.task);
+        self.hash.remove(record.hash);
+        self.count(&record.task, false);
+        self.dirty.unindex_task(&record.task);
+        let mut rows = Vec::new();
+        if record.task.at > history_floor {
+            self.dirty.add_archived(ArchivedTask::of(*record));
+            rows = delta.rows;
+        }
+        self.dirty.deltas.insert(
+            seq,
+            TaskDelta {
+                old_index: delta.old_index,
+                record: None,
+                rows,
+            },
+        );
+    }
+
+    /// Takes a live task's pending change out of the newest change buffer for editing. If there is
+    /// none, creates one from an older buffer or the read cache.
+    fn take_delta(&mut self, seq: Seq) -> Option<TaskDelta> {
+        if let Some(delta) = self.dirty.deltas.remove(&seq) {
+            return match delta.record {
+                Some(_) => Some(delta),
+                None => {
+                    self.dirty.deltas.insert(seq, delta);
+                    None
+                }
+            };
+        }
+        let cached = self
+            .read_cache
+            .iter_mut()
+            .find_map(|read_cache| read_cache.remove(&seq));
+        let record = match cached {
+            Some(record) => record,
+            None => match self.lookup_record(seq) {
+                Lookup::Found(record) => Box::new(record.clone()),
+                _ => return None,
+            },
+        };
+        Some(TaskDelta {
+            old_index: Some(IndexEntry::of(&record.task)),
+            record: Some(record),
+            rows: Vec::new(),
+        })
+    }
+
+    fn count(&mut self, task: &Task, increment: bool) {
+        let row = self.counts.entry(task.key.app.clone()).or_default();
+        let slot = &mut row[task.stage as usize];
+        *slot = if increment { *slot + 1 } else { *slot - 1 };
+        if !increment && row.iter().all(|n| *n == 0) {
+            self.counts.remove(&task.key.app);
+        }
+    }
+
+    fn recount(&mut self, task: &Task, before: Stage) {
+        let row = self.counts.entry(task.key.app.clone()).or_default();
+        row[before as usize] -= 1;
+        row[task.stage as usize] += 1;
+    }
+
+    /// Returns whether a waiting task at this position belongs in the timer queue.
+    fn is_within_horizon(&self, at: Time, seq: Seq) -> bool {
+        Some((at, seq)) <= self.horizon
+    }
+
+    /// Adds a task to every index that its stage requires.
+    fn index(&mut self, task: &Task) {
+        let (stage, at, seq) = (task.stage, task.at, task.seq);
+        let lost = bugs::on(Bug::RetryLost) && stage == Stage::Retrying;
+        if stage.is_waiting() && !lost {
+            match self.is_within_horizon(at, seq) {
+                true => self.waiting.insert(at, seq),
+                false => drop(self.dirty.beyond_horizon.insert((at, seq))),
+            }
+        }
+        self.index_open(task);
+        if let Some(class) = RetentionClass::of(stage) {
+            self.dirty.finished[class as usize].insert((at, seq));
+        }
+    }
+
+    /// Adds a task to the indexes that exist only in memory: deadlines and unfinished attempts.
+    pub(crate) fn index_open(&mut self, task: &Task) {
+        if has_deadline(task.stage) {
+            self.index_deadline(task);
+        }
+        if !task.stage.is_open() {
+            return;
+        }
+        if let Some(ticket) = Ticket::of(&task.spec) {
+            self.queues.insert(task, &ticket);
+        } else {
+            let open = OpenAttemptEntry {
+                fence: task.fence,
+                owner: task.owner,
+                hash: task.key.hash(),
+                started: task.stage == Stage::Running,
+            };
+            self.open.insert((task.at, task.seq), open);
+        }
+    }
+
+    fn unindex(&mut self, task: &Task) {
+        let (stage, at, seq) = (task.stage, task.at, task.seq);
+        if stage.is_waiting() {
+            match self.is_within_horizon(at, seq) {
+                true => self.waiting.invalidate(at, seq),
+                false => drop(self.dirty.beyond_horizon.remove(&(at, seq))),
+            }
+        }
+        if has_deadline(stage) {
+            self.unindex_deadline(task);
+        }
+        if stage.is_open() {
+            match Ticket::of(&task.spec) {
+                Some(ticket) => self.queues.remove(task, &ticket),
+                None => drop(self.open.remove(&(at, seq))),
+            }
+        }
+        if let Some(class) = RetentionClass::of(stage) {
+            self.dirty.finished[class as usize].remove(&(at, seq));
+            self.purge_candidates[class as usize].remove(&(at, seq));
+        }
+    }
+
+    // Due tasks.
+
+    /// Takes up to `max` waiting tasks that are due by `until`, in (time, seq) order, and returns
+    /// whether more remain. The caller must change their stage.
+    pub(crate) fn take_due(&mut self, until: Time, max: usize) -> (Vec<Seq>, bool) {
+        let mut queue = std::mem::replace(&mut self.waiting, TimerQueue::new());
+        let taken = queue.take(until, max, |at, seq| {
+            self.liveness(seq, |record| is_due_at(record, at))
+        });
+        self.waiting = queue;
+        taken
+    }
+
+    pub(crate) fn liveness(&self, seq: Seq, is_valid: impl Fn(&Record) -> bool) -> Liveness {
+        match self.lookup_record(seq) {
+            Lookup::Found(record) if is_valid(record) => Liveness::Valid,
+            Lookup::NotCached => Liveness::Unknown,
+            _ => Liveness::Stale,
+        }
+    }
+
+    /// Compacts the timer queues when most of their entries are stale.
+    pub(crate) fn sweep(&mut self) {
+        let mut waiting = std::mem::replace(&mut self.waiting, TimerQueue::new());
+        waiting.sweep(|at, seq| self.liveness(seq, |record| is_due_at(record, at)));
+        self.waiting = waiting;
+        let mut deadlines = std::mem::replace(&mut self.deadlines, TimerQueue::new());
+        deadlines.sweep(|at, seq| self.liveness(seq, |record| has_deadline_at(record, at)));
+        self.deadlines = deadlines;
+    }
+
+    /// Returns up to `max` in-memory tasks of a retention class that finished by `until`, oldest
+    /// first, and whether more remain. `prepare` has already loaded as many as one log entry can
+    /// purge.
+    pub(crate) fn finished(
+        &self,
+        class: RetentionClass,
+        until: Time,
+        max: usize,
+    ) -> (Vec<Seq>, bool) {
+        let end = ..=(until, Seq(u64::MAX));
+        let is_valid = |(at, seq): &&(Time, Seq)| {
+            self.task(*seq)
+                .is_some_and(|t| RetentionClass::of(t.stage) == Some(class) && t.at == *at)
+                || bugs::on(Bug::RetireDropsPending) && self.task(*seq).is_some()
+        };
+        let mut found: Vec<(Time, Seq)> = Vec::new();
+        let layered = self.layers().map(|layer| &layer.finished[class as usize]);
+        for set in layered.chain([&self.purge_candidates[class as usize]]) {
+            found.extend(set.range(end).filter(is_valid).take(max + 1));
+        }
+        found.sort_unstable();
+        found.dedup();
+        if bugs::on(Bug::HashedOrder) {
+            bugs::as_hashed(&mut found);
+        }
+        let more = found.len() > max;
+        found.truncate(max);
+        (found.into_iter().map(|(_, seq)| seq).collect(), more)
+    }
+
+    // Completion marks: completions that arrived before their task was submitted.
+
+    pub(crate) fn lookup_mark(&self, key: &Key) -> Lookup<&CompletionMark> {
+        match self.layers().find_map(|layer| layer.marks.get(key)) {
+            Some(Some(mark)) => Lookup::Found(mark),
+            Some(None) => Lookup::Absent,
+            None => self
+                .cached_marks
+                .get(key)
+                .map_or(Lookup::NotCached, Lookup::Found),
+        }
+    }
+
+    pub(crate) fn put_mark(&mut self, key: Key, mark: CompletionMark) {
+        self.hash.add(mark.content_hash(&key));
+        self.dirty.marks.insert(key, Some(mark));
+    }
+
+    pub(crate) fn take_mark(&mut self, key: &Key) -> Option<CompletionMark> {
+        let Lookup::Found(mark) = self.lookup_mark(key) else {
+            return None;
+        };
+        let mark = mark.clone();
+        self.hash.remove(mark.content_hash(key));
+        self.mark_purge_candidates.remove(&(mark.at, key.clone()));
+        self.dirty.marks.insert(key.clone(), None);
+        Some(mark)
+    }
+
+    /// Returns the keys of up to `max` in-memory completions of unsubmitted tasks that were
+    /// recorded by `until`, oldest first, and whether more remain.
+    pub(crate) fn old_marks(&self, until: Time, max: usize) -> (Vec<Key>, bool) {
+        let mut found: Vec<(Time, Key)> = Vec::new();
+        for layer in self.layers() {
+            let old = layer
+                .marks
+                .iter()
+                .filter_map(|(key, mark)| Some((mark.as_ref()?.at, key)));
+            found.extend(
+                old.filter(|(at, _)| *at <= until)
+                    .map(|(at, key)| (at, key.clone())),
+            );
+        }
+        found.extend(
+            self.mark_purge_candidates
+                .iter()
+                .filter(|(at, _)| *at <= until)
+                .cloned(),
+        );
+        found.retain(|(at, key)| matches!(self.lookup_mark(key), Lookup::Found(m) if m.at == *at));
+        found.sort_unstable();
+        found.dedup();
+        let more = found.len() > max;
+        found.truncate(max);
+        (found.into_iter().map(|(_, key)| key).collect(), more)
+    }
+}

@@ -1,0 +1,180 @@
+//! A queue of tasks ordered by time: a timing wheel, plus a sorted set (the *front*) of the
+//! earliest entries, which have been validated.
+//!
+//! Wheel entries are deleted lazily: an entry is valid only while it matches the task's record.
+//! Checking that needs the record in memory, so `prepare` loads records and moves entries to the
+//! front until there are enough valid ones. No wheel entry precedes a front entry, so the prepared
+//! entries come first.
+//!
+//! The result is deterministic: it depends only on which entries are valid, not on how far the
+//! wheel has advanced or where the records were stored.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use crate::model::{Seq, Time};
+use crate::wheel::{Slot, Wheel};
+
+/// Whether a timer entry still matches its task's record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    Valid,
+    Stale,
+    /// The record is not in memory.
+    Unknown,
+}
+
+/// Tasks ordered by (time, sequence number), with lazy deletion.
+pub(crate) struct TimerQueue {
+    wheel: Wheel,
+    front: BTreeSet<(Time, Seq)>,
+    /// Number of entries that `take` has removed and for which `invalidate` has yet to be called.
+    /// They have left the wheel, so they must not be counted as stale entries in it.
+    taken: usize,
+}
+
+impl TimerQueue {
+    pub(crate) fn new() -> TimerQueue {
+        TimerQueue {
+            wheel: Wheel::new(0),
+            front: BTreeSet::new(),
+            taken: 0,
+        }
+    }
+
+    pub(crate) fn insert(&mut self, at: Time, seq: Seq) {
+        match self.front.last() {
+            Some(last) if (at, seq) < *last => drop(self.front.insert((at, seq))),
+            _ => self.wheel.insert(at.0, seq.0),
+        }
+    }
+
+    /// Invalidates an entry. An entry in the wheel is only counted as stale, and is removed later.
+    pub(crate) fn invalidate(&mut self, at: Time, seq: Seq) {
+        if self.front.remove(&(at, seq)) {
+            return;
+        }
+        match self.taken.checked_sub(1) {
+            Some(rest) => self.taken = rest,
+            None => self.wheel.cancelled(1),
+        }
+    }
+
+    /// Returns the earliest time at which a valid entry may exist.
+    pub(crate) fn next(&self) -> Option<Time> {
+        let front = self.front.first().map(|(at, _)| *at);
+        let wheel = self.wheel.next_due().map(Time);
+        front.into_iter().chain(wheel).min()
+    }
+
+    /// Returns the approximate memory usage in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        /// Size of one entry in a `BTreeSet` that is two thirds full.
+        const FRONT_BYTES: usize = 32;
+        self.wheel.memory() + self.front.len() * FRONT_BYTES
+    }
+
+    /// Removes stale entries from the wheel when they are the majority.
+    pub(crate) fn sweep(&mut self, liveness: impl Fn(Time, Seq) -> Liveness) {
+        if self.wheel.wants_sweep() {
+            self.wheel
+                .sweep(|slot| liveness(Time(slot.due), Seq(slot.key)) != Liveness::Stale);
+        }
+    }
+
+    /// Removes and returns up to `max` wheel entries that are due by `until`, in order.
+    pub(crate) fn pull(&mut self, until: Time, max: usize) -> Vec<(Time, Seq)> {
+        let mut slots = Vec::new();
+        self.wheel.expire(until.0, max, &mut slots);
+        let (due, early): (Vec<Slot>, Vec<Slot>) =
+            slots.into_iter().partition(|slot| slot.due <= until.0);
+        // The wheel may have advanced beyond `until`.
+        early
+            .into_iter()
+            .for_each(|slot| self.wheel.insert(slot.due, slot.key));
+        due.into_iter()
+            .map(|slot| (Time(slot.due), Seq(slot.key)))
+            .collect()
+    }
+
+    /// Adds an entry to the sorted set of validated entries, and returns whether it is new there.
+    /// The wheel holds a duplicate if a task was rescheduled and then moved back.
+    pub(crate) fn push_front(&mut self, at: Time, seq: Seq) -> bool {
+        self.front.insert((at, seq))
+    }
+
+    /// Returns the next validated entry after `last`, if it is due by `until`.
+    pub(crate) fn front_after(
+        &self,
+        last: Option<(Time, Seq)>,
+        until: Time,
+    ) -> Option<(Time, Seq)> {
+        let from = last.map_or(Bound::Unbounded, Bound::Excluded);
+        let to = Bound::Included((until, Seq(u64::MAX)));
+        // `BTreeSet::range` panics if the start is after the end.
+        let within = last.is_none_or(|(at, _)| at <= until);
+        within.then(|| self.front.range((from, to)).next().copied())?
+    }
+
+    /// Removes a stale entry from the sorted set of validated entries.
+    pub(crate) fn drop_front(&mut self, at: Time, seq: Seq) {
+        self.front.remove(&(at, seq));
+    }
+
+    /// Takes up to `max` valid entries that are due by `until`, in order, and returns whether more
+    /// remain.
+    ///
+    /// This includes entries inserted since `prepare`. An entry whose record is not in memory sorts
+    /// after all prepared entries.
+    pub(crate) fn take(
+        &mut self,
+        until: Time,
+        max: usize,
+        liveness: impl Fn(Time, Seq) -> Liveness,
+    ) -> (Vec<Seq>, bool) {
+        let unknown = self.pull_cached(until, &liveness);
+        let mut taken = Vec::new();
+        let mut more = unknown;
+        while let Some((at, seq)) = self.front.first().copied().filter(|(at, _)| *at <= until) {
+            let liveness = liveness(at, seq);
+            if liveness == Liveness::Unknown || (liveness == Liveness::Valid && taken.len() == max)
+            {
+                more = true;
+                break;
+            }
+            self.front.remove(&(at, seq));
+            if liveness == Liveness::Valid {
+                taken.push(seq);
+            }
+        }
+        self.taken += taken.len();
+        (taken, more)
+    }
+
+    /// Moves valid due entries from the wheel to the sorted set of validated entries. Returns
+    /// `true` if it stopped at an entry whose record is not in memory.
+    fn pull_cached(&mut self, until: Time, liveness: &impl Fn(Time, Seq) -> Liveness) -> bool {
+        const PULL_BATCH: usize = 256;
+        loop {
+            let due = self.pull(until, PULL_BATCH);
+            if due.is_empty() {
+                return false;
+            }
+            let mut due = due.into_iter();
+            let unknown = due.find(|(at, seq)| match liveness(*at, *seq) {
+                Liveness::Unknown => true,
+                Liveness::Valid => {
+                    self.front.insert((*at, *seq));
+                    false
+                }
+                Liveness::Stale => false,
+            });
+            if let Some(first) = unknown {
+                for (at, seq) in std::iter::once(first).chain(due) {
+                    self.wheel.insert(at.0, seq.0);
+                }
+                return true;
+            }
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Tests for recognising equivalent submits and for replacing finished tasks.
+
+use super::*;
+use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW, REPLACE_REPEATED_WITHIN};
+
+impl Fixture {
+    /// Creates a fixture at the feature level that adds explicit defaults and task replacement.
+    fn at_defaults_level() -> Fixture {
+        let mut fx = Fixture::new();
+        fx.raise_to_defaults_level();
+        fx
+    }
+
+    fn raise_to_defaults_level(&mut self) {
+        let level = Level::DEFAULTS;
+        self.apply(Raise { level });
+    }
+}
+
+/// Builds a submit as a node does at `Level::DEFAULTS`.
+fn submit_with_defaults(id: &str, when: When, spec: &Spec) -> Submit {
+    Submit {
+        digest: spec.clone().content(when),
+        spec: spec.clone().with_attempts(ATTEMPTS_NEW).encode(),
+        ..submit(id, when, spec)
+    }
+}
+
+fn replace(submit: Submit) -> Replace {
+    Replace { submit }
+}
+
+fn is_new(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Task { new, .. } => *new,
+        other => panic!("not a task: {other:?}"),
+    }
+}
+
+#[test]
+fn equivalent_submit_matches_task_from_older_level() {
+    let mut fx = Fixture::new();
+    let when = When::At(Time(5_000));
+    for id in ["a", "changed"] {
+        fx.submit_at(id, 5_000);
+    }
+    fx.apply(ChangeTask {
+        spec: Some(with_retry(Retry::default()).encode()),
+        ..change("changed")
+    });
+    fx.raise_to_defaults_level();
+    let explicit = spec().with_attempts(ATTEMPTS_DEFAULT);
+    for content in [&spec(), &explicit] {
+        assert!(!is_new(&fx.apply(submit_with_defaults("a", when, content))));
+    }
+    assert!(!is_new(&fx.apply(submit_with_defaults(
+        "changed",
+        when,
+        &spec()
+    ))));
+    let stored = fx.task("a");
+    assert_eq!(Spec::decode(&stored.spec).unwrap().retry().attempts(), 3);
+    for (id, when, content) in [
+        ("a", when, spec().with_attempts(4)),
+        ("a", When::Now, spec()),
+        ("changed", when, explicit),
+    ] {
+        let other = fx.apply(submit_with_defaults(id, when, &content));
+        assert_eq!(other, Outcome::Refused(Refusal::Content), "{id}");
+    }
+}
+
+#[test]
+fn replaces_only_finished_tasks() {
+    let (mut fx, when) = (Fixture::at_defaults_level(), When::At(Time(9_000)));
+    for stage in Stage::ALL {
+        let id = stage.name();
+        let previous = fx.create_in_stage(id, stage);
+        let plain = fx.apply(submit_with_defaults(id, when, &spec()));
+        let rejection = match stage.is_final() {
+            true => Refusal::Ended { stage },
+            false => Refusal::Content,
+        };
+        assert_eq!(plain, Outcome::Refused(rejection.clone()), "{stage}");
+        let expires = Spec {
+            expires_at: Some(Time(10_000)),
+            ..spec()
+        };
+        let outcome = fx.apply(replace(submit_with_defaults(id, when, &expires)));
+        if !stage.is_final() {
+            assert_eq!(outcome, Outcome::Refused(rejection), "{stage}");
+            continue;
+        }
+        let task = expect_task(outcome);
+        assert_eq!((task.stage, task.due), (Stage::Scheduled, Time(9_000)));
+        let histories = fx.state.histories(&key(id)).unwrap();
+        let seqs: Vec<_> = histories.iter().map(|h| (h.task.seq, h.purged)).collect();
+        assert_eq!(seqs, [(task.seq, false), (previous.seq, true)]);
+        assert_eq!(histories[1].rows.last().unwrap().kind.name(), stage.name());
+    }
+    // A late result for the replaced task has no effect.
+    let mut late = fx.task("done");
+    late.seq = fx.state.histories(&key("done")).unwrap()[1].task.seq;
+    assert!(matches!(fx.apply(done(&late)), Outcome::Stale { .. }));
+    // A completion with the replaced task's fencing token has no effect either.
+    for ok in [true, false] {
+        let late = Complete {
+            fence: Some(late.fence.number()),
+            ok,
+            ..complete("done")
+        };
+        let rejection = fx.apply(late);
+        assert!(matches!(
+            rejection,
+            Outcome::Refused(Refusal::StaleFence { .. })
+        ));
+    }
+    fx.trigger(9_000);
+    let (task, fence) = (fx.task("done"), fx.fence("done"));
+    assert!(fence.number() > late.fence.number() && fence.attempt == 2);
+    let dispatch = |fx: &Fixture| fx.state.dispatch(task.seq, fx.fence("done"));
+    assert!(dispatch(&fx).unwrap().unwrap().may_expire);
+    fx.apply(Again {
+        attempts: vec![(task.seq, fence)],
+        cause: "test".into(),
+    });
+    assert!(dispatch(&fx).unwrap().unwrap().may_expire);
+}
+
+#[test]
+fn retried_replace_is_idempotent() {
+    let mut fx = Fixture::at_defaults_level();
+    let request = || replace(submit_with_defaults("a", When::Now, &spec()));
+    assert!(is_new(&fx.apply(request())));
+    fx.apply(done(&fx.task("a")));
+    assert!(
+        !is_new(&fx.apply(request())),
+        "a retry after a lost response"
+    );
+    fx.now += REPLACE_REPEATED_WITHIN.0;
+    assert!(is_new(&fx.apply(request())));
+    let later = || replace(submit_with_defaults("b", When::After(Span(500)), &spec()));
+    for _ in 0..3 {
+        assert!(
+            is_new(&fx.apply(later())),
+            "a cancelled task is always replaced"
+        );
+        fx.apply(cancel("b"));
+    }
+}
+
+#[test]
+fn group_waits_for_replacement_member() {
+    let mut fx = Fixture::at_defaults_level();
+    let of = |part_of: Option<&str>, waits_for| Spec {
+        next: Next::default().grouped(part_of.map(Into::into), waits_for),
+        ..spec()
+    };
+    let hour = When::After(Span::hours(1));
+    let group = |id: &str| submit_with_defaults(id, hour, &of(None, Some(2)));
+    let member = |id: &str| submit_with_defaults(id, hour, &of(Some("g"), None));
+    let left = |fx: &Fixture| fx.task("g").group.unwrap().left();
+    fx.apply(group("g"));
+    for id in ["a", "b"] {
+        assert!(is_new(&fx.apply(member(id))));
+    }
+    fx.apply(cancel("a"));
+    assert_eq!(left(&fx), 1);
+    assert!(is_new(&fx.apply(replace(member("a")))));
+    assert_eq!(left(&fx), 2, "the group waits for the replacement");
+    fx.apply(complete("a"));
+    assert_eq!(left(&fx), 1);
+    // A replacement group does not count the members of the old group.
+    fx.apply(cancel("g"));
+    assert!(is_new(&fx.apply(replace(group("g")))));
+    fx.apply(complete("b"));
+    assert_eq!(left(&fx), 2);
+    fx.now += REPLACE_REPEATED_WITHIN.0;
+    assert!(is_new(&fx.apply(replace(member("b")))));
+    fx.apply(complete("b"));
+    assert_eq!((left(&fx), fx.stage("g")), (1, Stage::Scheduled));
+}
+
+#[test]
+fn replacement_task_gets_new_successor() {
+    let mut fx = Fixture::at_defaults_level();
+    let then = |id: Option<&str>| Template {
+        app: None,
+        id: id.map(Into::into),
+        delay: Span::ZERO,
+        spec: spec().encode(),
+    };
+    let chain = |id| Spec {
+        next: Next::new(Some(then(id)), None),
+        ..spec()
+    };
+    let mut runs = |id: &str, child: &str, chain: &Spec| {
+        fx.now += REPLACE_REPEATED_WITHIN.0;
+        assert!(is_new(&fx.apply(replace(submit_with_defaults(
+            id,
+            When::Now,
+            chain
+        )))));
+        fx.apply(done(&fx.task(id)));
+        let seq = fx.task(child).seq;
+        fx.apply(run_again(id));
+        fx.apply(done(&fx.task(id)));
+        assert_eq!(fx.task(child).seq, seq, "once for each task");
+        fx.apply(done(&fx.task(child)));
+        seq
+    };
+    assert_ne!(
+        runs("a", "a:done", &chain(None)),
+        runs("a", "a:done", &chain(None))
+    );
+    let named = chain(Some("x"));
+    assert_eq!(
+        runs("b", "x", &named),
+        runs("c", "x", &named),
+        "an explicit id is shared"
+    );
+}

@@ -1,0 +1,266 @@
+//! The "set-full" checker: a paginated listing contains each required task exactly once, and no
+//! other task.
+//!
+//! A task must be listed if its submit was acknowledged before the listing began and it has not
+//! been purged. It may be listed if its submit was sent before the listing ended. Label filters are
+//! evaluated on the submitted labels, which the workload never changes. Under any other filter, no
+//! task is required.
+
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::log_replay::ReplayedLog;
+use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::{Findings, Verdict, schedules};
+
+const NAME: &str = "set-full";
+/// Query parameters that are not treated as filters.
+const NON_FILTER_PARAMS: [&str; 4] = ["app", "limit", "cursor", "read"];
+
+/// Prefix of a label filter: `label.KEY`.
+const LABEL_PREFIX: &str = "label.";
+
+/// When a task's submits were first sent and first acknowledged.
+struct Submitted {
+    sent_us: u64,
+    acknowledged_us: u64,
+    op: u64,
+    /// The distinct label sets of the task's submits, as JSON.
+    labels: BTreeSet<String>,
+}
+
+impl Submitted {
+    /// Returns whether the task has all of `labels`, or `None` if its submits had different labels.
+    fn has_labels(&self, labels: &[(&str, &Value)]) -> Option<bool> {
+        let mut all = self.labels.iter();
+        let (Some(task_labels), None) = (all.next(), all.next()) else {
+            return None;
+        };
+        let task_labels: Value = serde_json::from_str(task_labels).unwrap_or_default();
+        Some(
+            labels
+                .iter()
+                .all(|(name, value)| task_labels[name] == **value),
+        )
+    }
+}
+
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
+    let mut findings = Findings::default();
+    let submitted = submitted(run);
+    let listings = run.ops.iter().filter(|op| op.f == "list" && op.is_ok());
+    let mut count = 0;
+    for listing in listings {
+        count += 1;
+        check_listing(run, listing, &submitted, replayed, &mut findings);
+    }
+    findings.note(format!(
+        "{count} listings, {} tasks submitted",
+        submitted.len()
+    ));
+    findings.verdict(NAME)
+}
+
+fn submitted(run: &RecordedRun) -> BTreeMap<&TaskKey, Submitted> {
+    let mut submitted: BTreeMap<&TaskKey, Submitted> = BTreeMap::new();
+    for op in run.ops.iter().filter(|op| op.f == "submit") {
+        let (Some(key), false) = (&op.key, op.definitely_failed()) else {
+            continue;
+        };
+        let task = submitted.entry(key).or_insert(Submitted {
+            sent_us: u64::MAX,
+            acknowledged_us: u64::MAX,
+            op: op.n,
+            labels: BTreeSet::new(),
+        });
+        task.labels.insert(op.request["labels"].to_string());
+        task.sent_us = task.sent_us.min(op.invoked_us);
+        if op.end == Completion::Ok && op.completed_us < task.acknowledged_us {
+            task.acknowledged_us = op.completed_us;
+            task.op = op.n;
+        }
+    }
+    submitted
+}
+
+fn check_listing(
+    run: &RecordedRun,
+    listing: &Op,
+    submitted: &BTreeMap<&TaskKey, Submitted>,
+    replayed: &ReplayedLog,
+    findings: &mut Findings,
+) {
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    let tasks = listing.response["tasks"].as_array().into_iter().flatten();
+    let listed: Vec<TaskKey> = tasks
+        .map(|task| (text(&task["app"]), text(&task["id"])))
+        .collect();
+    let app = listing.request["app"].as_str().or(listing.app.as_deref());
+    let in_scope = |key: &TaskKey| app.is_none_or(|app| key.0 == app);
+
+    for pair in listed.windows(2) {
+        findings.check(pair[0] < pair[1], || {
+            format!(
+                "{}: {:?} is listed after {:?}: duplicate or out of order",
+                listing.name(),
+                pair[1],
+                pair[0]
+            )
+        });
+    }
+    let listed: BTreeSet<&TaskKey> = listed.iter().collect();
+    let names = schedules::ScheduleNames::from_run(run);
+    let is_schedule_run = |key: &TaskKey| match replayed.last_index {
+        0 => names.owns_task(key),
+        _ => replayed.model.schedule_runs.contains(key),
+    };
+    for key in &listed {
+        let known = is_schedule_run(key)
+            || submitted
+                .get(key)
+                .is_some_and(|task| task.sent_us <= listing.completed_us);
+        findings.check(known && in_scope(key), || {
+            let is_its_submit = |op: &&Op| op.f == "submit" && op.key.as_ref() == Some(key);
+            let reason = match run.ops.iter().find(is_its_submit) {
+                Some(op) if op.definitely_failed() => {
+                    format!("I-34: {} was rejected with {}", op.name(), op.status())
+                }
+                Some(op) => format!("I-4: {} came later, or for another application", op.name()),
+                None => "I-4: it was never submitted".into(),
+            };
+            format!("{}: shows {}/{}: {reason}", listing.name(), key.0, key.1)
+        });
+    }
+    let filters = listing.request.as_object().into_iter().flatten();
+    let filters: Vec<(&str, &Value)> = filters
+        .filter(|(_, value)| !value.is_null())
+        .map(|(name, value)| (name.as_str(), value))
+        .collect();
+    let labels: Vec<(&str, &Value)> = filters
+        .iter()
+        .filter_map(|(name, value)| Some((name.strip_prefix(LABEL_PREFIX)?, *value)))
+        .collect();
+    for key in &listed {
+        let has = submitted.get(key).and_then(|task| task.has_labels(&labels));
+        findings.check(has != Some(false), || {
+            format!(
+                "{}: {}/{} does not have all of {labels:?}",
+                listing.name(),
+                key.0,
+                key.1
+            )
+        });
+    }
+    let filtered = filters
+        .iter()
+        .any(|(name, _)| !NON_FILTER_PARAMS.contains(name) && !name.starts_with(LABEL_PREFIX));
+    // A local read may be stale and omit any task.
+    if filtered || listing.is_local() {
+        return;
+    }
+    for (key, task) in submitted.iter().filter(|(key, _)| in_scope(key)) {
+        let matches_labels = labels.is_empty() || task.has_labels(&labels) == Some(true);
+        let was_acknowledged = task.acknowledged_us < listing.invoked_us;
+        if matches_labels && was_acknowledged && !replayed.model.purged.contains(*key) {
+            findings.check(listed.contains(key), || {
+                format!(
+                    "I-1: {}: lacks {}/{}, which op {} acknowledged before the listing began",
+                    listing.name(),
+                    key.0,
+                    key.1,
+                    task.op
+                )
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::sample_run_builder::{RunBuilder, item, ms, task};
+    use super::NAME;
+    use serde_json::json;
+
+    fn tasks(b: &mut RunBuilder, op: u64) -> &mut Vec<serde_json::Value> {
+        b.response_mut(op)["tasks"].as_array_mut().unwrap()
+    }
+
+    #[test]
+    fn accepts_valid_listings() {
+        RunBuilder::valid().passes(NAME);
+        // The submit of task `d` was not acknowledged, so a listing may omit it.
+        RunBuilder::valid_with(|b| drop(tasks(b, 14).pop())).passes(NAME);
+        // A filtered listing may omit tasks.
+        let filtered = RunBuilder::valid_with(|b| {
+            let request = json!({ "app": "app", "stage": "cancelled" });
+            let response = json!({ "tasks": [item("b", 6, "cancelled", 5_200, 0)] });
+            b.op("list", "", request, 3_310, "ok", response);
+        });
+        filtered.passes(NAME);
+    }
+
+    #[test]
+    fn detects_missing_task() {
+        let missing = RunBuilder::valid_with(|b| drop(tasks(b, 14).remove(1)));
+        missing.fails(
+            NAME,
+            "I-1: op 14 list: lacks app/b, which op 1 acknowledged",
+        );
+    }
+
+    #[test]
+    fn detects_duplicate_or_unordered_task() {
+        let twice = RunBuilder::valid_with(|b| {
+            let duplicate = tasks(b, 14)[1].clone();
+            tasks(b, 14).insert(2, duplicate);
+        });
+        twice.fails(NAME, "duplicate or out of order");
+        let order = RunBuilder::valid_with(|b| tasks(b, 14).swap(0, 1));
+        order.fails(NAME, "duplicate or out of order");
+    }
+
+    #[test]
+    fn detects_phantom_task() {
+        let phantom = RunBuilder::valid_with(|b| tasks(b, 14).push(item("x", 3, "done", 0, 1)));
+        phantom.fails(NAME, "shows app/x: I-4: it was never submitted");
+        // The submit of task `f` was rejected, so it definitely had no effect.
+        let rejected = RunBuilder::valid_with(|b| tasks(b, 14).push(item("f", 3, "done", 0, 1)));
+        rejected.fails(
+            NAME,
+            "shows app/f: I-34: op 17 submit app/f was rejected with 503",
+        );
+        // Task `g` was submitted only after the listing.
+        let early =
+            RunBuilder::valid_with(|b| tasks(b, 14).push(item("g", 22, "scheduled", 4_000, 0)));
+        early.fails(NAME, "shows app/g: I-4: op 18 submit app/g came later");
+    }
+
+    #[test]
+    fn label_filter_must_return_exactly_the_matching_tasks() {
+        let labelled = |tasks: &[&str]| {
+            let listed: Vec<_> = tasks
+                .iter()
+                .map(|id| item(id, 26, "scheduled", 0, 0))
+                .collect();
+            RunBuilder::valid_with(|b| {
+                let request = json!({ "due_at": ms(99_000), "labels": { "group": "g" } });
+                let response = task(201, 26, "scheduled", 99_000, 0);
+                b.op("submit", "h", request, 3_400, "ok", response);
+                let request = json!({ "app": "app", "label.group": "g" });
+                b.op("list", "", request, 3_500, "ok", json!({ "tasks": listed }));
+            })
+        };
+        labelled(&["h"]).passes(NAME);
+        labelled(&[]).fails(NAME, "lacks app/h");
+        labelled(&["a", "h"]).fails(NAME, "app/a does not have all of");
+    }
+
+    #[test]
+    fn fails_without_any_listing() {
+        let none = RunBuilder::valid_with(|b| {
+            b.remove_op(7);
+            b.remove_op(14);
+        });
+        none.fails(NAME, "nothing was checked");
+    }
+}

@@ -1,0 +1,203 @@
+//! A restored cluster pauses its work until `backup resume` releases it.
+
+use super::*;
+use crate::support::receiver::Reply;
+use crate::support::schedule_helpers::with;
+
+fn lease_fence(node: &Node, queue: &str) -> u64 {
+    let request = json!({ "worker": "w-2", "queues": [queue], "wait": "1s" });
+    wait_for("a lease", || {
+        let response = node.post("/v1/leases", &request).json();
+        response["tasks"][0]["fence"].as_str()?.parse().ok()
+    })
+}
+
+#[test]
+fn level_7_backup_times_nothing_out_before_resume() {
+    let (root, receiver) = (tempdir().unwrap(), Receiver::start());
+    let (mut node, report) = start_restored(root.path(), GOLDEN);
+    assert_eq!(report["in_flight"], json!([{ "app": "shop", "tasks": 2 }]));
+    node.crash_and_restart();
+    let expired = json!({ "app": "shop", "expires_at": now_ms() - 1_000 });
+    let expired = with(task("expired", now_ms() - 2_000, &receiver.url), expired);
+    submit_until_acked(&mut node.client(), &expired);
+    // Triggering this task also makes the node check attempt deadlines. Those in the backup have
+    // long passed, but must not expire before the resume.
+    submit_until_acked(
+        &mut node.client(),
+        &task("canary", now_ms() + 500, &receiver.url),
+    );
+    wait_delivered(&receiver, "canary");
+    assert_eq!(stage(&node, "shop/accepted"), "accepted");
+    assert_eq!(stage(&node, "shop/leased"), "running");
+    assert_eq!(stage(&node, "shop/expired"), "triggered");
+
+    succeed(&node, &["backup", "resume", "shop"]);
+    for key in ["shop/accepted", "shop/leased", "shop/expired"] {
+        wait_stage(&node, key, "dead");
+    }
+    wait_stage(&node, "ops/accepted:dead", "triggered");
+    let early = node.post(
+        "/v1/leases",
+        &json!({ "worker": "w-2", "queues": ["alarms"] }),
+    );
+    assert_eq!(early.json()["tasks"], json!([]));
+    succeed(&node, &["backup", "resume"]);
+    assert!(lease_fence(&node, "alarms") >= RESTORED_FENCES);
+}
+
+#[test]
+fn skip_and_pace_leave_later_retries_alone() {
+    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    receiver.script("retry", vec![Reply::Status(500)]);
+    for app in ["skip", "pace"] {
+        let retry = json!({ "app": app, "retry": { "attempts": 2, "backoff": { "fixed": "1d" } } });
+        submit_until_acked(
+            &mut old.client(),
+            &with(task("retry", now_ms(), &receiver.url), retry),
+        );
+        enqueue(&old, app, "overdue");
+        wait_stage(&old, &format!("{app}/retry"), "retrying");
+    }
+    let root = tempdir().unwrap();
+    let (node, report) = start_restored(root.path(), &save(&old, root.path()));
+    assert_eq!(report["overdue"][0]["tasks"], 1, "{report}");
+    let unknown = node.cli(&["backup", "resume", "nobody"]);
+    assert!(
+        unknown
+            .stderr
+            .contains("nobody was not paused by `backup restore`")
+    );
+
+    for (app, option, outcome) in [
+        ("skip", "--overdue=skip", "cancelled: 1"),
+        ("pace", "--pace=100/s", "spread: 1"),
+    ] {
+        let retry = || node.get(&format!("/v1/tasks/{app}/retry")).json();
+        let before = retry();
+        let output = succeed(&node, &["backup", "resume", app, option]);
+        assert!(output.contains(outcome), "{output}");
+        assert_eq!(retry(), before);
+    }
+    assert_eq!(stage(&node, "skip/overdue"), "cancelled");
+    assert_eq!(node.get("/v1/apps").json()["apps"], json!([]));
+}
+
+#[test]
+fn schedules_resume_regardless_of_application_pause() {
+    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    for id in ["held.a", "held.off", "early.a", "named.a"] {
+        create(
+            &mut old.client(),
+            &definition(id, "1d", &receiver.url, json!({})),
+        );
+    }
+    succeed(&old, &["schedule", "pause", "held.off"]);
+    for app in ["held", "early", "named"] {
+        succeed(&old, &["app", "pause", app]);
+        enqueue(&old, app, "overdue");
+    }
+    let root = tempdir().unwrap();
+    let (node, _) = start_restored(root.path(), &save(&old, root.path()));
+    succeed(&node, &["app", "resume", "early"]);
+    succeed(&node, &["backup", "resume", "named", "--overdue=skip"]);
+    let output = succeed(&node, &["backup", "resume", "--overdue=skip"]);
+    assert!(output.contains("held stays paused"), "{output}");
+
+    let paused = node.get("/v1/schedules?state=paused").json();
+    assert_eq!(paused["schedules"].as_array().unwrap().len(), 1, "{paused}");
+    assert_eq!(paused["schedules"][0]["id"], "held.off");
+    assert_eq!(
+        node.get("/v1/apps").json()["apps"][0],
+        old.get("/v1/apps").json()["apps"][1]
+    );
+    assert_eq!(stage(&node, "named/overdue"), "cancelled");
+    assert_eq!(stage(&node, "held/overdue"), "triggered");
+    assert_eq!(stage(&node, "early/overdue"), "triggered");
+}
+
+#[test]
+fn schedule_paused_after_the_restore_stays_paused() {
+    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    for id in ["bank.bulk", "shop.off", "shop.on"] {
+        create(
+            &mut old.client(),
+            &definition(id, "1d", &receiver.url, json!({})),
+        );
+    }
+    let root = tempdir().unwrap();
+    let (node, _) = start_restored(root.path(), &save(&old, root.path()));
+    succeed(&node, &["schedule", "pause", "shop.off"]);
+    let bulk = json!({ "filter": { "group": "bank" }, "action": "pause" });
+    node.post("/v1/schedules/bulk", &bulk).expect(200);
+    succeed(&node, &["backup", "resume"]);
+    for (id, state) in [
+        ("bank.bulk", "paused"),
+        ("shop.off", "paused"),
+        ("shop.on", "active"),
+    ] {
+        assert_eq!(
+            node.get(&format!("/v1/schedules/{id}")).json()["state"],
+            state,
+            "{id}"
+        );
+    }
+}
+
+#[test]
+fn each_restore_leases_with_a_higher_fence() {
+    let (old, root) = (Node::single(&[]), tempdir().unwrap());
+    enqueue(&old, APP, "one");
+    let file = save(&old, root.path());
+    let mut highest = lease_fence(&old, "jobs");
+    for _ in 0..2 {
+        let root = tempdir().unwrap();
+        let (node, _) = start_restored(root.path(), &file);
+        succeed(&node, &["backup", "resume"]);
+        let fence = lease_fence(&node, "jobs");
+        assert!(fence > highest, "{fence} after {highest}");
+        highest = fence;
+    }
+}
+
+#[test]
+fn restore_warns_only_if_the_master_key_is_needed() {
+    let master_key = [(
+        "HOROLOG_CALLBACKS_MASTER_KEY",
+        "0123456789abcdef0123456789abcdef",
+    )];
+    for settings in [&master_key[..], &[]] {
+        let (old, root) = (Node::single(settings), tempdir().unwrap());
+        assert!(old.post("/v1/apps/shop/keys", &json!({})).is_ok());
+        let (file, dir) = (save(&old, root.path()), root.path().join("new"));
+        let output = backup(&["restore", &file, "--dir", utf8(&dir)]);
+        assert_success(&output);
+        let warned = String::from_utf8_lossy(&output.stderr).contains("callbacks.master_key");
+        assert_eq!(warned, !settings.is_empty());
+    }
+}
+
+#[test]
+fn restore_warns_that_it_revives_tokens() {
+    let (old, root) = (
+        Node::single(&[("HOROLOG_API_TOKEN", "admin")]),
+        tempdir().unwrap(),
+    );
+    let admin = [("authorization", "Bearer admin")];
+    old.send(
+        "POST",
+        "/v1/tokens",
+        &admin,
+        &json!({ "name": "shop", "role": "manage" }),
+    )
+    .expect(201);
+    let (file, dir) = (root.path().join("backup"), root.path().join("new"));
+    fs::write(
+        &file,
+        old.send("GET", "/v1/backup", &admin, &Value::Null).body,
+    )
+    .unwrap();
+    let output = backup(&["restore", utf8(&file), "--dir", utf8(&dir)]);
+    assert_success(&output);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("valid again"));
+}

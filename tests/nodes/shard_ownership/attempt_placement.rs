@@ -1,0 +1,314 @@
+//! Placement: which node executes an attempt, independently of the shard's owner.
+
+use super::*;
+use crate::support::http::Client;
+use crate::support::receiver::{ANY_TASK, Arrival, Reply};
+use crate::support::redelivery_checks::assert_redeliveries_explained;
+use crate::support::replica_consistency::assert_same_state;
+use crate::support::sleep_until;
+use crate::support::tasks::{APP, submit_all, submit_spread, wait_all_done};
+use serde_json::json;
+
+/// The setting for a node's labels, used for placement by label.
+const LABELS: &str = "HOROLOG_NODE_LABELS";
+
+fn placed_task(id: &str, due_ms: u64, url: &str, placement: &Value) -> Value {
+    let mut task = task(id, due_ms, url);
+    task["placement"] = placement.clone();
+    task["retry"] = json!({ "attempts": 3, "backoff": { "fixed": "100ms" } });
+    task
+}
+
+/// Runs a batch of tasks with the given placement to completion and returns their deliveries.
+#[track_caller]
+fn run(cluster: &Cluster, receiver: &Receiver, name: &str, placement: &Value) -> Vec<Arrival> {
+    const COUNT: usize = 24;
+    let due = now_ms() + 300;
+    let ids: Vec<String> = (0..COUNT).map(|n| format!("{name}-{n}")).collect();
+    let tasks: Vec<Value> = ids
+        .iter()
+        .map(|id| placed_task(id, due, &receiver.url, placement))
+        .collect();
+    submit_all(&mut cluster.client(1), &tasks);
+    wait_for(&format!("{COUNT} tasks of {name}"), || {
+        let done = ids
+            .iter()
+            .all(|id| stage(&mut cluster.client(1), id) == "done");
+        done.then_some(())
+    });
+    let mut arrivals = receiver.arrivals();
+    arrivals.retain(|arrival| ids.contains(&arrival.id));
+    arrivals
+}
+
+fn get(client: &mut Client, id: &str, suffix: &str) -> Value {
+    client
+        .query(&format!("/v1/tasks/{APP}/{id}{suffix}"))
+        .json()
+}
+
+fn stage(client: &mut Client, id: &str) -> String {
+    get(client, id, "")["stage"]
+        .as_str()
+        .unwrap_or("")
+        .to_owned()
+}
+
+/// Counts the deliveries per node.
+fn by_node(arrivals: &[Arrival]) -> BTreeMap<u64, usize> {
+    let mut counts = BTreeMap::new();
+    for arrival in arrivals {
+        *counts.entry(arrival.node).or_default() += 1;
+    }
+    counts
+}
+
+/// Returns a task's first history event of `kind`.
+fn event_of(client: &mut Client, id: &str, kind: &str) -> Value {
+    let events = get(client, id, "/events")["events"].clone();
+    let found = events
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|e| e["kind"] == kind);
+    found
+        .cloned()
+        .unwrap_or_else(|| panic!("{id} has no {kind}: {events}"))
+}
+
+#[test]
+fn each_placement_selects_expected_nodes() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3);
+    cluster
+        .node(2)
+        .env
+        .push((LABELS.into(), "gpu=yes,zone=a".into()));
+    let cluster = cluster.start();
+    wait_balanced(&cluster, 1, &[1, 2, 3]);
+    wait_for("the labels of node 2", || {
+        (cluster.view(3)["nodes"][1]["labels"] == json!({ "gpu": "yes", "zone": "a" }))
+            .then_some(())
+    });
+
+    let round_robin = by_node(&run(&cluster, &receiver, "turns", &json!("round_robin")));
+    println!("round_robin: {round_robin:?}");
+    assert!(
+        round_robin.len() == 3 && round_robin.values().all(|n| (4..=12).contains(n)),
+        "{round_robin:?}"
+    );
+    let random = by_node(&run(&cluster, &receiver, "drawn", &json!("random")));
+    println!("random: {random:?}");
+    assert!(random.len() > 1, "{random:?}");
+
+    // `hash` sends a task to the same node every time, owner or not, and the history names that
+    // node.
+    let hashed = run(&cluster, &receiver, "hashed", &json!("hash"));
+    assert_eq!(by_node(&hashed).len(), 3, "{:?}", by_node(&hashed));
+    let mut client = cluster.client(1);
+    let mut elsewhere = 0;
+    for arrival in &hashed {
+        let done = event_of(&mut client, &arrival.id, "done");
+        assert_eq!(done["node"], arrival.node, "{done}");
+        let attempts = get(&mut client, &arrival.id, "/attempts");
+        assert_eq!(attempts["attempts"][0]["node"], arrival.node, "{attempts}");
+        let owner = get(&mut client, &arrival.id, "")["owner"].as_u64().unwrap();
+        elsewhere += u64::from(owner != arrival.node);
+        let path = format!("/v1/tasks/{APP}/{}/run", arrival.id);
+        assert_eq!(
+            client
+                .post(&path, &json!({ "again": true }))
+                .unwrap()
+                .status,
+            200
+        );
+    }
+    assert!(
+        elsewhere > 0,
+        "some attempts ran on a node other than their owner"
+    );
+    wait_for("the second deliveries", || {
+        let twice = hashed
+            .iter()
+            .all(|a| receiver.delivery_counts()[&a.id] == 2);
+        twice.then_some(())
+    });
+    for arrival in &hashed {
+        let nodes = receiver
+            .arrivals()
+            .into_iter()
+            .filter(|a| a.id == arrival.id);
+        assert!(nodes.map(|a| a.node).all(|node| node == arrival.node));
+    }
+
+    let labelled = by_node(&run(
+        &cluster,
+        &receiver,
+        "gpu",
+        &json!({ "label": "gpu=yes" }),
+    ));
+    assert_eq!(labelled.into_keys().collect::<Vec<_>>(), [2]);
+
+    // The `leader` placement sends tasks to the new leader after a leadership transfer.
+    let leader = cluster.wait_ready();
+    let before = by_node(&run(&cluster, &receiver, "lead-a", &json!("leader")));
+    assert_eq!(before.into_keys().collect::<Vec<_>>(), [leader]);
+    let next = leader % 3 + 1;
+    cluster.operate(leader, &["lead", &next.to_string()]);
+    assert_eq!(cluster.wait_ready(), next);
+    let after = by_node(&run(&cluster, &receiver, "lead-b", &json!("leader")));
+    assert_eq!(after.into_keys().collect::<Vec<_>>(), [next]);
+
+    // `broadcast` runs once on every node, and again on all of them if one fails.
+    let all = run(&cluster, &receiver, "all", &json!("broadcast"));
+    assert_eq!(by_node(&all), BTreeMap::from([(1, 24), (2, 24), (3, 24)]));
+    receiver.script("odd", [500, 200].map(Reply::Status).to_vec());
+    submit_all(
+        &mut client,
+        &[placed_task(
+            "odd",
+            now_ms() + 500,
+            &receiver.url,
+            &json!("broadcast"),
+        )],
+    );
+    wait_for("a broadcast that failed once", || {
+        (stage(&mut client, "odd") == "done").then_some(())
+    });
+    assert_eq!(receiver.delivery_counts()["odd"], 6);
+    let failed = event_of(&mut client, "odd", "retry");
+    let error = failed["error"].as_str().unwrap();
+    assert!(
+        error.contains("HTTP 500") && error.contains("node "),
+        "{error}"
+    );
+
+    // If no node has the label, the task waits and can still be updated.
+    let nowhere = placed_task(
+        "nowhere",
+        now_ms(),
+        &receiver.url,
+        &json!({ "label": "gpu=no" }),
+    );
+    submit_all(&mut client, &[nowhere]);
+    wait_for("the task to be triggered", || {
+        (stage(&mut client, "nowhere") == "triggered").then_some(())
+    });
+    let waited = now_ms() + 1_000;
+    sleep_until(waited);
+    assert_eq!(stage(&mut client, "nowhere"), "triggered");
+    assert!(!receiver.delivery_counts().contains_key("nowhere"));
+    let changed = client.send(
+        "PATCH",
+        &format!("/v1/tasks/{APP}/nowhere"),
+        "application/json",
+        json!({ "placement": { "label": "zone=a" } })
+            .to_string()
+            .as_bytes(),
+    );
+    assert_eq!(changed.unwrap().status, 200);
+    wait_for("the updated task to finish", || {
+        (stage(&mut client, "nowhere") == "done").then_some(())
+    });
+    assert_eq!(event_of(&mut client, "nowhere", "done")["node"], 2);
+    receiver.assert_never_early();
+    assert_same_state(&cluster);
+}
+
+#[test]
+fn overloaded_node_offloads_and_lost_executor_costs_one_redispatch() {
+    const COUNT: u64 = 36;
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3);
+    // Node 1 can run only two deliveries concurrently.
+    let full = 1;
+    cluster
+        .node(full)
+        .env
+        .push(("HOROLOG_CALLBACKS_TOTAL".into(), "2".into()));
+    cluster.node(3).env.push((LABELS.into(), "gpu=yes".into()));
+    let mut cluster = cluster.start();
+    wait_balanced(&cluster, full, &[1, 2, 3]);
+    // No delivery finishes before all have started, so the full node must offload the rest of its
+    // tasks.
+    receiver.script(ANY_TASK, vec![Reply::Gate]);
+    let mut held = tasks("load", COUNT, now_ms(), 1, &receiver.url);
+    for task in &mut held {
+        task["target"]["http"]["timeout"] = json!("10m");
+    }
+    submit_spread(cluster.clients(), &held);
+    receiver.wait_tasks(COUNT as usize);
+    receiver.open("/");
+    wait_all_done(cluster.clients(), COUNT);
+    let mut client = cluster.client(full);
+    let (mut own, mut offloaded) = (0, 0);
+    for arrival in receiver.arrivals() {
+        let owner = get(&mut client, &arrival.id, "")["owner"].as_u64().unwrap();
+        match (owner == full, arrival.node == full) {
+            (true, true) => own += 1,
+            (true, false) => offloaded += 1,
+            (false, at_full) => assert!(!at_full, "no node offloads to a full node"),
+        }
+        let done = event_of(&mut client, &arrival.id, "done");
+        assert_eq!(done["node"], arrival.node, "{done}");
+    }
+    println!(
+        "node {full}, limit of two: {own} local, {offloaded} offloaded; lateness {:?} ms",
+        receiver.lateness_ms()
+    );
+    assert!(
+        offloaded > own && own > 0,
+        "{own} local, {offloaded} offloaded"
+    );
+    receiver.assert_timely_and_ordered();
+
+    // Kill the node that delivers on behalf of the shard's owner, while its attempts are in flight.
+    let hang = Reply::Hang;
+    let ids: Vec<String> = (0..12).map(|n| format!("gone-{n}")).collect();
+    let due = now_ms() + 1_000;
+    let mut gone: Vec<Value> = Vec::new();
+    for id in &ids {
+        receiver.script(id, vec![hang.clone(), Reply::Status(200)]);
+        let mut task = placed_task(id, due, &receiver.url, &json!({ "label": "gpu=yes" }));
+        task["target"]["http"]["timeout"] = json!("10m");
+        gone.push(task);
+    }
+    submit_all(&mut client, &gone);
+    receiver.wait_tasks((COUNT + 12) as usize);
+    let owners: BTreeMap<String, u64> = ids
+        .iter()
+        .map(|id| {
+            (
+                id.clone(),
+                get(&mut client, id, "")["owner"].as_u64().unwrap(),
+            )
+        })
+        .collect();
+    cluster.node(3).kill();
+    cluster.node(3).start();
+    wait_for("the interrupted tasks to finish", || {
+        let done = ids.iter().all(|id| stage(&mut client, id) == "done");
+        done.then_some(())
+    });
+    let mut lost = 0;
+    for id in &ids {
+        let events = get(&mut client, id, "/events")["events"].clone();
+        let events = events.as_array().unwrap();
+        let redispatches = |cause: &str| {
+            let matches = |e: &&Value| e["kind"] == "redispatched" && e["by"] == cause;
+            events.iter().filter(matches).count()
+        };
+        assert_eq!(receiver.delivery_counts()[id], 2, "{events:?}");
+        if owners[id] != 3 {
+            assert_eq!(redispatches("performer"), 1, "{events:?}");
+            lost += 1;
+        }
+        assert_eq!(event_of(&mut client, id, "done")["node"], 3);
+    }
+    println!("{lost} of 12 were on the remote executor when it was killed, one redispatch each");
+    assert!(lost > 0, "{owners:?}");
+    receiver.assert_never_early();
+    assert_redeliveries_explained(&cluster, &receiver);
+    cluster.wait_ready();
+    assert_same_state(&cluster);
+}

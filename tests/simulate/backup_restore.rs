@@ -1,0 +1,65 @@
+//! Restores a backup with the product's code, and starts a simulated node on the result.
+
+use std::error::Error;
+use std::pin::pin;
+
+use futures::FutureExt;
+use horolog::model::Time;
+use horolog::raft::{self, Timing};
+use horolog::rng::SplitMix64;
+use horolog::state::BackupReader;
+use serde_json::Value;
+
+use crate::client_driver::ClientDriver;
+use crate::clients::backup::{self, Backup};
+use crate::disk::Disks;
+use crate::machine::{EPOCH_US, Machine, SimContext};
+use crate::network::SimNetwork;
+use crate::simulation::TICK_US;
+
+const INSPECT_TIMEOUT_MS: u64 = 15_000;
+
+/// Restores `backup` into a new cluster, and returns a `restore` record of its contents for the
+/// checkers. The new cluster shares the clock and receivers of the original.
+pub fn restore_and_inspect(original: &SimContext, backup: &Backup, rng: &mut SplitMix64) -> Value {
+    let context = SimContext {
+        nodes: 1,
+        timing: Timing::Fast,
+        network: SimNetwork::new(rng.next_u64()),
+        dir: original
+            .dir
+            .join(format!("restored-{}", original.true_time.us())),
+        ..original.clone()
+    };
+    backup.record(restore(&context, backup, rng).map_err(|error| error.to_string()))
+}
+
+fn restore(
+    context: &SimContext,
+    backup: &Backup,
+    rng: &mut SplitMix64,
+) -> Result<(u64, Value), Box<dyn Error>> {
+    let mut machine = Machine::new(context, 1, SplitMix64::new(rng.next_u64()));
+    let dir = machine.shared.dir();
+    std::fs::create_dir_all(&dir)?;
+    let unpacked = BackupReader::open(&backup.bytes[..])?;
+    let index = unpacked.contents.index;
+    let now = Time((EPOCH_US + context.true_time.us()) / 1_000);
+    let ids = [rng.next_u64(), rng.next_u64()].map(u128::from);
+    raft::restore(&dir, 1, unpacked, (&"restore".into(), now), ids).map_err(|e| e.to_string())?;
+    machine.install(Disks::load(&dir)?);
+    machine.start();
+
+    let mut driver = ClientDriver::new(context.true_time.clone());
+    let mut env = driver.env(rng);
+    let mut inspection = pin!(backup::inspect(&mut env, INSPECT_TIMEOUT_MS));
+    loop {
+        context.true_time.set(context.true_time.us() + TICK_US);
+        context.network.tick(context.true_time.us());
+        machine.tick();
+        if let Some(inspected) = inspection.as_mut().now_or_never() {
+            return Ok((index, inspected?));
+        }
+        driver.tick(std::slice::from_ref(&machine));
+    }
+}

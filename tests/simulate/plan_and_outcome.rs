@@ -1,0 +1,188 @@
+//! The input and the result of a simulation.
+
+use std::collections::BTreeMap;
+
+use horolog::raft::Timing;
+use serde_json::Value;
+
+use crate::faults::FaultScript;
+use crate::webhook_sink::ReceivedDelivery;
+
+/// By this time a new cluster has a leader and has spread its shards, with either Raft timing
+/// preset.
+pub const SETTLED_US: u64 = 6_000_000;
+
+/// The parameters of one simulation run.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub seed: u64,
+    /// Duration of the workload and fault phase.
+    pub duration_us: u64,
+    /// Scripted faults, or `None` for random ones.
+    pub faults: Option<FaultScript>,
+    /// Builds further faults from the id of the leader at [`SETTLED_US`]. If set, `tasks` are
+    /// submitted at that time.
+    pub leader_faults: Option<fn(u64) -> FaultScript>,
+    /// The Raft timing, or `None` to let the seed choose.
+    pub timing: Option<Timing>,
+    /// Tasks to submit instead of the random workload.
+    pub tasks: Option<Vec<Value>>,
+    /// Whether to generate only a light workload, which makes the run cheap.
+    pub light: bool,
+    /// Whether to force frequent checkpoints and log purges, regardless of the seed.
+    pub compacts: bool,
+    /// Whether the disks acknowledge fsync without syncing.
+    pub ignore_fsync: bool,
+    /// Whether to stop after the fault phase, without recovery or checkers.
+    pub skip_checks: bool,
+    /// Whether to record a trace, and to keep the directory of a failed run.
+    pub trace: bool,
+}
+
+impl Plan {
+    /// Returns a plan whose workload, faults and settings all derive from `seed`.
+    pub fn random(seed: u64, seconds: u64) -> Plan {
+        Plan {
+            seed,
+            duration_us: seconds * 1_000_000,
+            faults: None,
+            leader_faults: None,
+            timing: None,
+            tasks: None,
+            light: false,
+            compacts: false,
+            ignore_fsync: false,
+            skip_checks: false,
+            trace: false,
+        }
+    }
+
+    /// Replaces the random faults with a script.
+    pub fn with_faults(self, faults: FaultScript) -> Plan {
+        Plan {
+            faults: Some(faults),
+            ..self
+        }
+    }
+
+    /// Replaces the random workload with these tasks.
+    pub fn with_tasks(self, tasks: Vec<Value>) -> Plan {
+        Plan {
+            tasks: Some(tasks),
+            ..self
+        }
+    }
+
+    /// Replaces the random faults with a script that depends on which node is the leader.
+    pub fn with_leader_faults(self, faults: fn(u64) -> FaultScript) -> Plan {
+        Plan {
+            leader_faults: Some(faults),
+            ..self.with_faults(Vec::new())
+        }
+    }
+
+    pub fn with_timing(self, timing: Timing) -> Plan {
+        Plan {
+            timing: Some(timing),
+            ..self
+        }
+    }
+
+    pub fn light(self) -> Plan {
+        Plan {
+            light: true,
+            ..self
+        }
+    }
+
+    pub fn compacting(self) -> Plan {
+        Plan {
+            compacts: true,
+            ..self
+        }
+    }
+
+    pub fn ignoring_fsync(self) -> Plan {
+        Plan {
+            ignore_fsync: true,
+            ..self
+        }
+    }
+
+    pub fn without_checks(self) -> Plan {
+        Plan {
+            skip_checks: true,
+            ..self
+        }
+    }
+
+    pub fn traced(self) -> Plan {
+        Plan {
+            trace: true,
+            ..self
+        }
+    }
+}
+
+/// Coverage statistics of one or more runs.
+#[derive(Clone, Debug, Default)]
+pub struct RunStats {
+    pub simulated_us: u64,
+    pub faults: BTreeMap<&'static str, u64>,
+    /// Power failures, by the kind of durable write that they interrupted.
+    pub crashes: BTreeMap<&'static str, u64>,
+    pub steps: BTreeMap<&'static str, u64>,
+    pub operations: BTreeMap<String, u64>,
+    /// Records of workers, feed consumers and restores, by type.
+    pub records: BTreeMap<String, u64>,
+    /// Number of times that a node refused to start because files were missing.
+    pub refused_starts: u64,
+    pub deliveries: u64,
+    pub entries: u64,
+    pub starts: u64,
+    pub hashes_compared: u64,
+    pub undecided: u64,
+    pub checked: u64,
+    /// Successful leadership transfers and drains, by route.
+    pub admin_changes: BTreeMap<&'static str, u64>,
+}
+
+impl RunStats {
+    pub fn add(&mut self, other: &RunStats) {
+        self.simulated_us += other.simulated_us;
+        for (to, from) in [
+            (&mut self.faults, &other.faults),
+            (&mut self.crashes, &other.crashes),
+            (&mut self.steps, &other.steps),
+            (&mut self.admin_changes, &other.admin_changes),
+        ] {
+            from.iter()
+                .for_each(|(name, n)| *to.entry(*name).or_default() += n);
+        }
+        for (name, n) in &other.operations {
+            *self.operations.entry(name.clone()).or_default() += n;
+        }
+        for (name, n) in &other.records {
+            *self.records.entry(name.clone()).or_default() += n;
+        }
+        self.refused_starts += other.refused_starts;
+        self.deliveries += other.deliveries;
+        self.entries += other.entries;
+        self.starts += other.starts;
+        self.hashes_compared += other.hashes_compared;
+        self.undecided += other.undecided;
+        self.checked += other.checked;
+    }
+}
+
+/// The result of a simulation run.
+pub struct RunOutcome {
+    pub seed: u64,
+    pub seconds: u64,
+    pub violations: Vec<String>,
+    pub stats: RunStats,
+    /// All deliveries, in order of arrival.
+    pub deliveries: Vec<ReceivedDelivery>,
+    /// The trace of the run, if one was requested.
+    pub trace: String,
+}
