@@ -24,7 +24,7 @@
 //! legacy/       the legacy routes: the same events in the legacy envelope
 //! ```
 //!
-//! `routes.rs` registers every handler, and `openapi.rs` completes the OpenAPI document.
+//! `routes.rs` registers every handler, and `openapi_document.rs` completes the OpenAPI document.
 //! [`models`] exports the response types for clients.
 
 mod admin;

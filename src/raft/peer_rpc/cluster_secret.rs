@@ -60,7 +60,7 @@ impl ClusterSecret {
         ClusterSecret::require_signing(text, Arc::default())
     }
 
-    /// Like [`ClusterSecret::new`], but rejects peers that do not sign once `require_signing` is
+    /// Like [`ClusterSecret::new`], but rejects peers that do not sign once `required` is
     /// set.
     pub(crate) fn require_signing(text: Option<&str>, required: Arc<AtomicBool>) -> ClusterSecret {
         let keys = text.and_then(derive_keys);
