@@ -113,10 +113,11 @@ impl Cron {
             (6 | 7, SixFields::Spring) => (Dialect::Unix, DayCombination::And),
             (6 | 7, SixFields::Unix) => (Dialect::Unix, DayCombination::Cron),
             (count, _) => {
-                let found = format!("{text:?}, {count} fields").replace('"', "'");
-                let allowed = "5 fields (Unix: minute hour day-of-month month day-of-week), 6 (Quartz: \
-                     seconds first) or 7 (year last)";
-                return Err(PlanError::invalid(json_path, found, allowed));
+                let allowed = format!(
+                    "5 fields (Unix: minute hour day-of-month month day-of-week), 6 (Quartz: \
+                     seconds first) or 7 (year last), not {count}"
+                );
+                return Err(PlanError::invalid(json_path, text, allowed));
             }
         };
         let mut items = words.into_iter().map(|(column, text)| {

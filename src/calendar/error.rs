@@ -21,7 +21,7 @@ pub struct PlanError {
     pub field: Option<&'static str>,
     /// The 1-based position of the error within the value, in characters.
     pub column: Option<usize>,
-    /// The invalid text.
+    /// The invalid text; empty if the value is missing.
     pub found: String,
     /// A description of the valid values.
     pub allowed: String,
@@ -52,6 +52,9 @@ impl fmt::Display for PlanError {
         }
         if let Some(column) = self.column {
             write!(f, ", column {column}")?;
+        }
+        if self.found.is_empty() && self.column.is_none() {
+            return write!(f, ": expected {}", self.allowed);
         }
         write!(f, ": found {:?}; expected {}", self.found, self.allowed)
     }

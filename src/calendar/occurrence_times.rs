@@ -103,7 +103,7 @@ impl Plan {
         }
         if rules.is_empty() {
             let allowed = "at least one of crons, every and at";
-            return Err(PlanError::invalid("plan", "none of them", allowed));
+            return Err(PlanError::invalid("plan", "", allowed));
         }
         let jitter = spec.jitter.unwrap_or_default();
         if jitter > SCHEDULE_JITTER_MAX {

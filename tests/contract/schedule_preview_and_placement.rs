@@ -28,8 +28,8 @@ fn next_shows_dst_effects() {
     }
     for expected in [
         "at 2027-03-28T01:00:00.000Z the clock skips 2027-03-28T02:00:00 to 2027-03-28T03:00:00, \
-         with 2027-03-28T02:30:00 of crons[0]: they are skipped",
-        "they fire the first time only",
+         so 2027-03-28T02:30:00 (crons[0]) will be skipped",
+        "will fire only the first time",
         "time zone data 20",
     ] {
         assert!(output.stderr.contains(expected), "{expected}: {output:?}");
@@ -93,7 +93,7 @@ fn next_rejects_bad_input_with_position() {
         ),
         (
             &["@daily", "nonsense"],
-            "crons[1]: found \"'nonsense', 1 fields\"",
+            "crons[1]: found \"nonsense\"; expected 5 fields",
         ),
         (&["H * * * *"], "H is derived from the schedule name"),
         (

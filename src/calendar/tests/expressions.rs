@@ -177,9 +177,10 @@ fn evaluates_steps_ranges_and_years() {
 #[test]
 fn invalid_expressions_report_field_and_column() {
     for (bad, expected) in [
-        ("", "'', 0 fields"),
-        ("* * * *", "'* * * *', 4 fields"),
-        ("* * * * * * * *", "8 fields"),
+        ("", "(year last), not 0"),
+        ("* * * *", "found \"* * * *\"; expected 5 fields"),
+        ("* * * *", "(year last), not 4"),
+        ("* * * * * * * *", "(year last), not 8"),
         (
             "60 * * * *",
             "minute field, column 1: found \"60\"; expected 0-59",
@@ -288,10 +289,7 @@ fn validates_every_plan_field() {
             .expect_err(json)
     };
     for (json, expected) in [
-        (
-            "{}",
-            "plan: found \"none of them\"; expected at least one of crons, every and at",
-        ),
+        ("{}", "plan: expected at least one of crons, every and at"),
         (r#"{"cron":"* * * * *"}"#, "unknown field `cron`"),
         (
             r#"{"crons":["0 0 * * *"],"zone":"Europe/Berln"}"#,

@@ -140,17 +140,17 @@ fn print_text(plan: &Plan, count: u16, fires: &[Time], transitions: &[Jump]) {
 /// Describes the effect of a DST transition in one sentence.
 fn describe_transition(transition: &Jump) -> String {
     let (change, effect) = match transition.effect {
-        Effect::Skipped => ("skips", "they are skipped"),
-        Effect::MovedToEnd => ("skips", "they fire once, at the end of the gap"),
-        Effect::FiresOnce => ("repeats", "they fire the first time only"),
-        Effect::FiresTwice => ("repeats", "they fire both times"),
+        Effect::Skipped => ("skips", "will be skipped"),
+        Effect::MovedToEnd => ("skips", "will fire once, at the end of the gap"),
+        Effect::FiresOnce => ("repeats", "will fire only the first time"),
+        Effect::FiresTwice => ("repeats", "will fire both times"),
     };
     let more = match transition.count - transition.times.len() {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
     format!(
-        "at {} the clock {change} {} to {}, with {}{more} of {}: {effect}",
+        "at {} the clock {change} {} to {}, so {}{more} ({}) {effect}",
         transition.at,
         transition.wall_from,
         transition.wall_to,
