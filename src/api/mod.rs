@@ -61,7 +61,7 @@ pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;
 pub use wire_format::error_response::{Kind, Problem};
 pub use wire_format::merge_patch::{MergeScope, RawObject, merge};
-pub use wire_format::stored_text::{display_outcome, display_text};
+pub use wire_format::stored_text::{display_outcome, display_principal, display_text};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use fuzz_request_bodies::fuzz_request_bodies;

@@ -63,12 +63,9 @@ pub enum Refusal {
          waiting, or use another id"
     )]
     Content,
-    #[error(
-        "the task is {stage}; this operation is only allowed at an earlier stage or after the \
-         task has finished"
-    )]
+    #[error("this operation is not allowed while the task is {stage}")]
     Stage { stage: Stage },
-    #[error("the task is done; set again: true to run it again")]
+    #[error("the task is done; to run it again, set \"again\": true (CLI: --again)")]
     AlreadyDone,
     #[error("the task was modified since it was read; read it again")]
     Changed,
@@ -118,7 +115,7 @@ pub enum Refusal {
     /// Like [`Refusal::Content`], but the existing task has finished.
     #[error(
         "the task with this id is {stage} and has different content; submit with \"replace\": \
-         \"final\" to replace it, or use another id"
+         \"final\" (CLI: --replace) to replace it, or use another id"
     )]
     Ended { stage: Stage },
     /// Compare-and-swap failed: the metadata entry was written after the caller read it.

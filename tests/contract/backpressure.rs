@@ -36,7 +36,11 @@ fn pause_holds_only_that_application() {
     receiver().wait("/held-not", 2);
     let last = node.subresource("held", "a", "explain");
     let last = last.as_array().unwrap().last().unwrap().to_string();
-    for word in ["held was paused at", "by loopback", "reason: maintenance"] {
+    for word in [
+        "held was paused at",
+        "by a local client",
+        "reason: maintenance",
+    ] {
         assert!(last.contains(word), "{last}");
     }
     let listed = node.get("/v1/apps").expect(200).json();

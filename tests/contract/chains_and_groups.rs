@@ -128,11 +128,11 @@ fn group_runs_after_members_finish() {
     assert_eq!(node.task(APP, "g")["stage"], "scheduled");
     let explanation = node.subresource(APP, "g", "explain").to_string();
     assert!(
-        explanation.contains("It is waiting for 1 of 3 child tasks, until"),
+        explanation.contains("It is waiting for 1 of 3 members, until"),
         "{explanation}"
     );
     assert!(
-        explanation.contains("Child task c-chain/g2 finished as dead at"),
+        explanation.contains("Member c-chain/g2 finished as dead at"),
         "{explanation}"
     );
 
@@ -151,7 +151,7 @@ fn group_runs_after_members_finish() {
     let late = node.post("/v1/tasks", &part("g4", &good, json!({})));
     let reason = late.problem(409);
     assert!(
-        reason.contains("no task c-chain/g waits for others"),
+        reason.contains("no task c-chain/g is waiting for group members"),
         "{reason}"
     );
     let soon = node.post(

@@ -112,10 +112,10 @@ fn worker_leases_extends_and_settles_task() {
     let path = format!("/v1/tasks/{queue}/a");
     let explanation = shared().get(&format!("{path}/explain")).expect(200).text();
     for part in [
-        "w-1 fetched attempt 1",
+        "w-1 leased attempt 1",
         "no connection",
         r#"{\"row\":500}"#,
-        "w-2 fetched",
+        "w-2 leased",
     ] {
         assert!(explanation.contains(part), "{part} in {explanation}");
     }

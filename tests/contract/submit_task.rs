@@ -130,6 +130,10 @@ fn replace_final_reuses_id_of_finished_task() {
         line["status"].as_u64().unwrap()
     });
     assert_eq!(statuses.collect::<Vec<_>>(), [201, 409], "{lines}");
+    assert!(lines.contains("has not finished"), "{lines}");
+    let other = with(later.clone(), json!({ "delay": "3h" }));
+    let detail = node.post("/v1/tasks", &other).problem(409);
+    assert!(detail.contains("has not finished"), "{detail}");
     let wrong = with(later, json!({ "replace": "always" }));
     node.post("/v1/tasks", &wrong).problem(422);
 }

@@ -62,7 +62,7 @@ fn records_on_time_delivery() {
     let explained = node.explanation("h-ontime", "a");
     for part in [
         "It was submitted at",
-        "ahead.",
+        " later, at ",
         "was triggered at log index",
         "HTTP 200",
     ] {
@@ -150,7 +150,11 @@ fn records_change_and_cancel() {
         ["submitted", "changed", "cancelled"]
     );
     let explained = node.explanation("h-cancel", "a");
-    for part in ["It was changed at", "It was cancelled at", "by loopback"] {
+    for part in [
+        "It was changed at",
+        "It was cancelled at",
+        "by a local client",
+    ] {
         assert!(explained.contains(part), "{part} in\n{explained}");
     }
     assert_eq!(node.subresource("h-cancel", "a", "attempts"), json!([]));

@@ -76,7 +76,7 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("POST /v1/tasks/batch", Filtered(own(nested.clone()), r#""status":403"#)),
         // `part_of` is resolved in the task's own application, so it cannot name a task group of
         // `bank`.
-        ("POST /v1/tasks/batch", Filtered(own(json!({ "part_of": "bank.x" })), "waits for others")),
+        ("POST /v1/tasks/batch", Filtered(own(json!({ "part_of": "bank.x" })), "is waiting for group members")),
         ("DELETE /v1/tasks/{app}/{id}", none()),
         ("PATCH /v1/tasks/{app}/{id}", Denied(json!({ "delay": "2h" }))),
         ("POST /v1/tasks/{app}/{id}/done", none()),

@@ -198,8 +198,9 @@ pub async fn delete(State(api): State<Arc<Api>>, Path(name): Path<String>) -> Ap
 }
 
 fn bridge_not_found(name: &str) -> Problem {
-    let detail =
-        format!("no bridge named {name:?} has ever run; list bridges with GET /v1/bridges");
+    let detail = format!(
+        "no bridge named {name:?} has ever run; see `horolog bridge list` or GET /v1/bridges"
+    );
     Problem::new(Kind::NoBridge, detail)
 }
 

@@ -170,7 +170,9 @@ pub async fn revoke(
     api.authorize_app(&by, &stored.app)?;
     let position = stored.keys.iter().position(|key| key.id == id);
     let position = position.ok_or_else(|| {
-        let detail = format!("{app} has no key {id:?}; list its keys with GET /v1/apps/{app}/keys");
+        let detail = format!(
+            "{app} has no key {id:?}; see `horolog app key list {app}` or GET /v1/apps/{app}/keys"
+        );
         Problem::new(Kind::NoKey, detail)
     })?;
     if after == Span::ZERO {

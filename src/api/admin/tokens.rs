@@ -170,7 +170,7 @@ pub async fn create(
 }
 
 fn name_taken(name: &str) -> Problem {
-    let detail = format!("a token named {name:?} already exists; remove it or choose another name");
+    let detail = format!("a token named {name:?} already exists; delete it or choose another name");
     Problem::new(Kind::TokenExists, detail)
 }
 
@@ -181,7 +181,7 @@ pub async fn revoke(State(api): State<Arc<Api>>, Path(name): Path<String>) -> Ap
     let cluster = api.read_barrier(false).await?;
     let named = api.tokens_named(&name)?;
     let (.., token) = named.first().ok_or_else(|| {
-        let detail = format!("no token named {name:?}; list tokens with GET /v1/tokens");
+        let detail = format!("no token named {name:?}; see `horolog token list` or GET /v1/tokens");
         Problem::new(Kind::NoToken, detail)
     })?;
     for (memo, version, _) in named.iter().rev() {

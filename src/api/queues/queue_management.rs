@@ -110,7 +110,8 @@ pub async fn put(
     Json(request): Json<QueueSettings>,
 ) -> ApiResult {
     if request.paused.is_some() || !request.paused_keys.is_empty() {
-        let detail = "pauses cannot be set here; use POST /v1/queues/{queue}/pause";
+        let detail = "pauses cannot be set here; use `horolog queue pause` or \
+                      POST /v1/queues/{queue}/pause";
         return Err(Problem::invalid(detail));
     }
     let if_match = headers

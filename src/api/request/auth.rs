@@ -138,7 +138,7 @@ fn match_configured_credential<'a>(
         (RouteAccess::Internal, Some(internal), ..) => (internal, "cluster", "the internal token"),
         (RouteAccess::Internal, _, Some(secret), _) => (secret, "cluster", "the cluster secret"),
         // Internal routes must not be a way to bypass a configured client token.
-        (_, _, _, Some(token)) => (token, "token", "the client token"),
+        (_, _, _, Some(token)) => (token, "token", "an API token"),
         (_, _, _, None) => return Ok((LOOPBACK, None)),
     };
     let offered = bearer(headers);
@@ -152,12 +152,14 @@ fn match_configured_credential<'a>(
     if access == RouteAccess::Metrics && settings.metrics_token.as_ref().is_some_and(is_offered) {
         return Ok(("metrics", settings.metrics_token.as_ref()));
     }
-    let given = if offered.is_some() {
-        "the given credential is not valid"
+    let advice = format!("send {description} as `Authorization: Bearer <token>`");
+    let detail = if offered.is_some() {
+        format!("the bearer token does not match {description}")
+    } else if headers.contains_key(header::AUTHORIZATION) {
+        format!("the `Authorization` header has no bearer token; {advice}")
     } else {
-        "none was given"
+        format!("no token was sent; {advice} (CLI: --token)")
     };
-    let detail = format!("`Authorization: Bearer` with {description} is required; {given}");
     Err(Problem::new(Kind::Unauthorized, detail))
 }
 
@@ -308,6 +310,25 @@ mod tests {
             );
         }
         assert_eq!(principal_for(&settings, "/readyz", None), Ok("anyone"));
+    }
+
+    #[test]
+    fn rejection_says_what_is_wrong_with_the_header() {
+        let settings = settings(Some("t"), None);
+        for (value, expected) in [
+            (None, "no token was sent"),
+            (Some("t"), "has no bearer token"),
+            (Some("Basic t"), "has no bearer token"),
+            (Some("Bearer x"), "does not match an API token"),
+        ] {
+            let mut headers = HeaderMap::new();
+            if let Some(value) = value {
+                headers.insert(header::AUTHORIZATION, value.parse().unwrap());
+            }
+            let result = match_configured_credential(&settings, RouteAccess::Client, &headers);
+            let detail = result.map(|(name, _)| name).unwrap_err().detail;
+            assert!(detail.contains(expected), "{detail}");
+        }
     }
 
     #[test]

@@ -96,8 +96,8 @@ impl Api {
         let calendars = CalendarSet::snapshot(self.cluster()?.state());
         if let Some(name) = calendars.first_missing(&plan) {
             let detail = format!(
-                "`calendars.except`: no calendar named {name:?}; create it with PUT \
-                 /v1/calendars/{name}"
+                "`calendars.except`: no calendar named {name:?}; create it with \
+                 `horolog calendar create` or PUT /v1/calendars/{name}"
             );
             return Err(Problem::invalid(detail));
         }

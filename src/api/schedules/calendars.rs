@@ -242,7 +242,7 @@ pub async fn delete(
             more => format!(" and {more} more"),
         };
         let named = named.collect::<Vec<_>>().join(", ");
-        let detail = format!("used by {named}{more}; remove it from their `calendars` first");
+        let detail = format!("used by {named}{more}; update or delete these schedules first");
         return Err(Problem::new(Kind::CalendarUsed, detail));
     }
     let index = write_memo(cluster, calendar_memo(&name), memo, None).await?;
@@ -381,7 +381,8 @@ fn load_versions(
 
 fn require_versions(cluster: &Cluster, name: &str) -> Result<(u64, Vec<CalendarVersion>), Problem> {
     load_versions(cluster, name)?.ok_or_else(|| {
-        let detail = format!("no calendar named {name:?}; list calendars with GET /v1/calendars");
+        let detail =
+            format!("no calendar named {name:?}; see `horolog calendar list` or GET /v1/calendars");
         Problem::new(Kind::UnknownCalendar, detail)
     })
 }

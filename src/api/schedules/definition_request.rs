@@ -195,8 +195,8 @@ impl ScheduleDto {
             next: parse_follow_ups(self.on_success, self.on_failure)?,
         };
         if task.next.names_ids() {
-            let reason = "every run would submit the same task ID or join the same parent task; omit this \
-                 field";
+            let reason =
+                "every run would submit the same task ID or join the same group; omit this field";
             return Err(invalid_field("on_success.id", reason));
         }
         let limit = QUEUE_MAX as u32;

@@ -32,7 +32,7 @@ use crate::api::wire_format::error_response::ProblemView;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::request_body;
 use crate::api::wire_format::task_request::Submission;
-use crate::model::limits::BATCH_BODY_BYTES_MAX;
+use crate::model::{Event, limits::BATCH_BODY_BYTES_MAX};
 use crate::model::{Key, without_comma};
 use crate::raft::{Busy, ProposalClass};
 
@@ -169,10 +169,11 @@ fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
 async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
     let mut events = Vec::with_capacity(chunk.len());
     let mut keyed = |PreparedSubmit { key, event }| {
+        let is_replace = matches!(event, Event::Replace(_));
         events.push(event);
-        key
+        (key, is_replace)
     };
-    let chunk: Vec<Result<Key, Problem>> =
+    let chunk: Vec<Result<(Key, bool), Problem>> =
         chunk.into_iter().map(|line| line.map(&mut keyed)).collect();
     let results = match api.cluster() {
         _ if events.is_empty() => Ok(Vec::new()),
@@ -185,7 +186,7 @@ async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
     };
     let mut out = Vec::with_capacity(chunk.len() * 64);
     for line in chunk {
-        let result = line.and_then(|key| {
+        let result = line.and_then(|(key, is_replace)| {
             let outcome = match &unavailable {
                 Some(problem) => Err(problem.clone()),
                 None => into_outcome(results.next().unwrap_or(Err(Busy::Unknown)))
@@ -193,7 +194,7 @@ async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
             };
             match outcome {
                 Ok(written) => Ok((key, written)),
-                Err(problem) => Err(problem.with_task(&key)),
+                Err(problem) => Err(problem.for_submit(is_replace).with_task(&key)),
             }
         });
         append(&mut out, result);

@@ -185,11 +185,15 @@ pub async fn explanation(
     params: Params,
 ) -> ApiResult {
     let (current, past) = api.histories(&key, &params).await?;
+    let is_paused = api
+        .cluster()?
+        .state()
+        .read(|state| state.paused(&key.app).is_some());
     let view = |history: &TaskHistory| Explanation {
         app: key.app.to_string(),
         id: key.id.to_string(),
         stage: history.task.stage.name().into(),
-        sentences: explain(&history.task, &history.rows, api.clock.wall()),
+        sentences: explain(&history.task, &history.rows, api.clock.wall(), is_paused),
         retirement: PurgeInfo::from_history(history),
         past: Vec::new(),
     };

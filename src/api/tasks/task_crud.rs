@@ -34,10 +34,12 @@ pub async fn submit(
     submitter: Submitter,
     Json(submission): Json<Submission>,
 ) -> ApiResult {
+    let is_replace = submission.replace.is_some();
     let PreparedSubmit { key, event } = api.prepare_submit(submission, &submitter)?;
     let written = api
         .propose_for_task(ProposalClass::Submit, event, &key)
-        .await?;
+        .await
+        .map_err(|problem| problem.for_submit(is_replace))?;
     if !written.new {
         return api.write_response(StatusCode::OK, &written);
     }
@@ -55,11 +57,11 @@ pub async fn read(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Pa
     api.task_response(&task)
 }
 
-/// Cancels a task that has not started.
+/// Cancels a task that has not started, or a queue task that a worker has leased.
 #[utoipa::path(delete, path = "/v1/tasks/{app}/{id}", tag = "tasks",
     params(("if-match" = Option<String>, Header)), responses(
     (status = 200, description = "The cancelled task; no further attempt will start", body = TaskView),
-    (status = 409, description = "The task is already running or finished"),
+    (status = 409, description = "The task's delivery has started, or the task has finished"),
 ))]
 pub async fn cancel(
     State(api): State<Arc<Api>>,

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
+use super::stored_text::display_text;
 use crate::model::{IdError, Key, Refusal, SpecError};
 use crate::raft::Busy;
 
@@ -58,7 +59,7 @@ kinds! {
     Stage 409 "wrong-stage" "Not allowed in the task's current stage",
     Fence 409 "stale-fence" "Stale fencing token",
     ScheduleContent 409 "schedule-differs" "Schedule already exists with a different definition",
-    Group 409 "no-group" "No parent task is waiting for this task",
+    Group 409 "no-group" "No group is waiting for this task",
     ScheduleRuns 409 "schedule-runs" "Schedule has a run in progress",
     SchedulesFull 409 "schedules-full" "Schedule limit reached",
     CalendarUsed 409 "calendar-used" "Calendar is in use by schedules",
@@ -74,7 +75,7 @@ kinds! {
     TooLarge 413 "too-large" "Request too large",
     MediaType 415 "media-type" "Unsupported media type",
     Invalid 422 "invalid" "Invalid value",
-    Overloaded 429 "overloaded" "Server overloaded",
+    Overloaded 429 "overloaded" "Server or queue at capacity",
     TooFast 429 "too-fast" "Application rate limit exceeded",
     /// Requires operator action; the node's log has the cause.
     Fault 500 "fault" "Internal error on this node",
@@ -180,8 +181,19 @@ impl Problem {
         Problem {
             index: Some(index),
             retry_after: (kind == Kind::Contended).then_some(1),
-            ..Problem::new(kind, refusal.to_string())
+            ..Problem::new(kind, display_text(&refusal.to_string()))
         }
+    }
+
+    /// Rewords a content conflict if the submit asked to replace a finished task. Such a submit
+    /// conflicts only with an unfinished task.
+    pub(crate) fn for_submit(mut self, is_replace: bool) -> Problem {
+        if is_replace && self.kind == Kind::Content {
+            self.detail = "the task with this id has not finished, so it cannot be replaced; \
+                           update or cancel it, or use another id"
+                .into();
+        }
+        self
     }
 
     /// Attaches the task key, so that the caller can identify the task in a batch or after a 504.

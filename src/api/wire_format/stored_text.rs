@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 /// Pairs of a stored phrase and its display form. Phrases must be distinctive, so as not to match
 /// errors that workers and receivers report.
-const PHRASES: [(&str, &str); 30] = [
+const PHRASES: [(&str, &str); 37] = [
     (
         "accepted, but not marked done in time",
         "accepted but not completed before the timeout",
@@ -28,7 +28,8 @@ const PHRASES: [(&str, &str); 30] = [
     ("a later run took its place", "superseded by a later run"),
     (
         " waits for others: submit it first, and its parts before it runs",
-        " is waiting as a group: submit the group first, and its members before it runs",
+        " is waiting for group members; submit the group first, with `waits_for`, and its members \
+         before it runs",
     ),
     (" has fallen silent", " stopped sending heartbeats"),
     (
@@ -91,7 +92,7 @@ const PHRASES: [(&str, &str); 30] = [
     ),
     (
         "a worker is to fetch it",
-        "queue tasks are fetched by workers",
+        "queue tasks are leased by workers",
     ),
     (": it answered something else", ": unexpected response"),
     (
@@ -99,6 +100,31 @@ const PHRASES: [(&str, &str); 30] = [
         "a task with the same id already existed",
     ),
     ("panicked: without a word", "panicked without a message"),
+    (
+        "its shard moved (start)",
+        "its shard moved because a node was restarted",
+    ),
+    (
+        "its shard moved (lease)",
+        "its shard moved because a node missed its heartbeats",
+    ),
+    (
+        "its shard moved (drain)",
+        "its shard moved because a node was shut down or drained",
+    ),
+    (
+        "its shard moved (balance)",
+        "its shard moved because shards were rebalanced",
+    ),
+    ("its shard moved (watchdog)", "the attempt was lost"),
+    (
+        "its shard moved (performer)",
+        "the remote executor did not respond",
+    ),
+    (
+        "its shard moved (given back)",
+        "its worker released the lease",
+    ),
 ];
 
 /// Returns a stored error or reason in its display wording. Any other text is returned unchanged.
@@ -117,6 +143,16 @@ pub fn display_outcome(stored: &str) -> Cow<'_, str> {
     match stored {
         "given up" => "retries exhausted".into(),
         _ => display_text(stored),
+    }
+}
+
+/// Returns a stored principal in its display wording. The built-in principals have no name of their
+/// own, so they are described.
+pub fn display_principal(stored: &str) -> &str {
+    match stored {
+        "token" => "the API token",
+        "loopback" => "a local client",
+        named => named,
     }
 }
 

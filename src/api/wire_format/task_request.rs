@@ -46,10 +46,10 @@ pub struct Submission {
     /// A follow-up task, submitted when this task becomes dead.
     #[serde(default, deserialize_with = "optional_object")]
     pub on_failure: Option<Box<TemplateDto>>,
-    /// The ID of the parent task, in the same application, that waits for this task to finish.
+    /// The ID of the group, in the same application, that waits for this task to finish.
     pub part_of: Option<String>,
-    /// Makes this a parent task that becomes due once this many child tasks have finished, or at
-    /// its own due time at the latest.
+    /// Makes this a group, which becomes due once this many members have finished, or at its own
+    /// due time at the latest.
     pub waits_for: Option<u32>,
     /// `final`: replace an existing task with the same ID if it is done, dead or cancelled.
     pub replace: Option<ReplacePolicy>,
@@ -116,7 +116,7 @@ pub struct TemplateDto {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(no_recursion)]
     pub on_failure: Option<Box<TemplateDto>>,
-    /// The ID of the parent task, as in a submitted task.
+    /// The ID of the group, as in a submitted task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_of: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -62,16 +62,15 @@ pub struct TaskView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(default, deserialize_with = "lenient")]
     pub on_failure: Option<Box<TemplateDto>>,
-    /// The ID of the parent task that waits for this task to finish.
+    /// The ID of the group that waits for this task to finish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_of: Option<String>,
-    /// For a parent task, the progress of its child tasks.
+    /// For a group, the progress of its members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupView>,
 }
 
-/// The number of child tasks that a parent task waits for, and how many have finished in each
-/// stage.
+/// The number of members that a group waits for, and how many have finished in each stage.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Group)]
 pub struct GroupView {

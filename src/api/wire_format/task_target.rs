@@ -33,7 +33,7 @@ pub struct TargetDto {
     /// default, at most 7 d.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Span>,
-    /// The queue from which a worker fetches the task.
+    /// The queue from which a worker leases the task.
     #[schema(example = "mail")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
@@ -41,7 +41,7 @@ pub struct TargetDto {
     /// their own limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Priority from 0 to 9, 5 by default. Higher priorities are fetched first.
+    /// Priority from 0 to 9, 5 by default. Higher priorities are leased first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Data passed to the worker.
@@ -59,7 +59,8 @@ pub struct HttpDto {
     pub method: Option<String>,
     #[schema(example = "http://127.0.0.1:9000/hook")]
     pub url: String,
-    /// The values of `authorization`, `cookie` and `x-api-key` are masked as `***` in responses.
+    /// Responses mask the values of credential headers as `***`: `authorization`, `cookie`, and
+    /// names that contain words such as `token`, `key`, `secret`, `password` or `signature`.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]

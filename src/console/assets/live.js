@@ -169,6 +169,8 @@ function startPreview(form) {
 // The change feed.
 
 const MAX_ROWS = 200;
+/** Display names of the built-in principals, as in `api::display_principal`. */
+const PRINCIPALS = new Map([["token", "the API token"], ["loopback", "a local client"]]);
 
 /** Streams events into the table. Rows are added in batches, so that a busy cluster does not freeze the page. */
 function streamEvents(container) {
@@ -195,7 +197,7 @@ function streamEvents(container) {
     time.dateTime = event.time;
     time.dataset.millis = "";
     const data = event.data ?? {};
-    const details = [data.error ?? data.reason, data.by && `by ${data.by}`].filter(Boolean).join(", ");
+    const details = [data.error ?? data.reason, data.by && `by ${PRINCIPALS.get(data.by) ?? data.by}`].filter(Boolean).join(", ");
     row.append(cell(time), cell(type), cell(link(event.subject ?? "", type)), cell(details));
     return row;
   };

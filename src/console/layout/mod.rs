@@ -11,6 +11,7 @@ use maud::{DOCTYPE, Markup, html};
 
 use self::components::error_message;
 use super::api_client::{ApiFailure, PageResult, Visitor, VisitorRole};
+use crate::api::display_principal;
 use crate::model::Time;
 
 /// Assets are cached for a year. Their URL changes with their content.
@@ -162,7 +163,7 @@ fn with_frame(visitor: &Visitor, title: &str, main: &Markup) -> Html<String> {
                 button #live type="button" aria-pressed="true" hidden title="This page refreshes automatically" { "Live" }
                 @if visitor.name != "loopback" {
                     form method="post" action="/ui/sign-out" {
-                        button title={ "Signed in as " (visitor.name) } { "Sign out" }
+                        button title={ "Signed in as " (display_principal(&visitor.name)) } { "Sign out" }
                     }
                 }
             }

@@ -3,6 +3,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
+use crate::api::display_principal;
 use crate::api::models::{CalendarDto, CalendarList, CalendarView};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{ActionButton, table, time_with_relative, url_encode};
@@ -28,7 +29,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
             html! { strong { (name) } @if let Some(note) = &version.calendar.note { " " (note) } },
             exclusions(&version.calendar),
             html! { @for id in schedules { a href={ "/ui/schedules/" (url_encode(id)) } { (id) } " " } },
-            html! { (time_with_relative(version.at)) " by " (version.by) },
+            html! { (time_with_relative(version.at)) " by " (display_principal(&version.by)) },
             // The server rejects deleting a calendar that is in use.
             html! { @if schedules.is_empty() { (delete.render(visitor)) } },
         ]

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use maud::{Markup, html};
 
 use super::task_list::stage_count;
+use crate::api::display_principal;
 use crate::api::models::{
     AppView, Apps, ClusterDto, ErrorGroupList, ErrorGroupView, Explanation, ForecastView,
     LatenessHistogram, OverdueTasks, TargetStatusDto, Targets, TaskStats, TaskView,
@@ -63,7 +64,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
             (tile("late now", late_count, late.more, "/ui/tasks?stage=late", "warn"))
             (tile("dead letters", dead, false, "/ui/dead", "bad"))
             (tile("pending", sum(&[Stage::Scheduled, Stage::Retrying]), false, "/ui/tasks?stage=scheduled", ""))
-            (tile("running", sum(&[Stage::Triggered, Stage::Running, Stage::Accepted]), false, "/ui/tasks?stage=running", ""))
+            (tile("in progress", sum(&[Stage::Triggered, Stage::Running, Stage::Accepted]), false, "/ui/tasks?stage=running", ""))
             (tile("recently done", sum(&[Stage::Done]), false, "/ui/tasks?stage=done", ""))
         }
         div.panels {
@@ -107,7 +108,7 @@ fn paused_notice(visitor: &Visitor, app: &AppView) -> Markup {
     html! {
         div.notice {
             span {
-                "The application " strong { (name) } " has been paused since " (absolute_time(app.since)) " by " (optional(app.by.as_ref()))
+                "The application " strong { (name) } " has been paused since " (absolute_time(app.since)) " by " (optional(app.by.as_deref().map(display_principal)))
                 @if let Some(reason) = &app.reason { ": " (reason) }
             }
             (resume.render(visitor))

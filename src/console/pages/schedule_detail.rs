@@ -7,10 +7,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::schedule_list::{format_timing, group, schedule_button};
-use crate::api::display_text;
 use crate::api::models::{
     NextOccurrences, OccurrenceView, RunHistoryPage, ScheduleView, VersionList,
 };
+use crate::api::{display_principal, display_text};
 use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::button_actions::FormFields;
 use crate::console::charts::run_calendar::{
@@ -149,7 +149,7 @@ fn buttons(visitor: &Visitor, id: &str, path: &str, state: &str) -> Markup {
 fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
     let totals = schedule.totals.iter().filter(|(_, n)| **n > 0);
     let totals: Vec<String> = totals
-        .map(|(name, n)| format!("{} {}", format_count(*n), name.replace('_', ": ")))
+        .map(|(name, n)| format!("{} {}", format_count(*n), total_label(name)))
         .collect();
     let mut items = vec![
         (
@@ -157,7 +157,7 @@ fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
             html! {
                 (status_badge(&schedule.state))
                 @if let Some(paused) = &schedule.paused {
-                    div.soft { "by " (paused.by) @if let Some(reason) = &paused.reason { ": " (reason) } }
+                    div.soft { "by " (display_principal(&paused.by)) @if let Some(reason) = &paused.reason { ": " (reason) } }
                 }
             },
         ),
@@ -175,6 +175,15 @@ fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
         items.push(("Totals", html! { (totals.join(", ")) }));
     }
     summary_list(&items)
+}
+
+/// Returns the label for a key of a schedule's `totals`.
+fn total_label(name: &str) -> String {
+    match name {
+        // Occurrences that a calendar excludes are counted under the same key.
+        "skipped_paused" => "skipped: paused or excluded by a calendar".to_owned(),
+        _ => name.replacen('_', ": ", 1).replace('_', " "),
+    }
 }
 
 fn scale_tabs(base: &str, chosen: &str) -> Markup {
@@ -235,7 +244,7 @@ fn versions(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> M
         vec![
             html! { (number) },
             time_with_relative(version.at),
-            html! { (version.by) },
+            html! { (display_principal(&version.by)) },
             html! { (version.why) },
             html! {
                 @for (name, [old, new]) in version.changed.iter().flatten() {

@@ -151,10 +151,13 @@ fn bulk_buttons(visitor: &Visitor, params: &FormFields) -> Markup {
     }
 }
 
-/// Formats a schedule's expressions and time zone.
+/// Formats a schedule's timing rules. Only cron expressions are shown with the time zone.
 pub fn format_timing(schedule: &ScheduleView) -> String {
     let plan = schedule.definition.plan_spec();
-    let at = plan.at.map(|at| at.to_string());
-    let all: Vec<String> = plan.every.into_iter().chain(at).chain(plan.crons).collect();
-    format!("{} {}", all.join(" | "), plan.zone)
+    let every = plan.every.map(|every| format!("every {every}"));
+    let at = plan.at.map(|at| format!("at {at}"));
+    let crons =
+        (!plan.crons.is_empty()).then(|| format!("{} {}", plan.crons.join(" | "), plan.zone));
+    let rules: Vec<String> = [every, at, crons].into_iter().flatten().collect();
+    rules.join(" | ")
 }

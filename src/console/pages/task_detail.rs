@@ -10,7 +10,7 @@ use super::task_list::{format_target, label_search_url};
 use crate::api::models::{
     AttemptView, EventView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskView,
 };
-use crate::api::{display_outcome, display_text};
+use crate::api::{display_outcome, display_principal, display_text};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::charts::attempt_timeline::{AttemptTimeline, attempt_duration};
 use crate::console::layout::components::{
@@ -181,7 +181,7 @@ fn details_list(common: &TaskSummary<'_>, task: Option<&TaskView>) -> Markup {
             }
             @if let Some(outcome) = common.outcome { dt { "Outcome" } dd { (display_outcome(outcome)) } }
             @if let Some(error) = common.error { dt { "Error" } dd.bad { (display_text(error)) } }
-            @if let Some(TaskView { app, part_of: Some(parent), .. }) = task { dt { "Parent" } dd { (task_link(app, parent)) } }
+            @if let Some(TaskView { app, part_of: Some(group), .. }) = task { dt { "Member of" } dd { (task_link(app, group)) } }
         }
     }
 }
@@ -231,7 +231,7 @@ fn events_table(events: &[EventView]) -> Markup {
             status_badge(&event.kind),
             html! { (event.attempt) },
             optional(event.node),
-            optional(event.by.as_deref()),
+            optional(event.by.as_deref().map(display_principal)),
             optional(event.error.as_deref().map(display_text)),
             html! { (event.index) },
         ]

@@ -3,6 +3,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
+use crate::api::display_principal;
 use crate::api::models::Tokens;
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
@@ -33,7 +34,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
             html! { (token.role) },
             html! { @if apps.is_empty() { em { "unrestricted" } } @else { "only " code { (apps.join(", ")) } } },
             time_with_relative(token.made),
-            html! { (token.by) },
+            html! { (display_principal(&token.by)) },
             revoke.render(visitor),
         ]
     });

@@ -35,7 +35,10 @@ impl MembershipManager {
     /// Drains or undrains this node.
     pub(crate) async fn drain_local(&self, drain: bool) -> Result<(), DrainError> {
         self.local.drain(drain);
-        tracing::info!(drain, "the drain flag was changed");
+        match drain {
+            true => tracing::info!("draining this node: its shards move to other nodes"),
+            false => tracing::info!("this node is no longer draining and can own shards again"),
+        }
         self.nodes.announce_status();
         if !drain {
             return Ok(());

@@ -2,8 +2,9 @@
 
 use crate::model::{Placement, Spec, Stage, Task, Ticket, Time, is_fetched};
 
-/// Describes what the task is waiting for. Returns `None` if it has finished.
-pub fn describe_current_status(task: &Task, now: Time) -> Option<String> {
+/// Describes what the task is waiting for. Returns `None` if it has finished. `is_paused` is
+/// whether its application is paused.
+pub fn describe_current_status(task: &Task, now: Time, is_paused: bool) -> Option<String> {
     let Task {
         at, owner, fence, ..
     } = *task;
@@ -18,7 +19,7 @@ pub fn describe_current_status(task: &Task, now: Time) -> Option<String> {
     let expires_first = task.may_expire() && expires_at.is_some_and(|end| end <= at);
     let sentence = match task.stage {
         Stage::Scheduled if at > now && task.group.is_some() => format!(
-            "It is waiting for {} of {} child tasks, until {at} ({relative}) at the latest.",
+            "It is waiting for {} of {} members, until {at} ({relative}) at the latest.",
             task.group.map_or(0, |group| group.left()),
             task.group.map_or(0, |group| group.tasks),
         ),
@@ -33,7 +34,10 @@ pub fn describe_current_status(task: &Task, now: Time) -> Option<String> {
         Stage::Retrying => format!("It is waiting for its next retry at {at}, {relative}."),
         Stage::Triggered if is_fetched(&task.spec) => {
             let queue = Ticket::of(&task.spec).map_or("?", |ticket| ticket.queue);
-            let reason = "for a worker to fetch it";
+            let reason = match is_paused {
+                true => "for its application to be resumed",
+                false => "for a worker to lease it",
+            };
             format!(
                 "It has been ready in the queue {queue} since {at}, {relative}, and is waiting \
                  {reason}."
@@ -50,6 +54,11 @@ pub fn describe_current_status(task: &Task, now: Time) -> Option<String> {
                 fence.attempt
             )
         }
+        Stage::Triggered if is_paused => format!(
+            "Attempt {} has been due on node {owner} since {at}, {relative}; it is waiting for \
+             its application to be resumed.",
+            fence.attempt
+        ),
         Stage::Triggered => format!(
             "Attempt {} has been due on node {owner} since {at}, {relative}; it is waiting for \
              {}, or started less than a second ago.",
@@ -57,15 +66,31 @@ pub fn describe_current_status(task: &Task, now: Time) -> Option<String> {
             wait_reason(task)
         ),
         Stage::Running => format!(
-            "Attempt {} is running on node {owner}; it times out at {at}.",
+            "Attempt {} is running on node {owner}; without a result, it is considered lost at \
+             {at}.",
             fence.attempt
         ),
         Stage::Accepted => {
-            format!("Its completion is awaited until {at}; after that it is retried.")
+            let next = match is_last_attempt(task) {
+                true => "the task becomes dead",
+                false => "the task is retried",
+            };
+            format!("The receiver must report the outcome by {at}; otherwise {next}.")
         }
         Stage::Done | Stage::Dead | Stage::Cancelled => return None,
     };
     Some(sentence)
+}
+
+/// Returns whether the retry policy rules out another attempt if the current one fails at its
+/// deadline.
+fn is_last_attempt(task: &Task) -> bool {
+    let Ok(spec) = Spec::decode(&task.spec) else {
+        return false;
+    };
+    let (policy, tries) = (spec.retry(), task.tries.saturating_add(1));
+    let next = task.at.plus(policy.delay(tries, task.seq));
+    tries >= policy.attempts() || policy.max_age.is_some_and(|age| next > task.due.plus(age))
 }
 
 /// Describes what a due attempt may be waiting for, based on the task's spec.
@@ -136,6 +161,25 @@ mod tests {
     }
 
     #[test]
+    fn accepted_task_is_retried_unless_on_its_last_attempt() {
+        let rows = [row(3, 10_050, RowKind::Accepted, 1, 13_000)];
+        let mut accepted = task(Stage::Accepted, 13_000);
+        for (tries, expected) in [(0, "the task is retried"), (1, "the task becomes dead")] {
+            accepted.tries = tries;
+            let text = explanation(&accepted, &rows);
+            assert!(text.contains(expected), "{text}");
+            assert_eq!(text.matches("00:00:13.000Z").count(), 1, "{text}");
+        }
+    }
+
+    #[test]
+    fn due_attempt_of_paused_application_waits_for_resume() {
+        let due = task(Stage::Triggered, 11_000);
+        let text = describe_current_status(&due, Time(12_000), true).unwrap();
+        assert!(text.ends_with("its application to be resumed."), "{text}");
+    }
+
+    #[test]
     fn explains_each_waiting_stage() {
         let rows = [row(1, 1_000, RowKind::Submitted, 0, 20_000)];
         assert!(
@@ -143,7 +187,10 @@ mod tests {
                 .contains("it runs at 1970-01-01T00:00:20.000Z, in 8s")
         );
         assert!(explanation(&task(Stage::Retrying, 13_000), &rows).contains("next retry"));
-        assert!(explanation(&task(Stage::Accepted, 13_000), &rows).contains("awaited until"));
+        assert!(
+            explanation(&task(Stage::Accepted, 13_000), &rows)
+                .contains("must report the outcome by")
+        );
         assert!(
             explanation(&task(Stage::Triggered, 11_000), &rows).contains("free slot at the target")
         );

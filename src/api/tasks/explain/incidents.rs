@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::phrases::{DelayCause, ExecutorKind, describe_result};
+use super::phrases::{DelayCause, ExecutorKind, describe_result, shard_move_reason};
 use crate::api::tasks::explain::attempt_lateness;
 use crate::api::wire_format::lenient::unbounded_span;
-use crate::api::wire_format::stored_text::display_text;
+use crate::api::wire_format::stored_text::{display_principal, display_text};
 use crate::executor::target_of;
 use crate::model::limits::LATE_AFTER;
 use crate::model::{NodeId, Row, RowKind, Span, Spec, Stage, Time};
+use crate::queue::RELEASE_CAUSE;
 use crate::raft::{ClusterEvent, REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 use crate::state::TaskHistory;
 
@@ -236,7 +237,7 @@ impl Incident {
             Incident::Failed(error) => display_text(error).into_owned(),
             Incident::Late(delay) => delay.reason().to_owned(),
             Incident::Redispatched(cause) => redispatch_reason(cause).to_owned(),
-            Incident::Waiting => "they have not started yet".to_owned(),
+            Incident::Waiting => "not started yet".to_owned(),
         }
     }
 }
@@ -244,13 +245,10 @@ impl Incident {
 /// Describes the cause of a redispatch.
 fn redispatch_reason(cause: &str) -> &str {
     match cause {
-        "start" => "a node was restarted",
-        "lease" => "a node missed its heartbeats",
-        "drain" => "a node was shut down or drained",
-        "balance" => "shards were rebalanced",
-        WATCHDOG => "they were lost and the watchdog found them",
+        WATCHDOG => "the watchdog found that a dispatch was lost",
+        RELEASE_CAUSE => "a worker released its lease",
         REMOTE_ATTEMPT_CAUSE => "the remote executor did not respond",
-        other => other,
+        other => shard_move_reason(other).unwrap_or(other),
     }
 }
 
@@ -279,8 +277,9 @@ impl IncidentGroup {
                 )
             }
             Incident::Waiting => format!(
-                "{attempts} became due {}, but {cause}; run `explain` on a task to see why.",
-                self.time_range()
+                "{attempts} became due {}, but {} {cause}; run `explain` on a task to see why.",
+                self.time_range(),
+                if self.attempts == 1 { "has" } else { "have" }
             ),
         };
         let [done, dead, open] = self.tasks;
@@ -306,6 +305,16 @@ impl IncidentGroup {
     }
 }
 
+/// Formats node IDs as `node 1` or `nodes 1, 2 and 3`.
+fn list_nodes(nodes: &BTreeSet<NodeId>) -> String {
+    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    match ids.as_slice() {
+        [] => "no node".to_owned(),
+        [only] => format!("node {only}"),
+        [rest @ .., last] => format!("nodes {} and {last}", rest.join(", ")),
+    }
+}
+
 /// Describes cluster events, one sentence each. Shard moves from the same node with the same cause
 /// are combined.
 pub fn describe_cluster_events(events: &[(Time, ClusterEvent)]) -> Vec<String> {
@@ -327,17 +336,18 @@ pub fn describe_cluster_events(events: &[(Time, ClusterEvent)]) -> Vec<String> {
                     .as_deref()
                     .map(|reason| format!(", reason: {reason}"));
                 let reason = reason.unwrap_or_default();
+                let by = display_principal(by);
                 format!("At {at} {by} paused the application {app}{reason}.")
             }
             ClusterEvent::Resumed { app, by } => {
+                let by = display_principal(by);
                 format!("At {at} {by} resumed the application {app}.")
             }
         };
         sentences.push((*at, sentence));
     }
     for ((from, cause), (at, to)) in moves {
-        let to: Vec<String> = to.iter().map(|node| format!("node {node}")).collect();
-        let to = to.join(" and ");
+        let to = list_nodes(&to);
         let sentence = match cause {
             _ if from == 0 => format!("At {at} {to} received the first shards."),
             "start" => {

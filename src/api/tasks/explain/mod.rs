@@ -11,9 +11,12 @@ mod past_status;
 pub(crate) mod phrases;
 pub(crate) mod time_window;
 
+use std::cmp::Ordering;
+
 use self::current_status::describe_current_status;
 use self::phrases::{
     ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
+    shard_move_reason,
 };
 use crate::api::wire_format::stored_text::display_text;
 use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
@@ -21,9 +24,10 @@ use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 
 /// Returns one sentence per step of the task's history, followed by its status at `now`.
-pub fn explain(task: &Task, rows: &[Row], now: Time) -> Vec<String> {
+/// `is_paused` is whether its application is paused.
+pub fn explain(task: &Task, rows: &[Row], now: Time, is_paused: bool) -> Vec<String> {
     let mut sentences = Narrator::from_rows(task, rows).sentences;
-    sentences.extend(describe_current_status(task, now));
+    sentences.extend(describe_current_status(task, now, is_paused));
     sentences
 }
 
@@ -84,7 +88,7 @@ impl<'a> Narrator<'a> {
             RowKind::Started if self.executor == ExecutorKind::Worker => {
                 let worker = row.by.as_deref().unwrap_or("a worker");
                 let attempt = row.fence.attempt;
-                self.push(format!("{worker} fetched attempt {attempt} at {}.", row.at));
+                self.push(format!("{worker} leased attempt {attempt} at {}.", row.at));
             }
             RowKind::Progress => {
                 let progress = row.error.as_deref().unwrap_or_default();
@@ -114,12 +118,9 @@ impl<'a> Narrator<'a> {
                 });
             }
             RowKind::Gathered => {
-                let child = row.by.as_deref().unwrap_or_default();
+                let member = row.by.as_deref().unwrap_or_default();
                 let end = row.error.as_deref().unwrap_or("done");
-                self.push(format!(
-                    "Child task {child} finished as {end} at {}.",
-                    row.at
-                ));
+                self.push(format!("Member {member} finished as {end} at {}.", row.at));
                 self.due = row.until;
             }
             RowKind::Cancelled => {
@@ -136,19 +137,16 @@ impl<'a> Narrator<'a> {
     fn submitted(&mut self, row: &Row) {
         self.due = row.until;
         self.submitted = row.at;
-        let arrival = if row.until > row.at {
-            format!("{} ahead", row.until.since(row.at))
-        } else if row.at.since(row.until).0 == 0 {
-            "immediately".to_owned()
-        } else {
-            format!("{} before it was submitted", row.at.since(row.until))
+        let (at, due) = (row.at, row.until);
+        let timing = match due.cmp(&at) {
+            Ordering::Greater => format!(", to run {} later, at {due}", due.since(at)),
+            Ordering::Equal => ", to run immediately".to_owned(),
+            Ordering::Less => format!(", {} after its due time of {due}", at.since(due)),
         };
         self.push(format!(
-            "It was submitted at {}{} (log index {}), due at {}, {arrival}.",
-            row.at,
+            "It was submitted at {at}{} (log index {}){timing}.",
             by_suffix(row),
-            row.index,
-            row.until
+            row.index
         ));
     }
 
@@ -194,11 +192,10 @@ impl<'a> Narrator<'a> {
     }
 
     fn redispatched(&mut self, row: &Row) {
-        let first_dispatched = self.first_dispatched.unwrap_or(row.at);
-        self.triggered = Some(row.at);
-        self.first_dispatched = Some(first_dispatched);
+        let previous = self.triggered.replace(row.at).unwrap_or(row.at);
+        self.first_dispatched.get_or_insert(row.at);
         // In the history entry for a redispatch, `by` holds the cause instead of a principal.
-        let cause = row.by.as_deref().unwrap_or("no cause given");
+        let cause = row.by.as_deref().unwrap_or_default();
         let (redispatch_cause, summary) = match cause {
             WATCHDOG => (RedispatchCause::Lost, "Its attempt was lost"),
             REMOTE_ATTEMPT_CAUSE => (
@@ -212,13 +209,15 @@ impl<'a> Narrator<'a> {
             _ => (RedispatchCause::ShardMoved, "Its shard moved"),
         };
         self.redispatch_cause = redispatch_cause;
+        let reason =
+            shard_move_reason(cause).map_or(String::new(), |why| format!(" because {why}"));
         self.push(format!(
-            "{summary} ({cause}): attempt {} was dispatched to node {} at log index {}, {} after \
+            "{summary}{reason}: attempt {} was dispatched to node {} at log index {}, {} after \
              the previous one; this does not count towards the retry limit.",
             row.fence.attempt,
             row.node,
             row.index,
-            row.at.since(first_dispatched)
+            row.at.since(previous)
         ));
     }
 
@@ -240,8 +239,14 @@ impl<'a> Narrator<'a> {
         }
         match row.kind {
             RowKind::Retry => self.retried(row),
+            // The current status gives the deadline of an attempt that is still accepted.
+            RowKind::Accepted
+                if self.task.stage == Stage::Accepted && self.task.fence == row.fence =>
+            {
+                self.push("The receiver accepted it (202).".to_owned());
+            }
             RowKind::Accepted => self.push(format!(
-                "The receiver accepted it (202) and its completion is awaited until {}.",
+                "The receiver accepted it (202) and had until {} to report the outcome.",
                 row.until
             )),
             RowKind::Dead => self.died(row),
@@ -362,7 +367,7 @@ mod tests {
     }
 
     pub fn explanation(task: &Task, rows: &[Row]) -> String {
-        explain(task, rows, Time(12_000)).join("\n")
+        explain(task, rows, Time(12_000), false).join("\n")
     }
 
     #[test]
@@ -400,7 +405,7 @@ mod tests {
         ];
         let text = explanation(&task(Stage::Done, 10_040), &rows);
         for expected in [
-            "9s ahead",
+            "to run 9s later",
             "log index 5, 10ms before it was due",
             "2ms after it was due",
             "200",
@@ -419,7 +424,7 @@ mod tests {
         ];
         let text = explanation(&task(Stage::Done, 11_900), &rows);
         for expected in [
-            "1s before it was submitted",
+            "1s after its due time",
             "started 1s800ms late",
             "1s because it was submitted late",
             "200ms until its trigger was committed",
@@ -443,7 +448,7 @@ mod tests {
         ];
         let text = explanation(&task(Stage::Done, 13_100), &rows);
         for expected in [
-            "did not respond (performer): attempt 2 was dispatched to node 2",
+            "did not respond: attempt 2 was dispatched to node 2",
             "3s until it was redispatched because the remote executor did not respond",
         ] {
             assert!(text.contains(expected), "{expected} in\n{text}");
@@ -462,9 +467,28 @@ mod tests {
         ];
         let text = explanation(&task(Stage::Done, 41_900), &rows);
         for expected in [
-            "Its attempt was lost (watchdog): attempt 2 was dispatched to node 2",
+            "Its attempt was lost: attempt 2 was dispatched to node 2",
             "does not count towards the retry limit",
             "started 31s late: 31s until the watchdog redispatched it",
+        ] {
+            assert!(text.contains(expected), "{expected} in\n{text}");
+        }
+    }
+
+    #[test]
+    fn measures_each_redispatch_from_the_previous_one() {
+        let mut second = row(4, 15_000, RowKind::Redispatched, 3, 10_000);
+        second.by = Some("lease".into());
+        let rows = [
+            row(2, 10_000, RowKind::Triggered, 1, 10_000),
+            row(3, 13_000, RowKind::Redispatched, 2, 10_000),
+            second,
+        ];
+        let text = explanation(&task(Stage::Triggered, 10_000), &rows);
+        for expected in [
+            "log index 3, 3s after the previous one",
+            "Its shard moved because a node missed its heartbeats: attempt 3",
+            "log index 4, 2s after the previous one",
         ] {
             assert!(text.contains(expected), "{expected} in\n{text}");
         }
@@ -499,7 +523,7 @@ mod tests {
         marked.by = Some("token".into());
         assert!(
             explanation(&task(Stage::Done, 5_000), &[marked])
-                .contains("marked done at 1970-01-01T00:00:05.000Z by token")
+                .contains("marked done at 1970-01-01T00:00:05.000Z by the API token")
         );
         let cancelled = row(2, 5_000, RowKind::Cancelled, 0, 0);
         assert!(

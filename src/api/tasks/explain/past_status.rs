@@ -38,7 +38,7 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
             )
         }
         RowKind::Accepted => format!(
-            "the receiver had accepted it at {} (202), and its completion was awaited.",
+            "the receiver had accepted it at {} (202), and had not reported the outcome yet.",
             last.at
         ),
         RowKind::Done => format!("it had finished: done at {}{}.", last.at, by_suffix(last)),

@@ -1,6 +1,8 @@
 //! Phrases shared by explanations: lateness by cause, attempt outcomes and principals.
 
-use crate::api::wire_format::stored_text::display_text;
+use std::cmp::Ordering;
+
+use crate::api::wire_format::stored_text::{display_principal, display_text};
 use crate::model::{AttemptEnd, Paused, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
@@ -67,34 +69,28 @@ impl DelayCause {
         }
     }
 
-    /// Returns a clause about several attempts that follows "because", worded for readers who do
-    /// not know about shards.
+    /// Returns a clause that follows "because", for one attempt or several, worded for readers who
+    /// do not know about shards.
     pub fn reason(self) -> &'static str {
         match self {
-            DelayCause::Submitted => "they were submitted after their due time",
+            DelayCause::Submitted => "the due time had already passed at submission",
             DelayCause::Uncommitted => {
                 "the cluster was slow to commit: it briefly had no leader, or its disks were slow"
             }
             DelayCause::Redispatched(RedispatchCause::ShardMoved) => {
-                "another node had to take them over first"
+                "another node had to take over first"
             }
             DelayCause::Redispatched(RedispatchCause::NoResponse) => {
                 "the remote executor did not respond"
             }
-            DelayCause::Redispatched(RedispatchCause::Released) => {
-                "a worker leased them first and then released them"
-            }
-            DelayCause::Redispatched(RedispatchCause::Lost) => {
-                "they were lost and had to be redispatched"
-            }
-            DelayCause::Queued(Wait::Turn) => {
-                "they were queued behind the target's concurrency limit"
-            }
+            DelayCause::Redispatched(RedispatchCause::Released) => "a worker released its lease",
+            DelayCause::Redispatched(RedispatchCause::Lost) => "an earlier dispatch was lost",
+            DelayCause::Queued(Wait::Turn) => "the target's concurrency limit was reached",
             DelayCause::Queued(Wait::Breaker) => {
                 "deliveries to the target had failed too often, so its circuit breaker was open"
             }
-            DelayCause::Queued(Wait::Paused) => "their application was paused",
-            DelayCause::Queued(Wait::Node) => "no live node could execute them",
+            DelayCause::Queued(Wait::Paused) => "the application was paused",
+            DelayCause::Queued(Wait::Node) => "no eligible node was available",
             DelayCause::Node => "the executing node was busy",
         }
     }
@@ -118,6 +114,9 @@ impl LatenessBreakdown {
             return format!("Attempt {attempt} was never sent.");
         }
         let late = self.total();
+        if late == Span::ZERO {
+            return format!("Attempt {attempt} started on time.");
+        }
         if late <= ON_TIME {
             return format!("Attempt {attempt} started {late} after it was due.");
         }
@@ -180,26 +179,43 @@ pub fn explain_pause(app: &str, paused: &Paused) -> String {
     format!(
         "Its application {app} was paused at {} by {} (log index {}){reason}; the task runs once \
          the application is resumed.",
-        paused.at, paused.by, paused.index
+        paused.at,
+        display_principal(&paused.by),
+        paused.index
     )
 }
 
 /// Formats the offset of `at` from `due`, such as `5ms before it was due`.
 pub fn relative_to(at: Time, due: Time, reference: &str) -> String {
-    if at <= due {
-        format!("{} before {reference}", due.since(at))
-    } else {
-        format!("{} after {reference}", at.since(due))
+    match at.cmp(&due) {
+        Ordering::Less => format!("{} before {reference}", due.since(at)),
+        Ordering::Equal => format!("exactly when {reference}"),
+        Ordering::Greater => format!("{} after {reference}", at.since(due)),
+    }
+}
+
+/// Describes why shards moved. Returns `None` if `cause` is not that of a shard move.
+pub fn shard_move_reason(cause: &str) -> Option<&'static str> {
+    match cause {
+        "start" => Some("a node was restarted"),
+        "lease" => Some("a node missed its heartbeats"),
+        "drain" => Some("a node was shut down or drained"),
+        "balance" => Some("shards were rebalanced"),
+        _ => None,
     }
 }
 
 /// Returns a sentence such as `Attempt 1 ended at …: HTTP 503, busy; the receiver took 30ms.`
 pub fn describe_attempt_end(row: &Row, end: &AttemptEnd, executor: ExecutorKind) -> String {
     let result = describe_result(end, executor);
-    let executor = executor.name();
+    let subject = match executor {
+        // Without a response, the request may never have reached the receiver.
+        ExecutorKind::Receiver if end.status == 0 => "attempt",
+        _ => executor.name(),
+    };
     let took = end.ended.since(end.started);
     format!(
-        "Attempt {} ended at {}: {result}; the {executor} took {took}.",
+        "Attempt {} ended at {}: {result}; the {subject} took {took}.",
         row.fence.attempt, end.ended
     )
 }
@@ -248,9 +264,10 @@ pub fn describe_result(end: &AttemptEnd, executor: ExecutorKind) -> String {
     }
 }
 
-/// Returns a suffix such as ` by token`, or an empty string if the history entry has no principal.
+/// Returns a suffix such as ` by the API token`, or an empty string if the history entry has no
+/// principal.
 pub fn by_suffix(row: &Row) -> String {
     row.by
         .as_deref()
-        .map_or(String::new(), |by| format!(" by {by}"))
+        .map_or(String::new(), |by| format!(" by {}", display_principal(by)))
 }

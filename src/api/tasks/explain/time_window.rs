@@ -211,7 +211,7 @@ impl ExplainQuery {
         let tasks = found
             .iter()
             .take(explained)
-            .map(|(_, history)| self.task_at_time(history));
+            .map(|(_, history)| self.task_at_time(cluster, history));
         Ok(WindowExplanation {
             tasks: tasks.collect(),
             ..self.explanation(sentences, all)
@@ -268,14 +268,17 @@ impl ExplainQuery {
         }
     }
 
-    fn task_at_time(&self, history: &TaskHistory) -> TaskAtTime {
+    fn task_at_time(&self, cluster: &Cluster, history: &TaskHistory) -> TaskAtTime {
         let TaskHistory { task, rows, .. } = history;
         let then = format!(
             "At {}, {}",
             self.at,
             describe_status_at(task, rows, self.at)
         );
-        let full = explain(task, rows, self.now);
+        let is_paused = cluster
+            .state()
+            .read(|state| state.paused(&task.key.app).is_some());
+        let full = explain(task, rows, self.now, is_paused);
         TaskAtTime {
             app: task.key.app.to_string(),
             id: task.key.id.to_string(),
