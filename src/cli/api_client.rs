@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::input_parsing::parse_pairs;
 use super::print_table::enable_wide;
+use super::problem_message::{describe_problem, without_json_position};
 use super::terminal_output::print_data;
 use crate::api::models::ProblemView;
 use crate::executor::{Connector, Guard, TrustStore};
@@ -104,12 +105,16 @@ pub struct ApiRequest<'a> {
     target: String,
     body: Option<(&'static str, Vec<u8>)>,
     extra_timeout: Span,
+    keep_positions: bool,
 }
 
 /// The server rejected the request with a 4xx status, so a retry is not expected to succeed.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct RequestRejected(String);
+#[error("{message}")]
+pub struct RequestRejected {
+    pub status: StatusCode,
+    message: String,
+}
 
 /// A streaming response body.
 pub struct BodyStream(Incoming);
@@ -199,6 +204,7 @@ impl ApiClient {
             target: path.into(),
             body: None,
             extra_timeout: Span::ZERO,
+            keep_positions: false,
         }
     }
 
@@ -207,19 +213,25 @@ impl ApiClient {
         &self,
         request: http::Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>> {
-        let unreachable = || match self.base.starts_with("https") {
-            true => format!(
-                "{} cannot be reached; check that the server is running, uses TLS, and has a \
-                 certificate from a public CA or the CA in --ca",
-                self.base
-            ),
-            false => format!("{} cannot be reached; is the server running?", self.base),
+        let hint = match self.base.starts_with("https") {
+            true => {
+                "check that the server is running, uses TLS, and has a certificate from a public \
+                 CA or the CA in --ca"
+            }
+            false => "is the server running?",
         };
-        let result = self.client.request(request).await;
-        result.with_context(unreachable)
+        self.client.request(request).await.map_err(|error| {
+            // The outer errors only name layers of the HTTP client.
+            let cause = anyhow!(error).root_cause().to_string();
+            anyhow!("{} cannot be reached ({cause}); {hint}", self.base)
+        })
     }
 
-    async fn send_buffered(&self, request: http::Request<Full<Bytes>>) -> Result<ApiResponse> {
+    async fn send_buffered(
+        &self,
+        request: http::Request<Full<Bytes>>,
+        keep_positions: bool,
+    ) -> Result<ApiResponse> {
         let response = self.send_streaming(request).await?;
         let status = response.status();
         let text = read_body(response).await?;
@@ -228,7 +240,7 @@ impl ApiClient {
                 text,
                 as_json: self.as_json,
             }),
-            false => Err(problem_to_error(status, &text)),
+            false => Err(problem_to_error(status, &text, keep_positions)),
         }
     }
 }
@@ -244,14 +256,20 @@ async fn read_body(response: Response<Incoming>) -> Result<String> {
 }
 
 /// Converts an error response (problem details) into an error.
-fn problem_to_error(status: StatusCode, body: &str) -> anyhow::Error {
+fn problem_to_error(status: StatusCode, body: &str, keep_positions: bool) -> anyhow::Error {
     let message = match serde_json::from_str(body) {
-        Ok(ProblemView { title, detail, .. }) => format!("{title} ({}): {detail}", status.as_u16()),
+        Ok(ProblemView { title, detail, .. }) => {
+            let detail = match keep_positions {
+                true => &*detail,
+                false => without_json_position(&detail),
+            };
+            describe_problem(&title, status.as_u16(), detail)
+        }
         // A proxy in front of the server can send any body.
         Err(_) => format!("the server returned {status}"),
     };
     match status.is_client_error() {
-        true => RequestRejected(message).into(),
+        true => RequestRejected { status, message }.into(),
         false => anyhow!(message),
     }
 }
@@ -291,6 +309,15 @@ impl ApiRequest<'_> {
     pub fn ndjson(self, body: Vec<u8>) -> Self {
         let body = Some(("application/x-ndjson", body));
         Self { body, ..self }
+    }
+
+    /// Sets whether errors keep their line and column in the JSON body. By default they do not,
+    /// because the user never sees a body that was built from flags.
+    pub fn keep_error_positions(self, keep_positions: bool) -> Self {
+        Self {
+            keep_positions,
+            ..self
+        }
     }
 
     /// Extends the timeout by `wait`.
@@ -337,20 +364,23 @@ impl ApiRequest<'_> {
     /// See [`ApiRequest::lines`].
     pub async fn stream(self) -> Result<BodyStream> {
         let (server, timeout) = (self.server, REQUEST_TIMEOUT + self.extra_timeout.std());
+        let keep_positions = self.keep_positions;
         let request = self.build()?;
         let result = tokio::time::timeout(timeout, server.send_streaming(request)).await;
         let response = result.map_err(|_| anyhow!("{} did not respond", server.base))??;
         let status = response.status();
         if !status.is_success() {
-            return Err(problem_to_error(status, &read_body(response).await?));
+            let body = read_body(response).await?;
+            return Err(problem_to_error(status, &body, keep_positions));
         }
         Ok(BodyStream(response.into_body()))
     }
 
     async fn send(self) -> Result<ApiResponse> {
         let (server, timeout) = (self.server, REQUEST_TIMEOUT + self.extra_timeout.std());
+        let keep_positions = self.keep_positions;
         let request = self.build()?;
-        match tokio::time::timeout(timeout, server.send_buffered(request)).await {
+        match tokio::time::timeout(timeout, server.send_buffered(request, keep_positions)).await {
             Ok(result) => result,
             Err(_) => Err(anyhow!(
                 "{} did not respond within {timeout:?}; the request may or may not have taken \
@@ -476,7 +506,7 @@ mod tests {
 
     #[test]
     fn error_without_problem_details_reports_the_status() {
-        let error = problem_to_error(StatusCode::BAD_GATEWAY, "<html>");
+        let error = problem_to_error(StatusCode::BAD_GATEWAY, "<html>", false);
         assert_eq!(error.to_string(), "the server returned 502 Bad Gateway");
     }
 
@@ -500,7 +530,7 @@ mod tests {
         let server = ApiClient::new(&ClientArgs::for_url(&url, None)).unwrap();
         let error = server.get("/").await.err().unwrap().to_string();
         assert!(
-            error.contains(&format!("{url} cannot be reached")),
+            error.contains(&format!("{url} cannot be reached (connection refused by ")),
             "{error}"
         );
     }

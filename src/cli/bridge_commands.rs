@@ -37,6 +37,7 @@ pub enum BridgeCommand {
         /// Name of the bridge.
         name: String,
         /// `newest`, `oldest`, a time (for a source), or a change feed position (for a sink).
+        #[arg(value_name = "POSITION")]
         place: String,
     },
     /// Deletes the stored offset of a bridge that is no longer configured.

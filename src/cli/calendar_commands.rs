@@ -1,18 +1,23 @@
 //! `horolog calendar`: manages holidays and freeze periods shared by schedules.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use http::Method;
+use http::{Method, StatusCode};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
 use super::UsageError;
-use super::api_client::{ApiClient, RemoteCommand, api_path};
+use super::api_client::{
+    ApiClient, ApiRequest, ApiResponse, RemoteCommand, RequestRejected, api_path,
+};
 use super::input_parsing::read_input;
 use super::terminal_output::{cell, print_fields, print_rows};
-use crate::api::models::{CalendarList, CalendarVersions, CalendarView, FreezeDto};
+use crate::api::models::{CalendarDto, CalendarList, CalendarVersions, CalendarView, FreezeDto};
 use crate::model::Time;
+
+/// The version that the server reports for a calendar that does not exist.
+const ABSENT_VERSION: u32 = 0;
 
 #[derive(Debug, Subcommand)]
 pub enum CalendarCommand {
@@ -24,20 +29,21 @@ pub enum CalendarCommand {
         /// Calendar name.
         name: String,
     },
-    /// Creates a calendar, or replaces its contents.
+    /// Creates a calendar. Fails if it already exists with different contents.
     ///
     /// Schedules that use the calendar do not run on its days and hours. To attach it, run `horolog
     /// schedule update ID --except NAME`.
-    #[command(alias = "put")]
     Create {
         /// Calendar name.
         name: String,
         #[command(flatten)]
         days: CalendarArgs,
-        /// Replace the calendar only if this is its current version.
-        #[arg(long, value_name = "N")]
-        if_version: Option<u32>,
     },
+    /// Replaces the whole contents of an existing calendar, which creates a new version.
+    Update(ReplaceArgs),
+    /// Creates a calendar, or replaces its contents.
+    #[command(hide = true)]
+    Put(ReplaceArgs),
     /// Deletes a calendar that no schedule uses.
     #[command(alias = "remove")]
     Delete {
@@ -57,6 +63,17 @@ pub enum CalendarCommand {
         #[arg(value_name = "VERSION")]
         version: u32,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct ReplaceArgs {
+    /// Calendar name.
+    name: String,
+    #[command(flatten)]
+    days: CalendarArgs,
+    /// Replace the calendar only if this is its current version.
+    #[arg(long, value_name = "N")]
+    if_version: Option<u32>,
 }
 
 /// The contents of a calendar, from a JSON file or from flags.
@@ -92,6 +109,20 @@ fn parse_freeze(text: &str) -> Result<(Time, Time), String> {
 }
 
 impl CalendarArgs {
+    fn into_body(self) -> Result<Value> {
+        let base = match self.file.as_deref().map(read_input).transpose()? {
+            Some(file) => serde_json::from_slice(&file).context("the file is not a JSON object")?,
+            None => Map::new(),
+        };
+        let body = self.merge_into(base);
+        if body == json!({}) {
+            let message =
+                "the calendar is empty: pass --date, --weekday, --hours, --freeze or --file";
+            return Err(UsageError(message.to_owned()).into());
+        }
+        Ok(body)
+    }
+
     fn merge_into(self, mut body: Map<String, Value>) -> Value {
         let freezes = self.freeze.iter();
         let freezes: Vec<Value> = freezes
@@ -123,30 +154,19 @@ pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
     let request = match args.verb {
         CalendarCommand::List => return server.get("/v1/calendars").await?.print(print_calendars),
         CalendarCommand::Get { name } => server.get(calendar_path(&name)),
-        CalendarCommand::Create {
-            name,
-            days,
-            if_version,
-        } => {
-            let file = days.file.as_deref().map(read_input).transpose()?;
-            let body = match &file {
-                Some(file) => {
-                    serde_json::from_slice(file).context("the file is not a JSON object")?
-                }
-                None => Map::new(),
-            };
-            let mut body = days.merge_into(body);
-            if body == json!({}) {
-                let message =
-                    "the calendar is empty: pass --date, --weekday, --hours, --freeze or --file";
-                return Err(UsageError(message.to_owned()).into());
-            }
-            if let Some(version) = if_version {
-                body["version"] = json!(version);
-            }
-            server
-                .request(Method::PUT, calendar_path(&name))
-                .json(&body)
+        CalendarCommand::Create { name, days } => {
+            let response = create(&server, &name, days.into_body()?).await?;
+            return response.print(print_calendar);
+        }
+        CalendarCommand::Update(args) => {
+            let body = args.days.into_body()?;
+            let current: CalendarView = server.get(calendar_path(&args.name)).await?.parse()?;
+            // Without an expected version, a calendar deleted in the meantime would be recreated.
+            let current = body["version"].is_null().then_some(current.version.version);
+            put(&server, &args.name, body, args.if_version.or(current))
+        }
+        CalendarCommand::Put(args) => {
+            put(&server, &args.name, args.days.into_body()?, args.if_version)
         }
         CalendarCommand::Delete { name } => server.request(Method::DELETE, calendar_path(&name)),
         CalendarCommand::Revert { name, version } => {
@@ -159,6 +179,42 @@ pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
         }
     };
     request.await?.print(print_calendar)
+}
+
+fn put<'a>(
+    server: &'a ApiClient,
+    name: &str,
+    mut body: Value,
+    if_version: Option<u32>,
+) -> ApiRequest<'a> {
+    if let Some(version) = if_version {
+        body["version"] = json!(version);
+    }
+    server
+        .request(Method::PUT, api_path(["calendars", name]))
+        .json(&body)
+}
+
+/// Creates a calendar atomically. Idempotent: an existing calendar with the same contents is
+/// returned as it is.
+async fn create(server: &ApiClient, name: &str, body: Value) -> Result<ApiResponse> {
+    let already_exists = |error: &anyhow::Error| {
+        let rejected = error.downcast_ref::<RequestRejected>();
+        rejected.is_some_and(|rejected| rejected.status == StatusCode::PRECONDITION_FAILED)
+    };
+    match put(server, name, body.clone(), Some(ABSENT_VERSION)).await {
+        Err(error) if already_exists(&error) => {}
+        result => return result,
+    }
+    let wanted: CalendarDto = serde_json::from_value(body)?;
+    let response = server.get(api_path(["calendars", name])).await?;
+    let existing = response.parse::<CalendarView>()?.version.calendar;
+    ensure!(
+        json!(existing) == json!(wanted),
+        "calendar {name} already exists with different contents; use `horolog calendar update` to \
+         replace it"
+    );
+    Ok(response)
 }
 
 /// Formats a list with its items separated by spaces.

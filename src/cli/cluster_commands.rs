@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::generate_certs::{self, CertsArgs};
-use super::terminal_output::{cell, print_line, print_note, print_rows, print_table};
+use super::terminal_output::{cell, plural, print_line, print_note, print_rows, print_table};
 use crate::api::models::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
 use crate::model::Span;
 
@@ -47,6 +47,7 @@ pub enum ClusterCommand {
     #[command(alias = "lead")]
     TransferLeader {
         /// Id of the new leader. Default: the healthiest voter.
+        #[arg(value_name = "ID")]
         to: Option<u64>,
     },
     /// Creates a private CA and certificates for TLS between nodes.
@@ -69,7 +70,7 @@ pub enum ClusterCommand {
     /// Runs a maintenance job now: on the contacted node, or on the leader if it is a leader job.
     Run {
         /// Maintenance job to run.
-        duty: MaintenanceJobArg,
+        job: MaintenanceJobArg,
     },
 }
 
@@ -160,12 +161,13 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
             let unrepaired = check.findings.iter().filter(|found| !found.mended).count();
             ensure!(
                 unrepaired == 0,
-                "{unrepaired} findings could not be repaired"
+                "{} could not be repaired",
+                plural(unrepaired, "finding")
             );
             return Ok(());
         }
-        ClusterCommand::Run { duty } => {
-            let path = api_path(["lifecycle", duty.name()]);
+        ClusterCommand::Run { job } => {
+            let path = api_path(["lifecycle", job.name()]);
             let response = server.post(path).extend_timeout(JOB_TIMEOUT).await?;
             return response.print(print_job_result);
         }
@@ -215,10 +217,14 @@ fn print_check(check: &CheckView) {
         index,
         ..
     } = check;
-    let (count, took) = (check.findings.len(), cell(&check.took_ms));
+    let (findings, took) = (
+        plural(check.findings.len(), "finding"),
+        cell(&check.took_ms),
+    );
+    let (schedules, tasks) = (plural(schedules, "schedule"), plural(tasks, "task"));
     print_line(&format!(
-        "{count} findings in {schedules} schedules and {tasks} tasks on node {node}, checked in \
-         {took} ms at log index {index}"
+        "{findings} in {schedules} and {tasks} on node {node}, checked in {took} ms at log \
+         index {index}"
     ));
 }
 
@@ -231,9 +237,9 @@ fn print_job_result(run: &MaintenanceRunView) {
         ..
     } = run;
     let (duty, took) = (cell(&run.duty), cell(&run.took_ms));
+    let examined = plural(examined, "examined task");
     print_line(&format!(
-        "{duty} on node {node}: {handled} of {examined} examined tasks handled in {took} ms, at log \
-         index {index}"
+        "{duty} on node {node}: {handled} of {examined} handled in {took} ms, at log index {index}"
     ));
 }
 
@@ -243,11 +249,15 @@ fn print_status(cluster: &ClusterDto) {
         Some(leader) => format!("leader {leader}"),
     };
     let (term, shards) = (cluster.term, &cluster.shards);
-    print_line(&format!("{leader}, term {term}, {} shards", shards.total));
+    print_line(&format!(
+        "{leader}, term {term}, {}",
+        plural(shards.total, "shard")
+    ));
     if let Some(committed) = shards.progress.iter().map(|shard| shard.committed).min() {
         let open: u64 = shards.progress.iter().map(|shard| shard.open).sum();
         print_line(&format!(
-            "{open} tasks open, none up to log index {committed}"
+            "{}; all tasks submitted up to log index {committed} have finished",
+            plural(open, "unfinished task")
         ));
     }
     print_nodes(cluster);
@@ -315,10 +325,10 @@ fn print_targets(list: &Targets) {
             ("breaker", |target| cell(&target.breaker)),
             ("queued", |target| cell(&target.queued)),
             ("in_flight", |target| cell(&target.in_flight)),
-            ("places", |target| cell(&target.places)),
+            ("limit", |target| cell(&target.places)),
             ("calls", |target| cell(&target.calls)),
             ("failed", |target| cell(&target.failed)),
-            ("tried_again_in", |target| cell(&target.tried_again_in)),
+            ("next_probe", |target| cell(&target.tried_again_in)),
         ],
     );
     print_note(&format!(

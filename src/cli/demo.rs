@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::local_cluster::{LocalCluster, LocalNodeHandle};
-use super::terminal_output::{StdoutError, print_line, try_print_data};
+use super::terminal_output::{StdoutError, plural, print_line, try_print_data};
 use super::test_receiver::{ReceivedRequest, format_micros};
 use crate::api::models::ClusterDto;
 use crate::model::{Clock, Span, Time};
@@ -121,7 +121,8 @@ impl DemoOutput {
         if submitted > 0 {
             let rest = submitted - fired;
             print_line(&format!(
-                "\n{fired} of {submitted} tasks have fired; {rest} were not due yet"
+                "\n{fired} of {} fired; {rest} not due yet",
+                plural(submitted, "task")
             ));
         }
     }
@@ -235,10 +236,10 @@ async fn print_deliveries(
             if fired >= plan.due_by(call.at)
                 && let Some((max_late, id)) = delayed.iter().max()
             {
-                let count = delayed.len();
+                let late = plural(delayed.len(), "task");
                 let max_late = format_micros(*max_late);
                 output.print(&format!(
-                    "\n{count} tasks were late, by up to {max_late}; none is missing. See why, \
+                    "\n{late} fired late, by up to {max_late}; none is missing. See why, \
                      or kill the leader again:\n"
                 ));
                 let program = program();

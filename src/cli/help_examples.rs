@@ -60,6 +60,8 @@ const EXAMPLES: &[&str] = &[
     "horolog calendar create deploys --freeze 2027-06-01T12:00:00Z/2027-06-03T06:00:00Z",
     "horolog calendar list",
     "horolog calendar get holidays",
+    "horolog calendar update holidays --date 01-01,12-25,12-26 --zone Europe/Berlin",
+    "horolog calendar put holidays --date 12-25,12-26",
     "horolog calendar delete deploys",
     "horolog calendar history holidays",
     "horolog calendar revert holidays 1",

@@ -13,11 +13,11 @@ const GAP: u16 = 2;
 /// Minimum width of a truncated column.
 const TRUNCATED_WIDTH_MIN: u16 = 12;
 /// Columns that are never omitted, because they identify the row and its state.
-const REQUIRED_COLUMNS: [&str; 8] = [
-    "app", "id", "name", "stage", "state", "target", "task", "what",
+const REQUIRED_COLUMNS: [&str; 10] = [
+    "app", "id", "name", "outcome", "planned", "stage", "state", "target", "task", "what",
 ];
 /// Free-text columns, which are truncated to fit.
-const TEXT_COLUMNS: [&str; 6] = ["answer", "changed", "detail", "error", "reason", "why"];
+const TEXT_COLUMNS: [&str; 6] = ["changed", "detail", "error", "reason", "response", "why"];
 
 /// Whether `--wide` was given.
 static WIDE: AtomicBool = AtomicBool::new(false);
@@ -131,6 +131,13 @@ mod tests {
         let (text, omitted) = render_table(&HEADER, rows(&long), Some(80));
         assert!(text.contains(&format!("shop  {long}  dead\n")), "{text}");
         assert_eq!(omitted, ["due_at", "error", "attempt"]);
+    }
+
+    #[test]
+    fn narrow_table_keeps_the_outcome_of_an_occurrence() {
+        let header = ["planned", "outcome", "task", "cause"];
+        let (_, omitted) = render_table(&header, [vec!["x".repeat(30); 4]], Some(40));
+        assert_eq!(omitted, ["cause"]);
     }
 
     #[test]

@@ -184,7 +184,7 @@ fn print_queues(list: &Queues) {
             ("leased", |queue| cell(&queue.leased)),
             ("oldest_at", |queue| cell(&queue.oldest_at)),
             ("waiting_workers", |queue| cell(&queue.waiting_workers)),
-            ("held_by", |queue| cell(&queue.held_by)),
+            ("blocked_by", |queue| cell(&queue.held_by)),
         ],
     );
 }

@@ -101,7 +101,7 @@ async fn serve(config: Config, removed_status: i32, stop_with_stdin: bool) -> Re
         () = &mut stop => return Ok(()),
     };
     // The test harnesses of the Go and Java clients parse this line for the address.
-    tracing::info!(id, %dir, http = %node.http(), "this node takes part");
+    tracing::info!(id, %dir, http = %node.http(), "node started and takes part in the cluster");
     loop {
         tokio::select! {
             () = &mut stop => break,

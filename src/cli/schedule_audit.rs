@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::api_client::{ApiClient, ClientArgs};
-use super::terminal_output::{cell, print_fields, print_note, print_rows};
+use super::terminal_output::{cell, plural, print_fields, print_note, print_rows};
 use crate::api::models::AuditView;
 use crate::model::Time;
 
@@ -37,7 +37,10 @@ pub async fn run(args: AuditArgs) -> Result<()> {
         .query("schedule", args.schedule);
     match request.await?.print_and_parse(print_audit)?.audit.count {
         0 => Ok(()),
-        n => bail!("{n} differences between the expected occurrences and the run history"),
+        n => bail!(
+            "{} between the expected occurrences and the run history",
+            plural(n, "difference")
+        ),
     }
 }
 

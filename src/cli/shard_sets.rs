@@ -124,10 +124,12 @@ fn print_sets(sets: &[SetView]) {
         &[
             ("name", |set| cell(&set.name)),
             ("shards", |set| cell(&set.total)),
-            ("taken", |set| {
+            ("popped", |set| {
                 cell(&set.fill.as_ref().map(|fill| fill.next))
             }),
-            ("of", |set| cell(&set.fill.as_ref().map(|fill| fill.total))),
+            ("total", |set| {
+                cell(&set.fill.as_ref().map(|fill| fill.total))
+            }),
             ("due until", |set| {
                 cell(&set.fill.as_ref().map(|fill| fill.until))
             }),

@@ -94,8 +94,8 @@ fn print_keys(list: &Keys) {
         &[
             ("id", |key| cell(&key.id)),
             ("state", |key| cell(&key.state)),
-            ("ends", |key| cell(&key.ends)),
-            ("made", |key| cell(&key.made)),
+            ("expires", |key| cell(&key.ends)),
+            ("created", |key| cell(&key.made)),
             ("by", |key| cell(&key.by)),
             ("encrypted", |key| cell(&key.encrypted)),
         ],

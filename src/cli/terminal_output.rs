@@ -9,6 +9,7 @@ use anyhow::anyhow;
 use serde::Serialize;
 use serde_json::Value;
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
@@ -117,6 +118,16 @@ pub fn stored_cell(stored: Option<&str>) -> String {
     cell(&stored.map(display_text))
 }
 
+/// Formats a count with its noun: "1 entry", "2 entries". The noun must have a regular plural.
+pub fn plural(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    match noun.strip_suffix('y') {
+        _ if count == "1" => format!("1 {noun}"),
+        Some(stem) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{count} {stem}ies"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
 /// A table column: its header, and the function that formats its cell for a row.
 pub type Column<T> = (&'static str, fn(&T) -> String);
 
@@ -150,6 +161,14 @@ mod tests {
             stored_cell(Some("w-1 has fallen silent")),
             "w-1 stopped sending heartbeats"
         );
+    }
+
+    #[test]
+    fn pluralises_nouns() {
+        assert_eq!(plural(0, "task"), "0 tasks");
+        assert_eq!(plural(1, "later entry"), "1 later entry");
+        assert_eq!(plural(2, "later entry"), "2 later entries");
+        assert_eq!(plural(11, "key"), "11 keys");
     }
 
     #[test]

@@ -80,9 +80,10 @@ struct ReceiverState {
 /// # Errors
 /// Fails if the address cannot be bound or standard output is closed.
 pub async fn run(args: ReceiverArgs) -> Result<()> {
+    let behaviour = args.answers.describe();
     let (at, mut calls) = listen(&args.listen, args.answers).await?;
     print_line(&format!(
-        "http://{at}/ accepts every request; press Ctrl-C to stop"
+        "http://{at}/ responds with {behaviour}; press Ctrl-C to stop"
     ));
     while let Some(call) = calls.recv().await {
         call.print()?;
@@ -139,6 +140,16 @@ async fn handle_request(State(state): State<Arc<ReceiverState>>, request: Reques
 }
 
 impl ResponseArgs {
+    /// Describes the statuses that the receiver responds with.
+    fn describe(&self) -> String {
+        match (self.status, self.every) {
+            (Some(status), Some(every @ 2..)) => {
+                format!("{status} to 1 in {every} requests, and 200 to the others")
+            }
+            (status, _) => format!("{} to every request", status.unwrap_or(200)),
+        }
+    }
+
     fn status_for(&self, number: u64) -> StatusCode {
         let is_selected = number.is_multiple_of(self.every.unwrap_or(1));
         let status = self.status.filter(|_| is_selected);

@@ -18,8 +18,8 @@ pub enum TokenCommand {
         /// Role of the token.
         #[arg(long, value_enum)]
         role: RoleArg,
-        /// Applications whose tasks and schedules the token may change, comma-separated. Default:
-        /// all.
+        /// Applications whose tasks and schedules the token may change, comma-separated. Requires
+        /// --role manage. Default: all.
         #[arg(long, value_name = "APP", value_delimiter = ',')]
         apps: Vec<String>,
     },
@@ -36,11 +36,11 @@ pub enum TokenCommand {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum RoleArg {
-    /// Viewer: can read everything.
+    /// Can read everything.
     Read,
-    /// Editor: can also submit and change tasks and schedules.
+    /// Can also submit and change tasks and schedules.
     Manage,
-    /// Admin: full access.
+    /// Full access.
     Operate,
 }
 
@@ -73,7 +73,7 @@ fn print_tokens(list: &Tokens) {
             ("apps", |token| {
                 cell(&(!token.apps.is_empty()).then_some(&token.apps))
             }),
-            ("made", |token| cell(&token.made)),
+            ("created", |token| cell(&token.made)),
             ("by", |token| cell(&token.by)),
         ],
     );

@@ -99,7 +99,7 @@ fn history_survives_purge_and_crash() {
     }
     let output = cli(&["log", "verify", dir], &[]);
     assert_eq!((output.code, &*output.stdout), (Some(0), ""), "{output:?}");
-    assert!(output.stderr.contains("1 purged tasks"), "{output:?}");
+    assert!(output.stderr.contains("1 purged task at"), "{output:?}");
 }
 
 #[test]

@@ -225,3 +225,19 @@ fn cli_creates_shows_and_removes_calendars() {
         "an empty calendar is a usage error"
     );
 }
+
+#[test]
+fn cli_create_never_replaces_and_update_never_creates() {
+    let node = shared();
+    let write = |verb, date| node.cli(&["calendar", verb, "c-verbs", "--date", date, "--json"]);
+    assert_eq!(write("update", "12-24").code, Some(1));
+    node.get("/v1/calendars/c-verbs").problem(404);
+    assert_eq!(write("create", "12-25").json()["version"], 1);
+    assert_eq!(write("create", "12-25").json()["version"], 1);
+    let rejected = write("create", "12-26");
+    assert_eq!(rejected.code, Some(1));
+    assert!(rejected.stderr.contains("calendar update"), "{rejected:?}");
+    assert_eq!(write("update", "12-27").json()["version"], 2);
+    assert_eq!(write("put", "12-28").json()["version"], 3);
+    node.delete("/v1/calendars/c-verbs").expect(200);
+}

@@ -75,7 +75,7 @@ fn submits_inspects_and_cancels_task() {
     assert_eq!(listed["tasks"], json!([created]));
     let output = node.cli(&["task", "list", "--app", "m-life"]);
     assert!(
-        output.stdout.contains("m-life") && output.stderr.contains("1 tasks"),
+        output.stdout.contains("m-life") && output.stderr.contains("1 task\n"),
         "{output:?}"
     );
     assert_eq!(

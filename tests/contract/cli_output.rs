@@ -130,9 +130,7 @@ fn bulk_command_is_dry_run_without_yes() {
     let counted = node.cli(&cancel);
     assert_eq!(counted.code, Some(0));
     assert!(
-        counted
-            .stdout
-            .contains("3 tasks match; cancel is possible for 2")
+        counted.stdout.contains("3 matched, 2 would be cancelled")
             && counted.stderr.contains("pass --yes to apply"),
         "{counted:?}"
     );
@@ -140,9 +138,13 @@ fn bulk_command_is_dry_run_without_yes() {
     let changed = ["--label", "order=9", "--delay", "2h"];
     let changed = node.cli(&[&["task", "change", "s-bulk", "a", "--json"], &changed[..]].concat());
     assert_eq!(changed.json()["labels"]["order"], "9");
+    let update = ["task", "bulk", "update", "--app", "s-bulk", "--yes"];
+    assert_eq!(node.cli(&update).code, Some(2), "--set is required");
+    node.cli(&[&update[..], &["--set", r#"{"labels":{"bulk":"1"}}"#]].concat());
+    assert_eq!(node.task("s-bulk", "a")["labels"]["bulk"], "1");
     let cancelled = node.cli(&[&cancel[..], &["--yes"]].concat());
     assert!(
-        cancelled.stdout.contains("cancel: 2 tasks"),
+        cancelled.stdout == "3 matched, 2 cancelled\n1 skipped: already done\n",
         "{cancelled:?}"
     );
     assert_eq!(node.task("s-bulk", "a")["stage"], "cancelled");

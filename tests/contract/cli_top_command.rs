@@ -22,9 +22,7 @@ fn prints_one_page_when_piped() {
     let output = node.cli(&["top"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert!(
-        output
-            .stdout
-            .contains("leader: node 1   1 of 1 nodes alive"),
+        output.stdout.contains("leader: node 1   1 of 1 node alive"),
         "{output:?}"
     );
     assert!(!output.stdout.contains('\x1b'));
@@ -127,7 +125,7 @@ fn handles_keys_and_resize_and_restores_terminal() {
         "the keys are in the last row: {page:?}"
     );
     terminal.press(b"s");
-    terminal.wait("sort: waiting");
+    terminal.wait("sort: pending");
     terminal.press(b"p");
     terminal.wait("PAUSED");
     // An arrow key must not be taken for Escape.

@@ -192,14 +192,20 @@ fn bulk_actions_filter_by_label_and_group() {
     let cli = |args: &[&str]| shared().cli(&[&["schedule", "bulk"], args].concat());
     let resumed = cli(&["resume", "--group=bulk", "--label=team=a"]);
     assert!(
-        resumed.stdout.contains("3 matched, 3 changed"),
+        resumed.stdout.contains("3 matched, 3 resumed"),
         "{resumed:?}"
     );
     assert_eq!(states(), "active active active active");
+    let set = r#"{"labels":{"tier":"1"}}"#;
+    let updated = cli(&["update", "--group", "bulk", "--set", set, "--dry-run"]);
+    assert!(
+        updated.stdout.contains("4 matched, 4 would be updated"),
+        "{updated:?}"
+    );
     assert_eq!(cli(&["delete"]).code, Some(2));
     let deleted = cli(&["delete", "--group=bulk"]);
     assert!(
-        deleted.stdout.contains("4 matched, 4 changed"),
+        deleted.stdout.contains("4 matched, 4 deleted"),
         "{deleted:?}"
     );
     assert_eq!(states(), "");

@@ -167,7 +167,10 @@ fn unfinished_task_holds_back_committed_position() {
     );
     assert_eq!(min_committed, submitted - 1, "no other shard is held back");
     let status = node.cli(&["cluster", "status"]);
-    let brief = format!("1 tasks open, none up to log index {}", submitted - 1);
+    let brief = format!(
+        "1 unfinished task; all tasks submitted up to log index {} have finished",
+        submitted - 1
+    );
     assert!(status.stdout.contains(&brief), "{}", status.stdout);
     let cancelled = node.delete("/v1/tasks/progress/far").expect(200).index();
     let (open, min_committed) = held_back();

@@ -263,7 +263,7 @@ fn backup_and_restore(filler_count: u64) {
 
     let output = succeed(&new.nodes[0], &["backup", "resume", "--pace", "100/s"]);
     assert!(
-        output.contains("test resumed, with 1 schedules"),
+        output.contains("test resumed, along with 1 schedule;"),
         "{output}"
     );
     let mut slots: Vec<u64> = (0..WAITING)

@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 
 use super::api_client::{ApiClient, RemoteCommand};
 use super::dev_cluster::WorkDir;
-use super::terminal_output::{print_data, print_line, print_note};
+use super::terminal_output::{plural, print_data, print_line, print_note};
 use crate::node::backups::Place;
 use crate::state::{BackupHeader, BackupReader, RedbStore, State};
 
@@ -157,7 +157,8 @@ fn print_contents(contents: &BackupHeader, json: bool) -> Result<()> {
         state_hash,
         ..
     } = contents;
-    print_line(&format!("{tasks} tasks, as of {at}; the backup is intact"));
+    let tasks = plural(tasks, "task");
+    print_line(&format!("{tasks}, as of {at}; the backup is intact"));
     print_line(&format!(
         "cluster {cluster}, log index {index}, state hash {state_hash}, created by horolog \
          {version}"

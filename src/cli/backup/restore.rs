@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::{open, print_data, print_line, print_note};
 use crate::api::TOKEN_MEMO_PREFIX;
-use crate::cli::terminal_output::print_table;
+use crate::cli::terminal_output::{plural, print_table};
 use crate::executor::signing::{self, MasterKeys};
 use crate::model::{Clock as _, NodeId, Time};
 use crate::node::backups::{Place, RestoreStaging};
@@ -23,7 +23,8 @@ pub const RESTORE_ACTOR: &str = State::RESTORE_ACTOR;
 pub struct RestoreArgs {
     /// A file, s3://BUCKET/NAME, or - for standard input.
     file: Place,
-    /// Data directory to create. It must be empty or not exist.
+    /// Data directory to create. It must be empty or not exist. `serve` does not accept
+    /// HOROLOG_DIR; it uses HOROLOG_NODE_DIR.
     #[arg(long, value_name = "DIR", env = "HOROLOG_DIR")]
     dir: PathBuf,
     /// Id of the node that will use the directory.
@@ -108,11 +109,12 @@ fn json_report(restored: &RestoreSummary, encrypted: &[&str]) -> serde_json::Val
 fn print_summary(args: &RestoreArgs, restored: &RestoreSummary) {
     let (dir, id, contents) = (args.dir.display(), args.id, &restored.contents);
     print_line(&format!(
-        "restored {} tasks as of {} into {dir}, for node {id} of a new cluster",
-        contents.tasks, contents.at
+        "restored {} as of {} into {dir}, for node {id} of a new cluster",
+        plural(contents.tasks, "task"),
+        contents.at
     ));
     if !restored.overdue.is_empty() {
-        print_line("\ndue since the backup; the old cluster may have delivered some of them:");
+        print_line("\noverdue tasks; the old cluster may have delivered some of them:");
         let rows = restored.overdue.iter().map(|(app, overdue)| {
             vec![
                 app.to_string(),

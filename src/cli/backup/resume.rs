@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::restore::RESTORE_ACTOR;
 use crate::api::models::{Apps, BulkProgress, ListedSchedule, SchedulePage};
 use crate::cli::api_client::{ApiClient, api_path};
-use crate::cli::terminal_output::{print_line, print_note};
+use crate::cli::terminal_output::{plural, print_line, print_note};
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Clock as _, Span, Time, split_schedule_id};
 use crate::node::SystemClock;
@@ -96,23 +96,24 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
         let cancels = named && by.is_some() && args.overdue == OverduePolicy::Skip;
         let outcome = match by == Some(RESTORE_ACTOR) || cancels {
             true => overdue.handle(args, count).await?,
-            false => "left unchanged".to_owned(),
+            false => "overdue tasks left unchanged".to_owned(),
         };
         // Resume schedules last: their runs would pile up while the application is paused.
         for id in schedules {
             server.post(api_path(["schedules", id, "resume"])).await?;
         }
+        let schedules = plural(count, "schedule");
         let status = match by {
             Some(RESTORE_ACTOR) => {
                 server.post(api_path(["apps", app, "resume"])).await?;
-                format!("resumed, with {count} schedules")
+                format!("resumed, along with {schedules}")
             }
             Some(by) => format!(
-                "stays paused by {by} until `horolog app resume {app}`; {count} schedules resumed"
+                "stays paused by {by} until `horolog app resume {app}`; {schedules} resumed"
             ),
-            None => format!("was already running; {count} schedules resumed"),
+            None => format!("was already running; {schedules} resumed"),
         };
-        print_line(&format!("{app} {status}; overdue tasks {outcome}"));
+        print_line(&format!("{app} {status}; {outcome}"));
     }
     Ok(())
 }
@@ -133,11 +134,12 @@ impl OverdueBacklog<'_> {
             let (cancelled, skipped) = self.bulk(|_| json!({ "action": "cancel" })).await?;
             if skipped > 0 {
                 bail!(
-                    "{skipped} overdue tasks could not be cancelled, so {} stays paused; try again",
+                    "{} could not be cancelled, so {} stays paused; try again",
+                    overdue_tasks(skipped),
                     self.app
                 );
             }
-            return Ok(format!("cancelled: {cancelled}"));
+            return Ok(format!("{} cancelled", overdue_tasks(cancelled)));
         }
         let clock = SystemClock::default();
         let started = clock.wall();
@@ -145,7 +147,7 @@ impl OverdueBacklog<'_> {
             .bulk(|_| json!({ "action": "run", "dry_run": true }))
             .await?;
         let Some(pace) = args.pace else {
-            return Ok(format!("delivered now: {count}"));
+            return Ok(format!("{} will run now", overdue_tasks(count)));
         };
         // Make the first task due only after all have been rescheduled; otherwise some would start
         // in a burst.
@@ -156,9 +158,11 @@ impl OverdueBacklog<'_> {
             let at = begin.plus(Span(spread.0 * done));
             json!({ "action": "change", "change": { "due_at": at }, "spread": spread })
         };
-        Ok(match self.bulk(change).await? {
-            (changed, 0) => format!("spread: {changed}"),
-            (changed, skipped) => format!("spread: {changed}, not movable and due now: {skipped}"),
+        let (changed, skipped) = self.bulk(change).await?;
+        let paced = format!("{} will run at the given pace", overdue_tasks(changed));
+        Ok(match skipped {
+            0 => paced,
+            _ => format!("{paced}; {skipped} could not be rescheduled and will run now"),
         })
     }
 
@@ -180,6 +184,10 @@ impl OverdueBacklog<'_> {
             }
         }
     }
+}
+
+fn overdue_tasks(count: u64) -> String {
+    plural(count, "overdue task")
 }
 
 /// Estimates how long it takes to reschedule `tasks` tasks and resume `schedules` schedules.

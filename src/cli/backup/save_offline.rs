@@ -7,7 +7,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::cli::terminal_output::print_note;
+use crate::cli::terminal_output::{plural, print_note};
 use crate::log::{Identity, check_directory};
 use crate::raft::{self, BackupCoverage};
 use crate::state::BackupEncoder;
@@ -86,9 +86,10 @@ pub fn print_coverage(coverage: &BackupCoverage, salvage: bool) {
         last_found,
     } = coverage;
     let node = node.map_or("an unknown node".to_owned(), |id| format!("node {id}"));
+    let replayed = plural(replayed, "later entry");
     print_note(&format!(
         "This backup covers the log of {node} up to term {term}, index {index}: its checkpoint \
-         and {replayed} later entries."
+         and {replayed}."
     ));
     if !salvage {
         print_note(&format!(

@@ -10,7 +10,7 @@ use crate::model::Span;
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
     /// Benchmarks to run, in order.
-    #[arg(default_value = "floors", value_enum)]
+    #[arg(default_value = "floors", value_name = "BENCHMARK", value_enum)]
     pub what: Vec<Scenario>,
     /// Directory on the disk to measure. Default: the temporary directory.
     ///

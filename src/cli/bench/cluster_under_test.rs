@@ -17,6 +17,7 @@ use super::webhook_receiver::BenchReceiver;
 use crate::api::models::{ClusterDto, NodeDto, TaskStats};
 use crate::cli::api_client::{ApiClient, ClientArgs};
 use crate::cli::local_cluster::{LocalCluster, PEER_PORT_OFFSET};
+use crate::cli::terminal_output::plural;
 use crate::model::{Span, Stage};
 
 /// Port range for benchmark clusters, below the ephemeral ports.
@@ -116,10 +117,7 @@ impl BenchCluster {
 
     /// Formats the cluster size, such as "3 nodes".
     pub fn size_label(&self) -> String {
-        match self.voters {
-            1 => "1 node".into(),
-            n => format!("{n} nodes"),
-        }
+        plural(self.voters, "node")
     }
 
     /// Returns an application's task counts by stage.

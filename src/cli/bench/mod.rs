@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use super::dev_cluster::WorkDir;
 use super::print_table::enable_wide;
-use super::terminal_output::{print_data, print_note};
+use super::terminal_output::{plural, print_data, print_note};
 use args::Scenario;
 use baselines::minimal_http_server;
 use cluster_under_test::BenchCluster;
@@ -230,7 +230,7 @@ impl BenchRun {
         let app = accounting.app.clone();
         let pending = self.reconcile(target, accounting).await?;
         if pending > 0 {
-            let text = format!("{app}: {pending} tasks have not finished");
+            let text = format!("{app}: {}", plural(pending, "unfinished task"));
             self.report.problems.push(text);
         }
         Ok(())

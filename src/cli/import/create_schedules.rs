@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::bridge::to_id_within;
 use crate::calendar::{Plan, PlanSpec};
 use crate::cli::api_client::{ApiClient, api_path};
-use crate::cli::terminal_output::{print_line, print_note};
+use crate::cli::terminal_output::{plural, print_line, print_note};
 use crate::model::Time;
 use crate::model::limits::{APP_BYTES_MAX, LABEL_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
 
@@ -141,8 +141,8 @@ pub async fn create_schedules(
         print_note(&format!("not imported: {name}: {reason}"));
     }
     print_line(&format!(
-        "{} schedules imported, {} rejected or unsupported",
-        schedules.len() - rejected,
+        "{} imported, {} rejected or unsupported",
+        plural(schedules.len() - rejected, "schedule"),
         rejected + skipped.len()
     ));
     match rejected + skipped.len() {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use super::{READ_CHUNK_BYTES, StoppedNode, first_index};
-use crate::cli::terminal_output::print_line;
+use crate::cli::terminal_output::{plural, print_line};
 use crate::log::{EngineKind, LogStore, WriteCallback};
 
 /// Staging directory for the new log.
@@ -36,7 +36,7 @@ pub fn convert(dir: &Path, to: EngineKind) -> Result<()> {
     old.close();
     new.close();
     LogStore::replace(dir, &staging)?;
-    print_line(&format!("converted {entries} entries"));
+    print_line(&format!("converted {}", plural(entries, "entry")));
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-use super::terminal_output::{print_data, print_line};
+use super::terminal_output::{plural, print_data, print_line};
 use crate::log::{
     DirLock, EngineKind, Entry, Identity, LogBounds, LogFault, LogStore, check_directory,
     fail_when_disk_is_full,
@@ -137,7 +137,7 @@ pub fn run(args: &LogArgs) -> Result<()> {
             findings.iter().for_each(|finding| print_line(finding));
             match findings.len() {
                 0 => Ok(()),
-                n => bail!("{}: {n} findings", of.path().display()),
+                n => bail!("{}: {}", of.path().display(), plural(n, "finding")),
             }
         }
     }

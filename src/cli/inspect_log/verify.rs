@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{StoppedNode, for_each_entry};
-use crate::cli::terminal_output::print_note;
+use crate::cli::terminal_output::{plural, print_note};
 use crate::feed;
 use crate::log::{Entry, LogEntryKind, LogStore};
 use crate::model::limits::HASH_EVERY;
@@ -23,7 +23,7 @@ pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
             if let Err(error) = check_log(log, &mut entries, &mut findings) {
                 findings.push(format!("log: {error:#}"));
             }
-            print_note(&format!("log: {entries} entries read"));
+            print_note(&format!("log: {} read", plural(entries, "entry")));
         }
         Err(fault) => findings.push(format!("log: {fault}")),
     }
@@ -73,11 +73,11 @@ pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
 
 fn print_store_summary(checked: &VerifyReport) {
     print_note(&format!(
-        "store: {} tasks, {} rows of history, {} marks, {} purged tasks at log index {}",
-        checked.tasks,
-        checked.history,
-        checked.marks,
-        checked.archived,
+        "store: {}, {}, {} awaiting a task, {} at log index {}",
+        plural(checked.tasks, "task"),
+        plural(checked.history, "history row"),
+        plural(checked.marks, "completion report"),
+        plural(checked.archived, "purged task"),
         checked.index.unwrap_or(0)
     ));
 }
@@ -166,13 +166,17 @@ fn replay(log: &LogStore, store: &Path, findings: &mut Vec<String>) -> Result<()
         Ok(())
     })?;
     let full_replay_note = match is_unpurged {
-        true => format!("; a replay from the start matches at {compared} indexes"),
+        true => format!(
+            "; a replay from the start matches at {}",
+            plural(compared, "log position")
+        ),
         false => {
             "; not replayed from the start, because the earlier log has been purged".to_owned()
         }
     };
+    let replayed = plural(replayed, "entry");
     print_note(&format!(
-        "replay: {replayed} entries after the checkpoint at {checkpoint}: state hash {} at \
+        "replay: {replayed} after the checkpoint at {checkpoint}: state hash {} at \
          {}{full_replay_note}",
         from_checkpoint.hash(),
         from_checkpoint.applied()

@@ -62,7 +62,8 @@ pub struct DefinitionArgs {
     /// Label of the schedule and of its runs; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Calendar whose days and hours are excluded; may be repeated.
+    /// Calendar whose days and hours are excluded; may be repeated. Replaces the schedule's whole
+    /// list of calendars.
     #[arg(long, value_name = "CALENDAR")]
     except: Vec<String>,
     /// Finish the schedule after this many runs.

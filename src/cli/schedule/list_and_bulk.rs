@@ -10,8 +10,9 @@ use crate::api::RawObject;
 use crate::api::models::{SchedulePage, ScheduleProgress};
 use crate::cli::UsageError;
 use crate::cli::api_client::ApiClient;
+use crate::cli::bulk_actions::{api_action, print_counts, print_skipped};
 use crate::cli::input_parsing::parse_pairs;
-use crate::cli::terminal_output::{cell, print_line, print_note, print_rows};
+use crate::cli::terminal_output::{cell, print_note, print_rows};
 
 /// Schedules per page; the server's maximum.
 const PAGE_SIZE: u16 = 1_000;
@@ -32,8 +33,8 @@ pub struct ScheduleFilterArgs {
 
 #[derive(Debug, Args)]
 pub struct ScheduleBulkArgs {
-    /// Action to apply to the schedules.
-    #[arg(value_parser = ["pause", "resume", "run", "change", "delete"])]
+    /// Action to apply to the schedules. `update` is an alias of `change`.
+    #[arg(value_parser = ["pause", "resume", "run", "change", "update", "delete"])]
     action: String,
     #[command(flatten)]
     filter: ScheduleFilterArgs,
@@ -43,8 +44,8 @@ pub struct ScheduleBulkArgs {
     /// With `pause`: the reason, shown by `horolog schedule get`.
     #[arg(long)]
     reason: Option<String>,
-    /// With `change`: the fields to change in each definition.
-    #[arg(long, value_name = "JSON", required_if_eq("action", "change"))]
+    /// With `change` or `update`: the fields to change in each definition.
+    #[arg(long, value_name = "JSON", required_if_eq_any([("action", "change"), ("action", "update")]))]
     set: Option<String>,
     /// Change nothing; show how many schedules would change.
     #[arg(long)]
@@ -92,7 +93,8 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
             filter[name] = json!(value);
         }
     }
-    let mut body = json!({ "filter": filter, "action": args.action, "dry_run": args.dry_run });
+    let action = api_action(&args.action);
+    let mut body = json!({ "filter": filter, "action": action, "dry_run": args.dry_run });
     if let Some(reason) = &args.reason {
         body["reason"] = json!(reason);
     }
@@ -109,7 +111,7 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
             .post("/v1/schedules/bulk")
             .raw_json(fields.to_string());
         let response = request.await?;
-        let progress = response.print_and_parse(|page| print_counts(page, args.dry_run))?;
+        let progress = response.print_and_parse(|page| print_progress(page, args))?;
         match progress.next {
             None => return Ok(()),
             Some(next) => body["cursor"] = next.into(),
@@ -117,12 +119,15 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
     }
 }
 
-fn print_counts(progress: &ScheduleProgress, dry_run: bool) {
-    let would = if dry_run { "would be " } else { "" };
-    let (matched, changed) = (progress.matched, progress.changed);
-    print_line(&format!("{matched} matched, {changed} {would}changed"));
-    for (reason, n) in &progress.skipped {
-        print_line(&format!("{n} skipped: {reason}"));
+fn print_progress(progress: &ScheduleProgress, args: &ScheduleBulkArgs) {
+    print_counts(
+        &args.action,
+        args.dry_run,
+        progress.matched,
+        progress.changed,
+    );
+    for (reason, count) in &progress.skipped {
+        print_skipped(*count, reason);
     }
     for (id, reason) in &progress.refused {
         print_note(&format!("{id}: {}", cell(reason)));

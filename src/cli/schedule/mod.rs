@@ -1,6 +1,7 @@
 //! `horolog schedule`: creates, inspects and updates schedules.
 
 mod definition_flags;
+mod dry_run;
 mod list_and_bulk;
 mod next_occurrences;
 mod run_history;
@@ -13,10 +14,10 @@ use http::Method;
 use serde_json::json;
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
-use super::terminal_output::print_data;
 use crate::api::models::ScheduleView;
 use crate::model::{Span, Time, schedule_id};
 use definition_flags::{DefinitionArgs, writable_fields};
+use dry_run::print_dry_run;
 use list_and_bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
 use next_occurrences::{NextArgs, print_next_occurrences};
 use run_history::{print_created_runs, show_run_history, show_runs};
@@ -188,8 +189,7 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             let request = request.raw_json(body.to_string());
             if dry_run {
                 let response = request.query("dry_run", Some(true)).await?;
-                print_data(response.text.trim_end());
-                return Ok(());
+                return response.print(print_dry_run);
             }
             request
         }

@@ -1,7 +1,7 @@
 //! Prints a schedule, its versions, and the forecast of all schedules.
 
 use crate::api::models::{PeaksView, ScheduleView, VersionList};
-use crate::cli::terminal_output::{cell, print_fields, print_note, print_rows};
+use crate::cli::terminal_output::{cell, plural, print_fields, print_note, print_rows};
 
 /// Prints a schedule, one field per line.
 pub fn print_schedule(schedule: &ScheduleView) {
@@ -57,6 +57,6 @@ pub fn print_forecast(forecast: &PeaksView) {
             ("occurrences", |(_, count)| cell(count)),
         ],
     );
-    let (count, until) = (forecast.occurrences, forecast.until);
-    print_note(&format!("{count} occurrences until {until}"));
+    let (count, until) = (plural(forecast.occurrences, "occurrence"), forecast.until);
+    print_note(&format!("{count} until {until}"));
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::api::models::{NextOccurrence, NextOccurrences, SchedulePage};
 use crate::calendar::{Plan, PlanSpec, tz_version};
 use crate::cli::api_client::{ApiClient, api_path};
-use crate::cli::terminal_output::{print_data, print_note, print_table};
+use crate::cli::terminal_output::{plural, print_data, print_note, print_table};
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Clock as _, Span, Time};
 use crate::node::SystemClock;
@@ -69,7 +69,8 @@ pub async fn tz_diff(server: &ApiClient) -> Result<()> {
         );
     }
     print_note(&format!(
-        "{count} of {checked} schedules that use local time will shift within a year"
+        "{count} of {} using local time will shift within a year",
+        plural(checked, "schedule")
     ));
     if let Some(server_version) = server_version {
         print_note(&format!(

@@ -33,7 +33,7 @@ pub fn print_attempts(history: &TaskAttempts) {
             ("status", |attempt| cell(&attempt.status)),
             ("node", |attempt| cell(&attempt.node)),
             ("error", |attempt| stored_cell(attempt.error.as_deref())),
-            ("answer", |attempt| cell(&attempt.answer)),
+            ("response", |attempt| cell(&attempt.answer)),
             ("ended", |attempt| cell(&attempt.ended)),
             ("fence", |attempt| cell(&attempt.fence)),
         ],

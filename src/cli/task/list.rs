@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::api::models::TaskView;
 use crate::cli::api_client::{ApiClient, ApiRequest};
 use crate::cli::input_parsing::parse_pairs;
-use crate::cli::terminal_output::{cell, print_data, print_note, print_rows, stored_cell};
+use crate::cli::terminal_output::{cell, plural, print_data, print_note, print_rows, stored_cell};
 
 /// Filter that selects tasks.
 #[derive(Debug, Default, Args)]
@@ -140,7 +140,7 @@ pub async fn list(server: &ApiClient, args: ListArgs) -> Result<()> {
     );
     match list.next {
         Some(cursor) => print_note(&format!("more tasks match: use --cursor {cursor} or --all")),
-        None => print_note(&format!("{} tasks", list.tasks.len())),
+        None => print_note(&plural(list.tasks.len(), "task")),
     }
     Ok(())
 }

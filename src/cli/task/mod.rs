@@ -30,7 +30,7 @@ pub enum TaskCommand {
     Submit(Box<SubmitArgs>),
     /// Shows a task.
     Get(TaskNameArgs),
-    /// Cancels a task that has not started.
+    /// Cancels a task that has not started, or that a worker has leased.
     Cancel(TaskNameArgs),
     /// Lists tasks.
     List(ListArgs),
@@ -120,7 +120,10 @@ impl TaskNameArgs {
 pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
     let server = ApiClient::new(&args.remote)?;
     let request = match args.verb {
-        TaskCommand::Submit(args) => server.post("/v1/tasks").raw_json(args.json()?),
+        TaskCommand::Submit(args) => {
+            let request = server.post("/v1/tasks").raw_json(args.json()?);
+            request.keep_error_positions(args.is_from_file())
+        }
         TaskCommand::Get(name) => server.get(name.path()),
         TaskCommand::Cancel(name) => server.request(Method::DELETE, name.path()),
         TaskCommand::Done(args) => server.post(args.name.sub_path("done")).json(&args.body()),

@@ -1,7 +1,7 @@
 //! `horolog task submit`: submits a task described by flags or by a JSON file.
 
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -36,7 +36,12 @@ const FIELD_FLAGS: [&str; 22] = [
     "replace",
 ];
 
+// clap waives `requires` if the required flag conflicts with one that is present, so each flag also
+// names the targets that it conflicts with.
 #[derive(Debug, Args)]
+#[command(group(
+    ArgGroup::new("target").args(["url", "queue", "invoke", "file"]).required(true).multiple(true)
+))]
 pub struct SubmitArgs {
     /// Application that the task belongs to.
     #[arg(long, required_unless_present = "file")]
@@ -51,44 +56,44 @@ pub struct SubmitArgs {
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     delay: Option<Span>,
     /// URL to call.
-    #[arg(long, required_unless_present_any = ["file", "invoke", "queue"])]
+    #[arg(long)]
     url: Option<String>,
     /// Handler to run instead of calling a URL, in a program that embeds a node: 'bean.method("a",
     /// 2L)'.
     #[arg(long, value_name = "TARGET", conflicts_with = "url")]
     invoke: Option<String>,
     /// Parameters for the handler, a JSON object.
-    #[arg(long, value_name = "JSON", requires = "invoke")]
+    #[arg(long, value_name = "JSON", requires = "invoke", conflicts_with_all = ["url", "payload"])]
     params: Option<String>,
     /// Queue from which a worker leases the task, instead of calling a URL.
     #[arg(long, conflicts_with = "url")]
     queue: Option<String>,
     /// Fairness key, such as a customer id. Keys are served round-robin and can have their own
     /// limits.
-    #[arg(long, requires = "queue")]
+    #[arg(long, requires = "queue", conflicts_with = "url")]
     key: Option<String>,
     /// Priority from 0 to 9; higher runs first. Default: 5.
-    #[arg(long, value_name = "N", requires = "queue")]
+    #[arg(long, value_name = "N", requires = "queue", conflicts_with = "url")]
     priority: Option<u8>,
     /// JSON payload for the worker.
     #[arg(
         long,
         value_name = "JSON",
         requires = "queue",
-        conflicts_with = "invoke"
+        conflicts_with_all = ["url", "invoke"]
     )]
     payload: Option<String>,
     /// HTTP method. Default: POST.
-    #[arg(long, conflicts_with = "invoke")]
+    #[arg(long, conflicts_with_all = ["invoke", "queue"])]
     method: Option<String>,
     /// HTTP header to send; may be repeated.
-    #[arg(long, value_name = "NAME:VALUE", conflicts_with = "invoke")]
+    #[arg(long, value_name = "NAME:VALUE", conflicts_with_all = ["invoke", "queue"])]
     header: Vec<String>,
     /// Text to send as the body.
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["body_json", "invoke"])]
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["body_json", "invoke", "queue"])]
     body: Option<String>,
     /// JSON to send as the body, exactly as written.
-    #[arg(long, value_name = "JSON", conflicts_with = "invoke")]
+    #[arg(long, value_name = "JSON", conflicts_with_all = ["invoke", "queue"])]
     body_json: Option<String>,
     /// Timeout of each attempt.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
@@ -107,7 +112,7 @@ pub struct SubmitArgs {
     label: Vec<String>,
     /// Which node delivers the task: owner, round_robin, random, hash, leader, broadcast or
     /// label:NAME=VALUE.
-    #[arg(long, value_name = "WHERE")]
+    #[arg(long)]
     placement: Option<Placement>,
     /// Replace an existing task with this id, if that task has finished.
     #[arg(long, requires = "id")]
@@ -193,6 +198,11 @@ struct RetryBody {
 }
 
 impl SubmitArgs {
+    /// Returns true if the request body is the content of `--file`.
+    pub fn is_from_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// Builds the request body.
     pub fn json(&self) -> Result<Vec<u8>> {
         if let Some(file) = &self.file {
@@ -297,6 +307,40 @@ mod tests {
         );
         let both = line.into_iter().chain(["--url", "http://a/"]);
         assert!(TestCli::try_parse_from(both).is_err());
+    }
+
+    fn parse(flags: &str) -> Result<TestCli, clap::Error> {
+        TestCli::try_parse_from(format!("x --app a {flags}").split_whitespace())
+    }
+
+    #[test]
+    fn rejects_flags_of_another_target() {
+        for flags in [
+            "--queue q --method PUT",
+            "--queue q --header a:b",
+            "--queue q --body b",
+            "--queue q --body-json 1",
+            "--queue q --params {}",
+            "--queue q --payload 1 --params {}",
+            "--url u --payload 1",
+            "--url u --key k",
+            "--url u --priority 1",
+            "--url u --params {}",
+            "--invoke i --key k",
+            "--invoke i --header a:b",
+        ] {
+            assert_eq!(parse(flags).unwrap_err().exit_code(), 2, "{flags}");
+        }
+        parse("--queue q --key k --priority 1 --payload 1").unwrap();
+        parse("--queue q --key k --invoke i --params {}").unwrap();
+    }
+
+    #[test]
+    fn missing_target_error_names_all_targets() {
+        let error = parse("").unwrap_err().to_string();
+        for flag in ["--url", "--queue", "--invoke"] {
+            assert!(error.contains(flag), "{error}");
+        }
     }
 
     #[test]

@@ -12,8 +12,9 @@ use super::list::TaskFilterArgs;
 use crate::api::models::BulkProgress;
 use crate::cli::UsageError;
 use crate::cli::api_client::ApiClient;
+use crate::cli::bulk_actions::{api_action, print_counts, print_skipped};
 use crate::cli::input_parsing::parse_pairs;
-use crate::cli::terminal_output::{print_line, print_note};
+use crate::cli::terminal_output::print_note;
 use crate::model::{Span, Time};
 
 #[derive(Debug, Args)]
@@ -77,16 +78,16 @@ fn parse_set_flag(set: &str) -> Result<Box<RawValue>> {
 
 #[derive(Debug, Args)]
 pub struct TaskBulkArgs {
-    /// Action to apply to the tasks.
-    #[arg(value_parser = ["cancel", "run", "change", "done"])]
+    /// Action to apply to the tasks. `update` is an alias of `change`.
+    #[arg(value_parser = ["cancel", "run", "change", "update", "done"])]
     action: String,
     #[command(flatten)]
     filter: TaskFilterArgs,
     /// Select all tasks of all applications.
     #[arg(long, required_unless_present_any = ["app", "stage", "label", "due_from", "due_to"])]
     all: bool,
-    /// With `change`: the fields to change in each task.
-    #[arg(long, value_name = "JSON", required_if_eq("action", "change"))]
+    /// With `change` or `update`: the fields to change in each task.
+    #[arg(long, value_name = "JSON", required_if_eq_any([("action", "change"), ("action", "update")]))]
     set: Option<String>,
     /// Apply the action. Without this flag, the tasks are only counted.
     #[arg(long)]
@@ -111,31 +112,18 @@ struct BulkTotals {
     skipped: BTreeMap<String, usize>,
 }
 
-/// Counts the matching tasks and, with `--yes`, applies the action.
+/// Applies the action to the matching tasks or, without `--yes`, only counts them.
 pub async fn bulk(server: &ApiClient, args: &TaskBulkArgs) -> Result<()> {
-    let action = &args.action;
-    if !(server.as_json && args.yes) {
-        let counts = send_all_pages(server, args, true).await?;
-        if !server.as_json {
-            let BulkTotals {
-                matched, changed, ..
-            } = counts;
-            print_line(&format!(
-                "{matched} tasks match; {action} is possible for {changed}"
-            ));
-            counts.print_skipped();
-        }
-    }
-    if !args.yes {
-        print_note("nothing was changed; pass --yes to apply");
-        return Ok(());
-    }
-    let done = send_all_pages(server, args, false).await?;
+    let dry_run = !args.yes;
+    let totals = send_all_pages(server, args, dry_run).await?;
     if !server.as_json {
-        print_line(&format!("{action}: {} tasks", done.changed));
-        if done.changed < done.matched {
-            done.print_skipped();
+        print_counts(&args.action, dry_run, totals.matched, totals.changed);
+        for (reason, count) in &totals.skipped {
+            print_skipped(*count, reason);
         }
+    }
+    if dry_run {
+        print_note("nothing was changed; pass --yes to apply");
     }
     Ok(())
 }
@@ -153,7 +141,7 @@ async fn send_all_pages(
     loop {
         let body = TaskBulkRequest {
             filter: &filter,
-            action: &args.action,
+            action: api_action(&args.action),
             change: change.as_deref(),
             dry_run,
             cursor,
@@ -169,14 +157,6 @@ async fn send_all_pages(
         cursor = page.next;
         if cursor.is_none() {
             return Ok(counts);
-        }
-    }
-}
-
-impl BulkTotals {
-    fn print_skipped(&self) {
-        for (reason, n) in &self.skipped {
-            print_line(&format!("{n} skipped: {reason}"));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Lays out the `top` dashboard as text rows that fit the screen.
 
 use crate::cli::print_table::{DEFAULT_WIDTH, render_table};
-use crate::cli::terminal_output::escape_inline;
+use crate::cli::terminal_output::{escape_inline, plural};
 use crate::model::Stage;
 
 use super::statistics::{AppSummary, Dashboard, OPEN_STAGES, UpcomingRun, WAITING_STAGES};
@@ -68,7 +68,7 @@ impl SortOrder {
     fn name(self) -> &'static str {
         match self {
             SortOrder::Busiest => "busiest",
-            SortOrder::Waiting => "waiting",
+            SortOrder::Waiting => "pending",
             SortOrder::Dead => "dead",
             SortOrder::Name => "name",
         }
@@ -214,7 +214,8 @@ fn summary(view: &Dashboard) -> Vec<ScreenRow> {
         .unwrap_or_default();
     let nodes = view.nodes.len();
     let first = format!(
-        "horolog   {leader}   {alive} of {nodes} nodes alive   feature level {}",
+        "horolog   {leader}   {alive} of {} alive   feature level {}",
+        plural(nodes, "node"),
         view.feature_level
     );
     let healthy = view.leader.is_some() && alive == nodes;
@@ -229,7 +230,7 @@ fn summary(view: &Dashboard) -> Vec<ScreenRow> {
         },
         ScreenRow {
             text: format!(
-                "tasks     waiting {}   late {}   running {}   dead {}   done {}",
+                "tasks     pending {}   late {}   in progress {}   dead {}   done {}",
                 count(&WAITING_STAGES),
                 format_count(view.late),
                 count(&OPEN_STAGES),
@@ -303,7 +304,7 @@ fn apps(view: &Dashboard, order: SortOrder) -> Section {
         (cells.chain(counts).collect(), false)
     };
     Section {
-        header: &["app", "finished/s", "waiting", "due or running", "dead"],
+        header: &["app", "finished/s", "pending", "in progress", "dead"],
         rows: apps.into_iter().map(row).collect(),
     }
 }
@@ -319,8 +320,8 @@ fn targets(view: &Dashboard) -> Section {
         header: &[
             "target",
             "breaker",
-            "waiting",
-            "running",
+            "queued",
+            "in flight",
             "recent calls",
             "failed",
         ],

@@ -70,8 +70,12 @@ fn skip_and_pace_leave_later_retries_alone() {
     );
 
     for (app, option, outcome) in [
-        ("skip", "--overdue=skip", "cancelled: 1"),
-        ("pace", "--pace=100/s", "spread: 1"),
+        ("skip", "--overdue=skip", "; 1 overdue task cancelled"),
+        (
+            "pace",
+            "--pace=100/s",
+            "; 1 overdue task will run at the given pace",
+        ),
     ] {
         let retry = || node.get(&format!("/v1/tasks/{app}/retry")).json();
         let before = retry();

@@ -16,6 +16,7 @@ use super::load_generator::{Load, LoadStats};
 use super::report::Measurement;
 use super::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
+use crate::cli::terminal_output::plural;
 
 /// Batch size when measuring batch submits to the baseline HTTP server.
 const BATCH_LINES: usize = 1_000;
@@ -65,7 +66,10 @@ pub fn measure_fsync(bench: &mut BenchRun, size: usize, files: usize) -> Result<
 /// Measures single submits to a minimal HTTP server that stores nothing (baseline `H`).
 pub fn measure_single_submits(bench: &mut BenchRun, connections: usize) -> Result<LoadStats> {
     bench.progress.step(format!("H({connections})"));
-    let label = format!("bare server, submits, {connections} connections");
+    let label = format!(
+        "bare server, submits, {}",
+        plural(connections, "connection")
+    );
     measure_bare_server(bench, "H", label, None, connections)
 }
 
@@ -77,7 +81,10 @@ pub fn measure_batch_submits(
     connections: usize,
 ) -> Result<f64> {
     bench.progress.step(format!("Hb({batch_size})"));
-    let label = format!("bare server, batches of {batch_size}, {connections} connections");
+    let label = format!(
+        "bare server, batches of {batch_size}, {}",
+        plural(connections, "connection")
+    );
     Ok(measure_bare_server(bench, "Hb", label, Some(batch_size), connections)?.rate())
 }
 

@@ -11,6 +11,7 @@ use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
+use crate::cli::terminal_output::plural;
 
 /// Default number of connections. It is low because real bulk imports use only a few.
 const CONNECTIONS: usize = 4;
@@ -56,7 +57,10 @@ async fn measure_cluster(
     let mut accounting = TaskAccounting::new(&app);
     for baseline in baselines {
         let (lines, nodes) = (baseline.lines, target.size_label());
-        let label = format!("batches of {lines}, {nodes}, {connections} connections");
+        let label = format!(
+            "batches of {lines}, {nodes}, {}",
+            plural(connections, "connection")
+        );
         bench.progress.step(&label);
         let load = Load {
             numbers: numbers.clone(),

@@ -21,6 +21,7 @@ use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::wait_until::{poll_until, sleep_until};
 use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::block_on;
+use crate::cli::terminal_output::plural;
 use crate::raft::Timing;
 
 /// Default rate at which tasks become due, per second.
@@ -207,7 +208,10 @@ impl FaultTrial {
             0 => String::new(),
             rejected => format!(" ({rejected} rejected)"),
         };
-        let text = format!("{label}, {rounds} rounds{rejected}: longest gap between deliveries");
+        let text = format!(
+            "{label}, {}{rejected}: longest gap between deliveries",
+            plural(rounds, "round")
+        );
         let mut figure = Measurement::new("S9", text)
             .latency(&self.gaps)
             .durability(target.durability());

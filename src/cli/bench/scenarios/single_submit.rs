@@ -12,6 +12,7 @@ use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
+use crate::cli::terminal_output::plural;
 
 /// Default rate of the fixed-rate run, as a fraction of the measured maximum throughput.
 const OPEN_LOOP_FRACTION: f64 = 0.5;
@@ -62,7 +63,11 @@ async fn measure_cluster(
             ..target.load(&app, UNREACHABLE_URL)
         };
         let load = bench.timed(connections, load);
-        let name = format!("{}, {connections} connections", target.size_label());
+        let name = format!(
+            "{}, {}",
+            target.size_label(),
+            plural(connections, "connection")
+        );
 
         let label = format!("submits, {name}");
         let (stats, figure) = measure(bench, &target, label, load.clone()).await?;

@@ -14,6 +14,7 @@ use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
+use crate::cli::terminal_output::plural;
 
 /// Default number of workers; `--connections` overrides it.
 const WORKERS: usize = 8;
@@ -60,7 +61,10 @@ async fn measure_cluster(bench: &mut BenchRun, size: u16, workers: &[usize]) -> 
     bench.reconcile(&target, accounting).await?;
 
     for workers in workers {
-        let label = format!("submitted, leased and completed, {workers} workers, {nodes}");
+        let label = format!(
+            "submitted, leased and completed, {}, {nodes}",
+            plural(workers, "worker")
+        );
         bench.progress.step(&label);
         let app = bench.unique_app(&format!("fetched-{size}-{workers}"));
         let queue = format!("bench-{workers}");
