@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::api::models::TaskStats;
 use crate::cli::bench::load_generator::LoadStats;
 use crate::cli::bench::webhook_receiver::Arrivals;
+use crate::cli::terminal_output::plural;
 use crate::model::Stage;
 
 /// Task counts of one application, as seen by the load generator, the server and the receiver.
@@ -85,12 +86,12 @@ impl TaskAccounting {
         );
         report_if(
             self.early > 0,
-            format!("{} tasks arrived early", self.early),
+            format!("{} arrived early", plural(self.early, "task")),
         );
-        report_if(self.dead > 0, format!("{} tasks are dead", self.dead));
+        report_if(self.dead > 0, plural(self.dead, "dead task"));
         report_if(
             self.refused > 0,
-            format!("the server rejected {} tasks", self.refused),
+            format!("the server rejected {}", plural(self.refused, "task")),
         );
         problems
     }

@@ -18,7 +18,7 @@ use crate::cli::bench::report::system_info::{dir_size, resident_bytes};
 use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::bench::{BenchRun, MIB, cpu_per_task};
 use crate::cli::block_on;
-use crate::cli::terminal_output::print_note;
+use crate::cli::terminal_output::{plural, print_note};
 use crate::model::Span;
 
 /// Default rate, in tasks per second.
@@ -153,7 +153,7 @@ fn reconcile(bench: &mut BenchRun, stats: &LoadStats, sink: &BenchReceiver) {
     };
     report_if(
         stats.rejected > 0,
-        format!("the server rejected {} tasks", stats.rejected),
+        format!("the server rejected {}", plural(stats.rejected, "task")),
     );
     report_if(
         arrived != created,
@@ -161,7 +161,7 @@ fn reconcile(bench: &mut BenchRun, stats: &LoadStats, sink: &BenchReceiver) {
     );
     report_if(
         arrivals.early > 0,
-        format!("{} tasks arrived early", arrivals.early),
+        format!("{} arrived early", plural(arrivals.early, "task")),
     );
 }
 
