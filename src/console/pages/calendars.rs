@@ -37,7 +37,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
     let headers = ["Name", "Excluded dates", "Schedules", "Changed", ""];
     Ok(html! {
         (table(&headers, rows.collect(), "No calendars."))
-        p { "Create or replace one with " code { "horolog calendar create holidays --date 12-25,12-26" } "." }
+        p { "Create one with " code { "horolog calendar create holidays --date 12-25,12-26" } "." }
     })
 }
 
