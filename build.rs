@@ -14,15 +14,16 @@ fn main() {
         Some(commit) => format!("{version} ({commit})"),
         None => version.to_owned(),
     };
-    // No `HOROLOG_` prefix: Cargo also passes this variable to the programs that it runs, and a
-    // node rejects unknown `HOROLOG_…` variables.
+    // This variable's name must not start with `HOROLOG_`. Cargo also sets it for the programs that
+    // it runs, and a node rejects unknown `HOROLOG_…` variables.
     println!("cargo::rustc-env=BUILD_VERSION={version}");
 }
 
 /// Returns the commit of this checkout, with `+` appended if it has local changes. Returns `None`
 /// for a packaged crate or if Git is unavailable.
 fn commit() -> Option<String> {
-    // In a packaged or vendored copy, Git would describe the enclosing repository instead.
+    // Ask Git only if this directory is itself a checkout. In a packaged or vendored copy, Git
+    // would report the enclosing repository's commit.
     if !Path::new(".git").exists() {
         return None;
     }

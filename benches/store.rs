@@ -188,9 +188,10 @@ fn bench_checkpoints(dir: &std::path::Path, tasks: u64, ids: IdKind, labelled: b
 
 /// Task records by sequence number, for the layouts that have a separate index by due time.
 const BY_NUMBER: TableDefinition<u64, &[u8]> = TableDefinition::new("by-number");
-/// Task records keyed by due minute, for the layout without a separate index.
+/// redb table for the benchmarked layout that needs no separate index: whole task records, keyed by
+/// (due minute, sequence number).
 const INLINE: TableDefinition<(u32, u64), &[u8]> = TableDefinition::new("inline");
-/// An index by due minute.
+/// redb table for the benchmarked layout that indexes tasks by (due minute, sequence number).
 const MINUTES: TableDefinition<(u32, u64), u16> = TableDefinition::new("minutes");
 /// An index by due millisecond, which is the layout that horolog's store uses.
 const BY_MILLISECOND: TableDefinition<(u64, u64), ()> = TableDefinition::new("instants");

@@ -30,8 +30,8 @@ fn spread(count: u64, span: u64) -> Wheel {
     wheel
 }
 
-/// Builds a wheel with `count` entries due at the same tick, one minute ahead. A `step` of 1
-/// inserts them in key order.
+/// Builds a timing wheel with `count` entries that are all due at the same tick, one minute ahead.
+/// `step` determines the order of insertion: 1 inserts them in ascending order of their keys.
 fn herd(count: u64, step: u64) -> Wheel {
     let mut wheel = Wheel::new(START);
     (0..count).for_each(|i| wheel.insert(START + 60_000, i * step % count));
@@ -47,7 +47,8 @@ fn drain(mut wheel: Wheel, until: u64) -> Wheel {
     wheel
 }
 
-/// Advances from one due tick to the next, as the scheduler does.
+/// Empties the timing wheel by advancing it to each tick that has due entries, as the scheduler
+/// does.
 fn walk(mut wheel: Wheel) -> Wheel {
     let mut out = Vec::with_capacity(BATCH_SIZE);
     while let Some(due) = wheel.next_due() {

@@ -16,7 +16,8 @@ compile_error!(
 /// The environment variable that selects a seeded bug.
 pub const VARIABLE: &str = "HOROLOG_BUG";
 
-/// Declares each seeded bug with its name and a one-line description.
+/// Declares each seeded bug with its name and a description. The description must be a single `///`
+/// line.
 macro_rules! bugs {
     ($(#[doc = $stands_for:literal] $bug:ident = $name:literal,)*) => {
         /// The seeded bugs that a build with the feature can enable.
@@ -41,135 +42,135 @@ macro_rules! bugs {
 
 bugs! {
     // The log and its disk.
-    /// The log writer acknowledges records after writing them, without waiting for the sync.
+    /// Seeded bug: the log writer acknowledges a write without waiting for fsync.
     AckBeforeSync = "ack-before-sync",
-    /// The checksum of a log record is not verified when the record is read.
+    /// Seeded bug: the checksum of a log record is not verified when the record is read.
     ChecksumUnchecked = "checksum-unchecked",
-    /// A vote is only kept in memory, so a restart loses it.
+    /// Seeded bug: a Raft vote is only kept in memory, so a restart loses it.
     VoteNotSaved = "vote-not-saved",
-    /// The log is purged up to the applied index instead of the checkpoint's index.
+    /// Seeded bug: the log is purged up to the applied index, past the last checkpoint.
     PurgeBeyondCheckpoint = "purge-beyond-checkpoint",
-    /// A node whose log was deleted starts with an empty log and votes.
+    /// Seeded bug: a node whose log was deleted starts with an empty log and votes.
     MissingLogAccepted = "missing-log-accepted",
-    /// A node whose disk is full keeps its shards.
+    /// Seeded bug: a node whose disk is full keeps its shards instead of giving them up.
     StallIgnored = "stall-ignored",
 
     // Checkpoints and snapshots.
-    /// A checkpoint's index is one too high, so a restart skips an entry.
+    /// Seeded bug: a checkpoint's log index is one too high, so a restart skips an entry.
     CheckpointIndex = "checkpoint-index",
-    /// A checkpoint omits the ids of finished tasks, so duplicate submits are accepted.
+    /// Seeded bug: checkpoints omit finished tasks' ids, so duplicate submits are accepted.
     DedupLost = "dedup-lost",
-    /// A restart does not load waiting tasks from the store into the timing wheel.
+    /// Seeded bug: a restart does not load waiting tasks from disk into the timing wheel.
     WheelNotRebuilt = "wheel-not-rebuilt",
-    /// A snapshot omits the completions that arrived before their task was submitted.
+    /// Seeded bug: snapshots omit completions reported for tasks not yet submitted.
     SnapshotDropsMarks = "snapshot-drops-marks",
-    /// A snapshot omits the histories of purged tasks.
+    /// Seeded bug: a snapshot omits the histories of purged tasks.
     SnapshotDropsHistory = "snapshot-drops-history",
 
     // Worker leases.
-    /// A restarted queue owner grants leases before it has applied the tail of the log.
+    /// Seeded bug: a restarted node leases tasks to workers before applying its whole log.
     LeaseGrantedTwice = "lease-granted-twice",
-    /// The per-key concurrency limit is not checked.
+    /// Seeded bug: a queue's concurrency limit per fairness key is not checked.
     KeyLimitIgnored = "key-limit-ignored",
-    /// Cancelling a leased task frees its key while the worker may still be running it.
+    /// Seeded bug: a cancelled task frees its concurrency slot while a worker still runs it.
     CancelFreesKey = "cancel-frees-key",
 
     // The change feed and backups.
-    /// A consumer that resumes in the middle of a log entry misses the rest of that entry.
+    /// Seeded bug: a change-feed reader resuming within a log entry misses its later events.
     FeedResumeSkips = "feed-resume-skips",
-    /// A checkpoint does not write the feed, and a restart does not notice the missing events.
+    /// Seeded bug: checkpoints do not flush the change feed; a restart ignores lost events.
     FeedGapHidden = "feed-gap-hidden",
-    /// A backup uses the last checkpoint, if there is one, instead of making a new one.
+    /// Seeded bug: a backup reuses the last checkpoint instead of making a new one.
     BackupStale = "backup-stale",
-    /// A restored cluster continues with the epoch of the backup, and so reuses fencing tokens.
+    /// Seeded bug: a restored cluster keeps the backup's epoch and so reuses fencing tokens.
     RestoreKeepsEpoch = "restore-keeps-epoch",
 
     // The state machine.
-    /// The state machine depends on hash map order, which differs between nodes.
+    /// Seeded bug: the state machine depends on hash map order, which differs between nodes.
     HashedOrder = "hash-map-order",
-    /// The state machine reads the local clock instead of the entry's time.
+    /// Seeded bug: the state machine reads the local clock instead of the log entry's time.
     OwnClock = "own-clock",
-    /// The state machine draws retry jitter from a local RNG.
+    /// Seeded bug: the state machine draws retry jitter from a local RNG.
     RandomJitter = "random-jitter",
-    /// An attempt's outcome is accepted without checking its fencing token.
+    /// Seeded bug: an attempt's outcome is accepted without checking its fencing token.
     FenceUnchecked = "fence-unchecked",
-    /// A submit with an existing id and different content is treated as a duplicate.
+    /// Seeded bug: a submit that reuses a task id with other content counts as a duplicate.
     ContentIgnored = "content-ignored",
-    /// A submit ignores that a completion for its task has already arrived.
+    /// Seeded bug: a task reported as complete before it was submitted is run anyway.
     MarkIgnored = "mark-ignored",
-    /// A task gets one more attempt than its retry policy allows.
+    /// Seeded bug: a task gets one more attempt than its retry policy allows.
     OneRetryTooMany = "one-retry-too-many",
-    /// A retry is due immediately instead of after its back-off.
+    /// Seeded bug: a retry is due immediately instead of after its back-off.
     BackoffIgnored = "backoff-ignored",
-    /// A task that should be retried is not queued again.
+    /// Seeded bug: a task that should be retried is not queued again.
     RetryLost = "retry-lost",
-    /// An attempt whose outcome never arrives stays in flight forever.
+    /// Seeded bug: an attempt whose outcome never arrives stays in flight forever.
     DeadlineIgnored = "deadline-ignored",
-    /// A redispatched attempt keeps its attempt number.
+    /// Seeded bug: an attempt that is dispatched again does not get a new attempt number.
     SameAttempt = "same-attempt",
-    /// A done task is run again although the request did not set `again`.
+    /// Seeded bug: a request to run a task reruns a done one even without the `again` flag.
     DoneRevived = "done-revived",
-    /// A cancel succeeds, but the task stays queued.
+    /// Seeded bug: cancelling a task reports success, but the task stays queued.
     CancelledFires = "cancelled-fires",
-    /// A triggered task is cancelled without asking its owner to withdraw the attempt.
+    /// Seeded bug: a task is cancelled without asking the node about to deliver it to stop.
     OwnerNotAsked = "owner-not-asked",
-    /// Purging trusts stale index entries, so it removes tasks that are being re-run.
+    /// Seeded bug: a finished task is purged although it has since been set to run again.
     RetireDropsPending = "retire-drops-pending",
-    /// The label index is not updated when a change adds or removes labels.
+    /// Seeded bug: the label index is not updated when a task's labels change.
     LabelIndexForgotten = "label-index-forgotten",
-    /// Listing returns only tasks in memory and omits those that are only on disk.
+    /// Seeded bug: listing tasks omits those that are only on disk and not in memory.
     ListSkipsFar = "list-skips-far",
 
     // Schedules.
-    /// A new leader plans occurrences from the current time, not from where planning stopped.
+    /// Seeded bug: a new leader resumes schedules from now, losing the occurrences before.
     OccurrenceLost = "occurrence-lost",
-    /// A range of occurrences is accepted wherever it starts, even if it was already processed.
+    /// Seeded bug: a schedule's occurrences are accepted even if already processed.
     PlannedTwice = "planned-twice",
-    /// The planner is not told about a schedule's next version when the current one ends.
+    /// Seeded bug: when one version of a schedule ends, the planner is not told of the next.
     VersionNotTold = "version-not-told",
-    /// An occurrence that the overlap policy should skip runs concurrently instead.
+    /// Seeded bug: a schedule set to skip overlapping runs starts them anyway.
     OverlapIgnored = "overlap-ignored",
-    /// All missed occurrences run, although they should be coalesced into one.
+    /// Seeded bug: all missed occurrences run, although they should be merged into one run.
     CatchUpAll = "catch-up-all",
-    /// A paused schedule fires.
+    /// Seeded bug: a paused schedule fires.
     PauseIgnored = "pause-ignored",
-    /// A local time that DST repeats fires twice, although the policy is `once`.
+    /// Seeded bug: a local time that DST repeats fires twice, although the policy is `once`.
     ClockTwice = "clock-twice",
 
     // The leader and request forwarding.
-    /// A linearizable read skips the read barrier and can return stale data.
+    /// Seeded bug: a linearizable read skips the read barrier and can return stale data.
     StaleRead = "stale-read",
-    /// A non-idempotent request is retried after its response was lost.
+    /// Seeded bug: a non-idempotent request is retried after its response was lost.
     BlindRepeat = "blind-repeat",
-    /// A new leader uses its own clock as the log timestamp, even if the log is ahead.
+    /// Seeded bug: a new leader with a slow clock makes log timestamps go backwards.
     StampGoesBack = "stamp-goes-back",
-    /// A bulk change also affects one waiting task that does not match its filter.
+    /// Seeded bug: a bulk change also affects one waiting task outside its filter.
     BulkOneTooMany = "bulk-one-too-many",
 
     // The executor and the rest of the I/O layer.
-    /// Log replay after a restart dispatches attempts as if they had just been triggered.
+    /// Seeded bug: replaying the log after a restart dispatches old attempts again.
     ReplayFires = "replay-fires",
-    /// A node starts deliveries without checking that it still holds its dispatch lease.
+    /// Seeded bug: a node starts deliveries without checking its lease from the leader.
     LeaseIgnored = "lease-ignored",
-    /// A delivery starts when its task is triggered, shortly before it is due.
+    /// Seeded bug: a task is delivered as soon as it is dispatched, shortly before it is due.
     EarlyDispatch = "early-dispatch",
-    /// An owner confirms that it withdrew an attempt even if the attempt has already started.
+    /// Seeded bug: a node confirms that it prevented an attempt that has already started.
     BegunWithdrawn = "begun-withdrawn",
-    /// When one of several concurrent withdrawals of an attempt is undone, all are undone.
+    /// Seeded bug: if several requests hold back an attempt, undoing one undoes them all.
     RestoredForAll = "restored-for-all",
-    /// An outcome is dropped if no leader accepts it, instead of being retried.
+    /// Seeded bug: an attempt's outcome is dropped, not retried, if no leader accepts it.
     OutcomeDropped = "outcome-dropped",
-    /// An owner is declared lost while its lease is still valid.
+    /// Seeded bug: a shard's owner is declared lost while its dispatch lease is still valid.
     DeniedWithLease = "denied-with-lease",
-    /// Rebalancing ignores which nodes own the most shards, and so moves too many.
+    /// Seeded bug: rebalancing gives spare shards to the emptiest nodes, causing extra moves.
     MoreMoves = "more-moves",
-    /// Tasks of a paused application are delivered.
+    /// Seeded bug: tasks of a paused application are delivered.
     PausedAppCalled = "paused-app-called",
-    /// A target's circuit breaker never opens, however many deliveries fail.
+    /// Seeded bug: a target's circuit breaker never opens, however many deliveries fail.
     BreakerNeverOpens = "breaker-never-opens",
-    /// An attempt is sent to another node for delivery without its shard owner's epoch.
+    /// Seeded bug: a shard's owner omits its epoch when it has another node deliver a task.
     RemoteAttemptWithoutEpoch = "errand-without-epoch",
-    /// A jump of the wall clock is trusted immediately.
+    /// Seeded bug: a jump of the wall clock is trusted immediately.
     ClockBelieved = "clock-believed",
 }
 
@@ -234,7 +235,8 @@ mod enabled {
     fn chosen() -> &'static Result<Option<Bug>, UnknownBug> {
         static CHOSEN: OnceLock<Result<Option<Bug>, UnknownBug>> = OnceLock::new();
         #[allow(clippy::disallowed_methods)]
-        // Read directly instead of through the settings, which the lowest layers cannot use.
+        // Read the environment variable directly, because the lowest layers call this and may not
+        // depend on the settings module.
         CHOSEN.get_or_init(|| match std::env::var(VARIABLE) {
             Ok(name) if !name.is_empty() => from_name(&name).map(Some),
             _ => Ok(None),
@@ -270,7 +272,7 @@ mod enabled {
     /// The name is unknown. The message lists the valid names.
     pub fn check() -> Result<(), UnknownBug> {
         if let Some(bug) = chosen().clone()? {
-            eprintln!("seeded bug enabled: {}: {}", bug.name(), bug.stands_for());
+            eprintln!("{} is enabled. {}", bug.name(), bug.stands_for());
         }
         Ok(())
     }

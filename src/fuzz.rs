@@ -50,7 +50,8 @@ pub fn codec(bytes: &[u8]) {
     raft::fuzz_decoders(bytes);
 }
 
-/// Applies a sequence of batches to an empty state. The state machine must handle every batch.
+/// Decodes the input as batches of events and applies them to an empty state machine, which must
+/// handle every batch.
 pub fn apply(mut bytes: &[u8]) {
     let mut state = State::new(Box::new(MemoryStore::default()));
     let mut index = 0;
@@ -170,8 +171,8 @@ pub fn store(bytes: &[u8]) {
     let _ = store.checkpoint_meta();
     let _ = store.open_tasks();
     let _ = store.verify();
-    // Leak the store: closing writes the free-page map, and redb panics unrecoverably if that is
-    // corrupt.
+    // Leak the store instead of closing it. Closing writes redb's map of free pages, and redb
+    // panics unrecoverably if that map is corrupt.
     std::mem::forget(store);
 }
 

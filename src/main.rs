@@ -1,9 +1,10 @@
 //! Entry point of the `horolog` binary. All logic is in the library.
 #![forbid(unsafe_code)]
 
-/// mimalloc returns the memory that a checkpoint frees to the operating system. The C library's
-/// allocator stays at its peak, because the changes since the last checkpoint are allocated by the
-/// state machine in fragments among other data, and freed by the thread that writes them.
+/// Uses mimalloc because it returns the memory that a checkpoint frees to the operating system,
+/// whereas the C library's allocator stays at its peak usage. That memory holds the changes since
+/// the last checkpoint: the state machine allocates it in small pieces among other data, and the
+/// thread that writes the checkpoint frees it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

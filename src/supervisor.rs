@@ -25,9 +25,11 @@ tokio::task_local! {
 /// Watches the tasks and threads of one node.
 pub(crate) struct Supervisor {
     handler: FaultHandler,
-    /// Set by the first fault. Tasks that die afterwards are its consequences.
+    /// Whether a fault has been reported. Tasks that die afterwards are not reported, because they
+    /// die as a result of that fault.
     reported: AtomicBool,
-    /// Cancelled once the handler has returned from a fault.
+    /// A token that is cancelled after a fault has been reported and the fault handler has
+    /// returned.
     failed: CancellationToken,
     stopping: CancellationToken,
 }
@@ -48,8 +50,8 @@ impl Supervisor {
         CURRENT.scope(Some(self.clone()), start).await
     }
 
-    /// Returns a guard whose drop marks the start of shutdown. Essential tasks may return after
-    /// that.
+    /// Returns a guard to hold while the node runs. Dropping it marks the start of shutdown, after
+    /// which an essential task that returns no longer counts as a fault.
     pub(crate) fn running(&self) -> DropGuard {
         self.stopping.clone().drop_guard()
     }

@@ -10,29 +10,31 @@ mod support;
 mod contract {
     pub mod task_helpers;
 
-    mod access_control;
     mod alerts_and_helm_chart;
     mod api_models;
     mod api_tls;
     mod archived_history;
     mod async_completion;
+    mod auth_and_ssrf_guard;
     mod backpressure;
     mod batch_submit;
+    mod bearer_token_client_helper;
     mod bulk_actions;
     mod calendars;
     mod cancel_and_update;
     mod chains_and_groups;
     mod cli_commands;
+    mod cli_inspect_log;
     mod cli_output;
     mod cli_top_command;
-    mod consumer_partitions;
+    mod consumer_shard_sets;
     mod dev_cluster;
     mod doc_examples;
+    mod error_and_lateness_reports;
     mod import;
     mod input_formats;
     mod legacy_routes;
     mod list_tasks;
-    mod log_commands;
     mod maintenance_jobs;
     mod malformed_requests;
     #[cfg(feature = "otlp")]
@@ -46,8 +48,6 @@ mod contract {
     mod submit_task;
     mod systemd_unit;
     mod task_history;
-    mod task_reports;
-    mod token_client;
     mod token_revocation;
     mod token_scopes;
     mod tokens;

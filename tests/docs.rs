@@ -266,8 +266,8 @@ fn every_test_binary_and_nodes_module_is_documented() {
     }
 }
 
-/// Returns whether a prefix of the path `a::b::c` names a source file, and the rest names inline
-/// modules or functions in that file.
+/// Returns whether a Rust path such as `a::b::c` exists in the repository: its first segments must
+/// name a source file, and the rest must name inline modules or functions in that file.
 fn resolves(name: &str) -> bool {
     let parts: Vec<&str> = name.split("::").collect();
     for taken in (1..=parts.len()).rev() {

@@ -33,8 +33,8 @@ const LAYERS: [(&str, u8); 18] = [
     ("fuzz", 11),
 ];
 
-/// The submodules of each large layer, lowest first. Files outside these submodules may use all of
-/// them.
+/// For each large top-level module, its submodules in dependency order: each may use only those
+/// listed before it. The module's other files may use all of them.
 const SUBMODULES: [(&str, &[&str]); 4] = [
     (
         "model",
@@ -85,9 +85,9 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
 /// The modules whose files must not import each other in a cycle.
 const ACYCLIC_MODULES: [&str; 2] = ["bridge", "calendar"];
 
-/// (user, dependency) pairs that are forbidden although the dependency is in a lower layer. The
-/// wheel works in ticks and knows nothing of tasks. The state machine must not depend on time-zone
-/// rules, which change between releases.
+/// Pairs of (module, module that it must not use), although the layer order would allow it. The
+/// timer wheel works in ticks and must know nothing of tasks. The state machine must not depend on
+/// time-zone rules, which change between releases.
 const FORBIDDEN_DEPENDENCIES: [(&str, &str); 2] = [("wheel", "model"), ("state", "calendar")];
 
 const IO: &[&str] = &[
@@ -206,8 +206,8 @@ fn violations(module: &str, file: &str, source: &str, is_test: bool) -> Vec<Stri
             }
         }
         for (modules, words, reason) in BANNED {
-            // The store is the state's disk backend. It is behind a trait, and applying an entry
-            // never calls it.
+            // Files in `src/state/store/` may do I/O, because they are the state machine's disk
+            // backend. It is behind a trait, and applying a log entry never calls it.
             let is_store = file.starts_with("src/state/store/");
             if (is_test || is_store) && words == IO {
                 continue;
@@ -223,8 +223,9 @@ fn violations(module: &str, file: &str, source: &str, is_test: bool) -> Vec<Stri
     found
 }
 
-/// Returns every use of something that is not below the file's own submodule. Inline test modules
-/// are exempt, because they may start a whole node.
+/// Returns each place where `file` uses a part of its top-level module that is not earlier than the
+/// file's own submodule in `submodules`. Inline test modules are exempt, because they may start a
+/// whole node.
 fn submodule_violations(layer: &str, submodules: &[&str], file: &str, source: &str) -> Vec<String> {
     let rank = |submodule: &str| submodules.iter().position(|name| *name == submodule);
     let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
@@ -428,7 +429,8 @@ fn files_have_no_import_cycles() {
 
 #[test]
 fn detects_import_cycles() {
-    // `m::a` uses `m::b`, which uses `m::sub::c`, whose source varies.
+    // Build a sample crate in which `m::a` uses `m::b`, which uses `m::sub::c`. Each case supplies
+    // the source of `m::sub::c`, which may close a cycle.
     let cycle = |source: &str| {
         let sources = [
             ("m", "pub use a::A;"),
@@ -490,8 +492,8 @@ fn submodule_lists_match_directories() {
             .join("src")
             .join(layer);
         let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap());
-        // Only directories with a `mod.rs` count as submodules. Those of tests and fixtures have
-        // none.
+        // Count a directory as a submodule only if it has a `mod.rs`. This leaves out directories
+        // of tests and fixtures.
         let folders = entries.filter(|entry| entry.path().join("mod.rs").exists());
         let mut folders: Vec<String> = folders
             .map(|entry| entry.file_name().into_string().unwrap())

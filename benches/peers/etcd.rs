@@ -14,8 +14,8 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::due_tasks::Executions;
 use crate::external_servers::Server;
+use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{
     Client, Product, ProductInfo, TaskBatch, launch, parse_version, retry_until_ready,
 };

@@ -10,13 +10,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::connection::BufferedConnection;
-use crate::due_tasks::Executions;
+use crate::buffered_tcp_connection::BufferedConnection;
 use crate::http_parser::{ResponseParser, head_end, header, parse_decimal};
+use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
 use crate::request_template::{RequestSpec, RequestTemplate};
 use crate::support::cluster::Cluster;
-use crate::support::node::binary;
+use crate::support::node_process::binary;
 
 const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
@@ -24,7 +24,7 @@ struct Horolog {
     cluster: Cluster,
     version: String,
     receiver: Arc<TcpListener>,
-    /// The shape of each submit.
+    /// Describes the submit requests that the benchmark sends.
     kind: RequestSpec,
 }
 
@@ -136,7 +136,8 @@ impl Client for HttpClient {
     }
 }
 
-/// Serves one connection of the receiver, with as little overhead as that of `horolog bench`.
+/// Acts as the webhook receiver on one connection, and records each delivery in `executions`. It is
+/// kept as lightweight as the receiver of `horolog bench`.
 async fn receive(mut stream: TcpStream, executions: Arc<Executions>) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut input = bytes::BytesMut::with_capacity(4 << 10);

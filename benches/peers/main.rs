@@ -11,13 +11,12 @@
 //! | `product_traits` | the traits that each product implements |
 //! | `horolog`, `redis`, `postgresql`, `rabbitmq`, `etcd` | the products |
 //! | `submit_load` | submit throughput |
-//! | `due_tasks` | execution of due tasks |
+//! | `lateness_and_burst_drain` | execution of due tasks |
 //! | `report` | medians, ratios and the table |
 
 #![allow(clippy::disallowed_methods)] // Benchmarks read the real clock.
 
-mod connection;
-mod due_tasks;
+mod buffered_tcp_connection;
 mod etcd;
 #[allow(dead_code)]
 #[path = "../../tests/bridges/external_servers.rs"]
@@ -29,6 +28,7 @@ mod http_parser;
 #[allow(dead_code, unused_imports)] // The modules included by path are only partly used, and their tests run in their own crates.
 #[path = "../../src/cli/bench/latency_histogram.rs"]
 mod latency_histogram;
+mod lateness_and_burst_drain;
 mod postgresql;
 mod product_traits;
 mod rabbitmq;
@@ -50,7 +50,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use due_tasks::Executions;
+use lateness_and_burst_drain::Executions;
 use product_traits::{ALL, Contender, ProductKind};
 use report::{Benchmark, Report};
 
@@ -176,10 +176,14 @@ async fn measure_product(
         return Ok(());
     }
     let due = async {
-        let measurement =
-            due_tasks::measure_lateness(product, &executions, options.duration(), &mut next_task);
+        let measurement = lateness_and_burst_drain::measure_lateness(
+            product,
+            &executions,
+            options.duration(),
+            &mut next_task,
+        );
         record(Benchmark::Late, with_timeout(timeout, measurement).await?)?;
-        let measurement = due_tasks::measure_burst(
+        let measurement = lateness_and_burst_drain::measure_burst(
             product,
             &executions,
             options.burst_size(),

@@ -9,9 +9,9 @@ use std::io::Write as _;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-use crate::connection::BufferedConnection;
-use crate::due_tasks::Executions;
+use crate::buffered_tcp_connection::BufferedConnection;
 use crate::external_servers::{self, Server};
+use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
     parse_version, retry_until_ready,
@@ -155,7 +155,8 @@ impl Session {
     }
 
     fn execute(&mut self, values: &[&str]) {
-        // Unnamed portal and statement, and default formats.
+        // Start the Bind message with four zero bytes: empty names for the portal and the
+        // statement, and no parameter format codes.
         let mut bind = vec![0; 4];
         bind.extend_from_slice(&(values.len() as i16).to_be_bytes());
         for value in values {

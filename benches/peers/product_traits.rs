@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::due_tasks::Executions;
+use crate::lateness_and_burst_drain::Executions;
 use crate::{etcd, horolog, postgresql, rabbitmq, redis, request_template};
 
 /// Time allowed for a server to become ready after it starts.
@@ -69,7 +69,8 @@ pub struct ProductInfo {
 pub trait Product: Send + Sync {
     fn info(&self) -> ProductInfo;
 
-    /// Opens client connection `number`, which selects the server if there are several.
+    /// Opens a client connection. If the product runs on several servers, `number` selects which
+    /// one to connect to.
     fn connect(&self, number: usize) -> BoxFuture<'_, Result<Box<dyn Client>>>;
 
     /// Starts the product's typical workers, which run due tasks and record them in `executions`.

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::connection::BufferedConnection;
-use crate::due_tasks::Executions;
+use crate::buffered_tcp_connection::BufferedConnection;
 use crate::external_servers::Server;
+use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, launch, parse_version,
 };
@@ -25,8 +25,8 @@ use crate::support::ports::free_port;
 /// The real server script. The wrapper in `PATH` runs only as root or `rabbitmq`, and uses a fixed
 /// directory.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-/// The queue for short delays. Only the head of a queue can expire, so long delays need a separate
-/// queue.
+/// Name of the RabbitMQ queue in which tasks with short delays wait. RabbitMQ expires messages only
+/// at the head of a queue, so tasks with long delays would block them and need a separate queue.
 const SOON: &str = "soon";
 const LATER: &str = "later";
 const SOON_MS: u64 = 600_000;
@@ -326,7 +326,8 @@ impl Channel {
         put_long_string(&mut hello, b"\0guest\0guest");
         put_short_string(&mut hello, "en_US");
         channel.call(method::START_OK, &hello, method::TUNE).await?;
-        // One channel, and no heartbeats.
+        // Negotiate the connection's limits: one channel, `FRAME_MAX` bytes per frame, and no
+        // heartbeats.
         let tune = [&[0, 1][..], &FRAME_MAX.to_be_bytes(), &[0, 0]].concat();
         channel.method(method::TUNE_OK, &tune);
         channel

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::Options;
-use crate::due_tasks::RATE;
 use crate::latency_histogram::Quantiles;
+use crate::lateness_and_burst_drain::RATE;
 use crate::product_traits::{ALL, Contender, ProductInfo};
 use crate::submit_load::BATCH;
 
@@ -246,8 +246,8 @@ impl Report {
             return if failed { "failed" } else { "–" }.into();
         }
         let cell = work.cell(&medians(own.iter().map(|(_, values)| values.clone())));
-        // The baseline is horolog with the same replication, measured in the same round and so
-        // under the same machine conditions.
+        // Compare each result with horolog's from the same round, so that machine conditions match.
+        // Use the horolog configuration with the same replication as this product.
         let baseline = ALL
             .iter()
             .find(|other| other.replicated == entry.replicated);

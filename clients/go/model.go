@@ -155,7 +155,7 @@ type Task struct {
 	ETag string `json:"-"`
 }
 
-// Group counts the outcomes of a group's child tasks.
+// Group counts the outcomes of a group's members.
 type Group struct {
 	Tasks     int `json:"tasks"`
 	Done      int `json:"done"`

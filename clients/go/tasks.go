@@ -146,7 +146,7 @@ func (c *Client) Get(ctx context.Context, app, id string) (*Task, error) {
 	return c.task(ctx, request{method: http.MethodGet, path: taskPath(app, id)})
 }
 
-// Cancel cancels a task that has not started. No delivery starts after a successful cancellation.
+// Cancel cancels a pending or leased task. No delivery starts after a successful cancellation.
 func (c *Client) Cancel(ctx context.Context, app, id string) (*Task, error) {
 	return c.task(ctx, request{method: http.MethodDelete, path: taskPath(app, id)})
 }

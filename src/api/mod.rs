@@ -44,12 +44,12 @@ pub mod serve;
 mod tasks;
 mod wire_format;
 
-pub use admin::{bridges, metric_collectors};
+pub use admin::{bridges, metric_export_helpers};
 pub use feed::{FeedEvent, Filter as FeedFilter};
 pub use legacy::task_format::{SEND_METHOD, to_legacy_record, to_v1_submission};
 pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};
 pub use request::auth::is_loopback;
-pub use request::credential::Credential;
+pub use request::configured_secrets::Credential;
 pub use request::legacy_settings::{Compat, CompatStatus};
 pub(crate) use request::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
@@ -61,7 +61,7 @@ pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;
 pub use wire_format::error_response::{Kind, Problem};
 pub use wire_format::merge_patch::{MergeScope, RawObject, merge};
-pub use wire_format::stored_text::{display_outcome, display_principal, display_text};
+pub use wire_format::stored_error_wording::{display_outcome, display_principal, display_text};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use fuzz_request_bodies::fuzz_request_bodies;

@@ -21,9 +21,9 @@ pub use super::admin::cluster_status::{
     ClusterDto, NodeDto, ScrubDto, ShardProgressDto, ShardsDto, StateHash,
 };
 pub use super::admin::consistency_check::{CheckView, FindingView};
-pub use super::admin::health::Readiness;
+pub use super::admin::consumer_shard_sets::{FillView, PoppedView, SetView, SetsView};
+pub use super::admin::health_and_metrics::Readiness;
 pub use super::admin::maintenance_jobs::MaintenanceRunView;
-pub use super::admin::shard_sets::{FillView, PoppedView, SetView, SetsView};
 pub use super::admin::signing_keys::{CreatedKey, KeyState, KeyView, Keys};
 pub use super::admin::target_status::{TargetStatusDto, Targets};
 pub use super::admin::tokens::{CallerView, CreatedToken, TokenView, Tokens};
@@ -31,7 +31,7 @@ pub use super::feed::cloud_event::{FeedData, FeedEvent, NoticeData, TaskState};
 pub use super::queues::lease_tasks::{FetchResponse, InvokeView, LeasedTask, RunOfView};
 pub use super::queues::queue_management::{BlockedBy, QueueView, Queues};
 pub use super::queues::report_outcomes::{SettleResponse, SettleResult};
-pub use super::queues::workers::{
+pub use super::queues::worker_heartbeats_and_listing::{
     Deregistration, ExtendedLease, ExtendedLeases, WorkerView, Workers,
 };
 pub use super::request::permissions::Role;
@@ -54,11 +54,11 @@ pub use super::schedules::schedule_response::{
     DefinitionView, DeletedView, FieldChange, PauseView, ScheduleTargetView, ScheduleView,
     VersionList, VersionView,
 };
-pub use super::schedules::validate::{DifferenceView, ScheduleDryRun};
+pub use super::schedules::validate_and_dry_run::{DifferenceView, ScheduleDryRun};
 pub use super::tasks::batch_submit::{BatchLine, BatchResult};
 pub use super::tasks::bulk_action::BulkProgress;
 pub use super::tasks::error_groups::{ErrorGroupList, ErrorGroupView};
-pub use super::tasks::explain::incidents::IncidentView;
+pub use super::tasks::explain::failure_and_delay_summary::IncidentView;
 pub use super::tasks::explain::time_window::{TaskAtTime, WindowExplanation};
 pub use super::tasks::history::{
     AttemptView, EventView, Explanation, PurgeInfo, PurgedTaskView, TaskAttempts, TaskEvents,
@@ -66,7 +66,7 @@ pub use super::tasks::history::{
 pub use super::tasks::lateness::{LatenessBucket, LatenessHistogram, OverdueTasks};
 pub use super::tasks::list::{AppStats, TaskStats};
 pub use super::wire_format::error_response::ProblemView;
-pub use super::wire_format::lenient::{OpenEnum, RawFields};
+pub use super::wire_format::forward_compatible_parsing::{OpenEnum, RawFields};
 pub use super::wire_format::task_request::{BackoffDto, RetryDto, TemplateDto};
 pub use super::wire_format::task_response::{GroupView, TaskPage, TaskView};
 pub use super::wire_format::task_target::{HttpDto, TargetDto};

@@ -43,7 +43,8 @@ const DEFAULT_PARAMETER_DESCRIPTIONS: [(&str, &str); 8] = [
     ("schedule", "Only match this schedule"),
 ];
 
-/// For each resource route prefix, its "not found" and "version mismatch" problems.
+/// The errors to document for routes on one task, schedule or calendar: (route prefix, error if it
+/// does not exist, error if `If-Match` does not match its version).
 const RESOURCE_PROBLEMS: [(&str, Kind, Kind); 3] = [
     ("/v1/tasks/{app}/{id}", Kind::UnknownTask, Kind::Changed),
     (

@@ -12,16 +12,19 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::admin::{
-    app_pause, backup, bridges, browser_sessions, cluster_status, consistency_check, health,
-    maintenance_jobs, membership, shard_sets, signing_keys, target_status, tokens,
+    app_pause, backup, bridges, browser_sessions, cluster_status, consistency_check,
+    consumer_shard_sets, health_and_metrics, maintenance_jobs, membership, signing_keys,
+    target_status, tokens,
 };
 use super::feed;
 use super::legacy::{self, task_routes};
 use super::openapi_document;
-use super::queues::{lease_tasks, queue_management, report_outcomes, workers};
+use super::queues::{
+    lease_tasks, queue_management, report_outcomes, worker_heartbeats_and_listing,
+};
+use super::request::abort_on_revocation::Barrier;
 use super::request::auth::Principal;
 use super::request::query_validation::{self, AllowedQueryParams};
-use super::request::token_revocation::Barrier;
 use super::request::{Api, access_log, auth};
 use super::schedules::{
     self, calendars, forecast, manual_run, next_occurrences, run_history, schedule_crud,
@@ -131,14 +134,14 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(maintenance_jobs::run))
         .routes(routes!(backup::backup))
         .routes(routes!(consistency_check::check))
-        .routes(routes!(shard_sets::list))
+        .routes(routes!(consumer_shard_sets::list))
         .routes(routes!(
-            shard_sets::get,
-            shard_sets::put,
-            shard_sets::remove
+            consumer_shard_sets::get,
+            consumer_shard_sets::put,
+            consumer_shard_sets::remove
         ))
-        .routes(routes!(shard_sets::fill))
-        .routes(routes!(shard_sets::pop))
+        .routes(routes!(consumer_shard_sets::fill))
+        .routes(routes!(consumer_shard_sets::pop))
         .routes(routes!(app_pause::list))
         .routes(routes!(app_pause::pause))
         .routes(routes!(app_pause::resume))
@@ -147,9 +150,9 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(target_status::list))
         .routes(routes!(lease_tasks::fetch))
         .routes(routes!(report_outcomes::settle))
-        .routes(routes!(workers::extend))
-        .routes(routes!(workers::list))
-        .routes(routes!(workers::deregister))
+        .routes(routes!(worker_heartbeats_and_listing::extend))
+        .routes(routes!(worker_heartbeats_and_listing::list))
+        .routes(routes!(worker_heartbeats_and_listing::deregister))
         .routes(routes!(queue_management::list))
         .routes(routes!(queue_management::read, queue_management::put))
         .routes(routes!(queue_management::pause))
@@ -192,12 +195,12 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(task_routes::task_done))
         .routes(routes!(task_routes::inner_done))
         .routes(routes!(task_routes::execute))
-        .routes(routes!(legacy::shard_routes::create))
-        .routes(routes!(legacy::shard_routes::fill))
-        .routes(routes!(legacy::shard_routes::pop))
-        .routes(routes!(health::livez))
-        .routes(routes!(health::readyz))
-        .routes(routes!(health::metrics))
+        .routes(routes!(legacy::consumer_shard_sets_routes::create))
+        .routes(routes!(legacy::consumer_shard_sets_routes::fill))
+        .routes(routes!(legacy::consumer_shard_sets_routes::pop))
+        .routes(routes!(health_and_metrics::livez))
+        .routes(routes!(health_and_metrics::readyz))
+        .routes(routes!(health_and_metrics::metrics))
         .routes(routes!(openapi_document::document))
         .split_for_parts();
     openapi_document::complete(&mut document);
@@ -208,7 +211,7 @@ async fn route_not_found(uri: Uri) -> Problem {
     Problem::new(Kind::NoRoute, format!("no route matches {}", uri.path()))
 }
 
-/// The `Allow` header is added by the router.
+/// Responds with 405. The router adds the `Allow` header that the message refers to.
 async fn method_not_allowed() -> Problem {
     Problem::new(
         Kind::Method,

@@ -14,7 +14,8 @@ use crate::raft::Busy;
 /// An error of a lower layer that a bridge only passes on.
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a bridge failed, or did not pass its check.
+/// Why a bridge (a Kafka, Redis or SQL connector) failed while running, or failed the check of its
+/// settings.
 #[derive(Debug, thiserror::Error)]
 pub enum BridgeError {
     #[error(transparent)]
@@ -32,7 +33,8 @@ pub enum BridgeError {
     Api(#[from] ApiError),
     #[error(transparent)]
     Cluster(#[from] Busy),
-    /// A sink's saved or requested offset is not a feed position.
+    /// The offset from which a sink should resume, whether saved or given by an operator, is not a
+    /// valid position in the change feed.
     #[error(transparent)]
     InvalidPosition(BoxError),
     #[error(
@@ -48,7 +50,8 @@ pub enum BridgeError {
 /// Settings that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file named by the setting `{setting}_file` cannot be read.
+    /// A setting named `X_file` gives the path of a file that holds the value of `X`, and that file
+    /// cannot be read.
     #[error("{setting}_file: {}: {source}", path.display())]
     ReadFile {
         setting: String,
@@ -105,7 +108,7 @@ pub enum ApiError {
     SaveStatus(Box<Problem>),
 }
 
-/// Why a record is dead-lettered.
+/// Why a record from an external system could not become a task and is dead-lettered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     #[error("the record has no value (a tombstone in a compacted topic)")]
@@ -126,7 +129,7 @@ pub enum RecordError {
     UrlNotAllowed { url: String },
     #[error("{excerpt:?} names no schedule: expected a message with `taskId`, or `group.name`")]
     NoSchedule { excerpt: String },
-    /// The API rejected the record's request.
+    /// The API rejected the request that was built from the record.
     #[error("{title}: {detail}")]
     Rejected { title: String, detail: String },
 }
@@ -184,7 +187,7 @@ pub enum SqlError {
     DeadLetter(#[source] Box<SqlError>),
     #[error("{0}; create the table with `horolog bridge create`")]
     TableCheck(#[source] Box<SqlError>),
-    /// The consumer of a query's rows failed.
+    /// The callback that receives a query's rows returned an error.
     #[error(transparent)]
     Output(io::Error),
 }

@@ -8,15 +8,15 @@
 //!
 //! Every node has the same bridges in its settings. A bridge runs on the owner of the shard that
 //! its name hashes to, and moves with that shard. Its offsets are stored in a replicated metadata
-//! entry (`ownership_claim.rs`). A new owner first writes that entry by compare-and-swap, which
+//! entry (`ownership_and_offsets.rs`). A new owner first writes that entry by compare-and-swap, which
 //! fences the previous owner: that node's next write fails and it stops.
 //!
 //! Delivery is at least once. Work in flight is repeated as the same idempotent submit, or as an
 //! event with the same id.
 //!
-//! A topic or list can also be a task's target instead of an HTTP endpoint; see `task_targets.rs`.
+//! A topic or list can also be a task's target instead of an HTTP endpoint; see `kafka_and_redis_targets.rs`.
 //!
-//! `settings.rs` has the configuration and `record_mapping.rs` maps records to submits.
+//! `settings.rs` has the configuration and `record_to_task.rs` maps records to submits.
 //! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. Each system is a
 //! Cargo feature.
 
@@ -26,13 +26,14 @@
     allow(dead_code, unused_imports, unused_variables, unreachable_code)
 )]
 
-mod context;
 mod error;
 #[cfg(feature = "kafka")]
 mod kafka;
-mod ownership_claim;
+mod kafka_and_redis_targets;
+mod node_services;
+mod ownership_and_offsets;
 mod preflight_checks;
-mod record_mapping;
+mod record_to_task;
 #[cfg(feature = "redis")]
 mod redis;
 pub mod settings;
@@ -41,11 +42,10 @@ mod source_loop;
 #[cfg(feature = "sql")]
 pub mod sql;
 mod supervisor;
-mod task_targets;
 
-pub use context::{BRIDGE_ACTOR, BridgeContext};
 pub use error::{ConfigError, TargetError};
-pub use record_mapping::{RecordAction, Records, SourceRecord, to_id_within};
+pub use kafka_and_redis_targets::add_targets;
+pub use node_services::{BRIDGE_ACTOR, BridgeContext};
+pub use record_to_task::{RecordAction, Records, SourceRecord, to_id_within};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
 pub use supervisor::Bridges;
-pub use task_targets::add_targets;

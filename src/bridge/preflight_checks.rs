@@ -2,7 +2,7 @@
 //! and creates SQL tables.
 
 use super::error::{BridgeError, ConfigError};
-use super::record_mapping::{RecordAction, SourceRecord};
+use super::record_to_task::{RecordAction, SourceRecord};
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings, TargetSettings};
 use crate::api::Compat;
 

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::error::ConfigError;
-use super::record_mapping::{Format, Records};
+use super::record_to_task::{Format, Records};
 use crate::api::FeedFilter;
 use crate::model::Span;
 
@@ -47,7 +47,8 @@ impl Serialize for Value {
 /// Suffix of a setting whose value is read from a file.
 const FILE_SUFFIX: &str = "_file";
 
-/// Resolves client library settings, reading those such as `"sasl.password_file"` from their files.
+/// Returns the settings for a client library as name-value pairs. A setting named `X_file` becomes
+/// `X`, with that file's contents as its value.
 ///
 /// # Errors
 /// A file cannot be read.
@@ -126,13 +127,14 @@ impl Destination {
         }
     }
 
-    /// Returns whether the destination mirrors all tasks instead of receiving a stream of events.
+    /// Returns whether the destination keeps the current state of every task, instead of receiving
+    /// a stream of events.
     fn mirrors_tasks(&self) -> bool {
         matches!(self, Destination::RedisStages(_) | Destination::SqlTable(_))
     }
 }
 
-/// Each bridge feature, and whether this build includes it.
+/// The name of each Cargo feature that adds a type of bridge, and whether this build includes it.
 const FEATURES: &[(&str, bool)] = &[
     ("kafka", cfg!(feature = "kafka")),
     ("redis", cfg!(feature = "redis")),
@@ -158,7 +160,8 @@ pub enum TargetSettings {
     RedisList(RedisTarget),
 }
 
-/// Deserialisation helper for `TargetSettings`, before the feature check.
+/// `TargetSettings` as deserialised, before checking that this build has the Cargo feature for the
+/// target's type.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 enum RawTargetSettings {
@@ -222,7 +225,7 @@ fn group() -> String {
 pub struct KafkaTopic {
     pub brokers: Vec<String>,
     pub topic: String,
-    /// Whether to write CloudEvents or tasks in the legacy format.
+    /// The format of the records written: CloudEvents, or the legacy scheduler's task messages.
     #[serde(default)]
     pub format: Format,
     #[serde(default)]
@@ -263,18 +266,20 @@ pub struct RedisStream {
     pub dead_letters: Option<String>,
 }
 
-/// Mirrors each task's legacy stage number to a Redis key.
+/// Settings of a sink that keeps one Redis key per task, holding the task's state as the number
+/// that the legacy scheduler uses for it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisStages {
     pub redis: RedisServers,
     /// The prefix of the Redis keys, which have the form `PREFIX:APP:ID`.
     pub prefix: String,
-    /// Report scheduled tasks as already triggered, so that the legacy platform's consumer does not
-    /// run them too.
+    /// If true, tasks that are still waiting are written to Redis as already triggered. This stops
+    /// a legacy scheduler that reads the same keys from running them too.
     #[serde(default)]
     pub claim: bool,
-    /// How long a key is kept after the task's due time or its last change, whichever is later.
+    /// How long a task's Redis key is kept after the task's due time or its last change, whichever
+    /// is later.
     #[serde(default = "week")]
     pub ttl: Span,
 }
@@ -319,7 +324,8 @@ pub struct SqlOutbox {
     /// The column with the record, as JSON.
     #[serde(default = "payload")]
     pub payload: String,
-    /// The column that templates refer to as `$key`.
+    /// The column whose value replaces the `$key` placeholder in the template that maps rows to
+    /// tasks.
     pub key: Option<String>,
     /// The table for rejected rows. Defaults to the table's name plus `_rejected`.
     pub dead_letters: Option<String>,

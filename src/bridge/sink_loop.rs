@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::error::{BridgeError, ConfigError};
-use super::ownership_claim::{BridgeClaim, StopReason};
+use super::ownership_and_offsets::{BridgeClaim, StopReason};
 use super::settings::{Begin, Events};
 use crate::api::FeedEvent;
 use crate::feed::{Feed, FeedPosition};
@@ -11,13 +11,15 @@ use crate::model::limits::PAGE_MAX;
 use crate::model::{News, Task};
 use crate::state::TaskFilter;
 
-/// The key under which a sink's only offset is saved.
+/// The name under which a sink saves its position in the change feed. Offsets are stored in a map,
+/// and a sink has only this one.
 const OFFSET_KEY: &str = "feed";
 /// How often an active sink saves its offset. Events sent since then may be sent again after a
 /// failover.
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
-/// An idle sink also saves its offset after this many log entries, so that the offset stays within
-/// the feed's retention.
+/// A sink with nothing to send still saves its position each time the log advances by this many
+/// entries. Otherwise the saved position could become older than the oldest event that the change
+/// feed retains.
 const IDLE_SAVE_ENTRIES: u64 = 10_000;
 
 /// A change-feed event, ready to publish.
@@ -35,7 +37,8 @@ pub struct SinkEvent {
 pub trait Sink: Send {
     type Error: Into<BridgeError> + Send;
 
-    /// Whether the sink mirrors all tasks and therefore needs an initial full copy.
+    /// Whether the sink keeps the current state of every task, and so must copy all existing tasks
+    /// before it follows the change feed.
     const MIRRORS_TASKS: bool = false;
 
     /// Sends events in order, and returns once the external system has confirmed all of them.
@@ -44,8 +47,8 @@ pub trait Sink: Send {
         events: &[SinkEvent],
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Writes one page of the initial copy. The tasks are at least as recent as the given log
-    /// index.
+    /// Writes one page of the initial copy of all existing tasks to the sink. The tasks are at
+    /// least as recent as the given log index.
     fn copy_page(
         &mut self,
         _: &[Task],
@@ -54,7 +57,8 @@ pub trait Sink: Send {
         std::future::ready(Ok(()))
     }
 
-    /// Completes the initial copy. The sink may delete data older than the given log index.
+    /// Called after all existing tasks have been copied to the sink. The sink may now delete data
+    /// older than the given log index.
     fn finish_copy(&mut self, _: u64) -> impl Future<Output = Result<(), Self::Error>> + Send {
         std::future::ready(Ok(()))
     }
@@ -111,7 +115,8 @@ pub async fn run<S: Sink>(
             save_offset(claim, feed, after).await?;
             (saved, saved_at) = (after, claim.context.clock.steady());
         } else if caught_up {
-            // Save the offset of sent events soon, even if the feed is idle.
+            // Wait for more events. If some were sent since the offset was last saved, limit the
+            // wait, so that the offset is saved soon even if no more arrive.
             let more = feed.wait_beyond(after);
             match sent {
                 0 => more.await,

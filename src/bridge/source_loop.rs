@@ -1,7 +1,8 @@
 //! The source loop: turns records from an external system into tasks, at least once.
 //!
-//! A batch is submitted first, then its offsets are saved in the log, and only then is it committed
-//! upstream. Submits are idempotent, so repeating a batch after a crash creates no duplicate tasks.
+//! Each batch of records is first submitted as tasks, then its offsets are saved in the Raft log,
+//! and only then is it acknowledged to the external system. Submits are idempotent, so repeating a
+//! batch after a crash creates no duplicate tasks.
 
 use axum::body::{Body, Bytes};
 use axum::http::{Request, header};
@@ -10,10 +11,10 @@ use serde_json::Value;
 use std::time::Duration;
 use tower::ServiceExt as _;
 
-use super::context::BridgeContext;
 use super::error::{ApiError, BridgeError, RecordError};
-use super::ownership_claim::{BridgeClaim, StopReason, poll_delay};
-use super::record_mapping::{RecordAction, Records, SourceRecord};
+use super::node_services::BridgeContext;
+use super::ownership_and_offsets::{BridgeClaim, StopReason, poll_delay};
+use super::record_to_task::{RecordAction, Records, SourceRecord};
 
 /// Header with the id of the cluster that wrote a record. A source skips its own cluster's records.
 pub const CLUSTER_ID_HEADER: &str = "horolog-cluster";
@@ -32,7 +33,8 @@ pub trait Source: Send {
         record: &SourceRecord,
         reason: &str,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
-    /// Acknowledges records upstream, after their tasks and offsets are in the log.
+    /// Acknowledges records to the external system. Called after their tasks and offsets are in the
+    /// Raft log.
     fn commit(
         &mut self,
         records: &[SourceRecord],

@@ -4,11 +4,11 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::context::BridgeContext;
 use super::error::ConfigError;
 #[cfg(feature = "kafka")]
 use super::kafka;
-use super::ownership_claim::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
+use super::node_services::BridgeContext;
+use super::ownership_and_offsets::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
 #[cfg(feature = "redis")]
 use super::redis;
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings};
@@ -30,7 +30,7 @@ enum BridgeSettings {
     Sink(SinkSettings),
 }
 
-/// Handle to a node's bridge tasks.
+/// Handle to the async tasks that run this node's bridges (connectors to external systems).
 pub struct Bridges {
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -63,7 +63,8 @@ impl Bridges {
         }
     }
 
-    /// Stops all bridges. The next owner repeats any work whose offset was not saved.
+    /// Stops all bridges on this node. The node that takes over a bridge repeats any work done
+    /// since its offset was last saved.
     pub async fn stop(self) {
         self.stop.cancel();
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait())
@@ -106,7 +107,8 @@ async fn supervise(context: BridgeContext, name: String, settings: BridgeSetting
     }
 }
 
-/// Runs a bridge until it fails, moves to another node, or is paused, resumed or repositioned.
+/// Runs a bridge until it fails or moves to another node, or until an operator pauses it, resumes
+/// it or changes its offset.
 async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> StopReason {
     let (kind, system) = match settings {
         BridgeSettings::Source(source) => ("source", source.origin.name()),
@@ -130,7 +132,8 @@ async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> 
             let message = Some(error.to_string());
             if claim.status.error != message {
                 claim.status.error = message;
-                // This write fails if another node has taken over, which is harmless.
+                // Ignore the result: saving the status fails if another node has taken over the
+                // bridge, which is harmless.
                 let _ = claim.save_status().await;
             }
             StopReason::Failed(error)

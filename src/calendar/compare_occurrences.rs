@@ -10,12 +10,12 @@ use super::time_zone::tz_version;
 use crate::model::Time;
 use crate::model::limits::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 
-/// The difference between the occurrences of two plans in a time range.
+/// How the occurrences of two plans (a schedule's timing rules) differ within a time range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub from: Time,
-    /// The exclusive end of the compared range. Earlier than requested if the enumeration limit was
-    /// reached.
+    /// The exclusive end of the compared range. Earlier than requested if the comparison stopped at
+    /// its limit on the number of occurrences.
     pub until: Time,
     /// The number of occurrences that both plans have.
     pub same: u64,
@@ -102,20 +102,21 @@ fn occurrences_in(plan: &Plan, from: Time, until: Time) -> Peekable<impl Iterato
     all.take_while(move |at| *at < until).peekable()
 }
 
-/// A recording of a plan's upcoming occurrences under one version of the time-zone database.
+/// A schedule's upcoming occurrence times, recorded under one version of the time-zone database so
+/// that they can be compared after the database is updated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Foreseen {
     pub tz_version: String,
-    /// The time after which occurrences were recorded.
+    /// The start of the recording: only occurrences after this time are included.
     pub after: Time,
     /// The first occurrences after `after`.
     pub next: Vec<Time>,
 }
 
 impl Plan {
-    /// Records the next `n` occurrences (at most [`OCCURRENCES_LISTED_MAX`]) after `after`, for
-    /// comparison with another release.
+    /// Records the next `n` occurrences (at most [`OCCURRENCES_LISTED_MAX`]) after `after`, so that
+    /// a release with a newer time-zone database can check whether they have moved.
     pub fn foresee(&self, after: Time, n: usize) -> Foreseen {
         let next = self.after(after).without_limit();
         Foreseen {
@@ -126,22 +127,23 @@ impl Plan {
     }
 }
 
-/// A schedule whose occurrences differ from a recording.
+/// A schedule whose occurrence times now differ from those recorded earlier, typically because the
+/// time-zone database was updated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Move {
     pub name: String,
-    /// The version of the time-zone database in the recording.
+    /// The version of the time-zone database with which the earlier times were recorded.
     pub tz_version: String,
-    /// The recorded time of the first occurrence that differs.
+    /// The first occurrence that differs, at the time recorded for it earlier.
     pub was: Option<Time>,
-    /// The current time of that occurrence.
+    /// The first occurrence that differs, at the time computed for it now.
     pub is: Option<Time>,
-    /// The number of recorded times that are no longer occurrences.
+    /// How many of the previously recorded times the schedule no longer fires at.
     pub gone: usize,
 }
 
-/// Returns the plans whose occurrences differ from their recordings. After an update of the
-/// time-zone database, these are the plans whose zone has new rules.
+/// Returns the schedules whose occurrence times differ from those recorded earlier. After an update
+/// of the time-zone database, these are the schedules whose zone has new rules.
 pub fn moved<'a>(
     recorded: impl IntoIterator<Item = (&'a str, &'a Foreseen, &'a Plan)>,
 ) -> Vec<Move> {

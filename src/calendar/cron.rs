@@ -21,14 +21,15 @@ pub(super) type LocalSeconds = i64;
 
 const DAY_SECONDS: i64 = 86_400;
 
-/// The cron dialect of an expression. Determined by its number of fields unless the plan specifies
-/// one.
+/// The cron dialect of an expression. It is determined by the number of fields, unless the schedule
+/// specifies one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dialect {
-    /// 0 and 7 are Sunday. [`DayRule`] defines how day-of-month and day-of-week combine.
+    /// Unix cron: weekdays 0 and 7 are Sunday. [`DayRule`] defines how day-of-month and day-of-week
+    /// combine.
     Unix,
-    /// 1 is Sunday. Either day-of-month or day-of-week must be `?` or `*`.
+    /// Quartz cron: weekday 1 is Sunday. Either day-of-month or day-of-week must be `?` or `*`.
     Quartz,
 }
 
@@ -36,7 +37,8 @@ pub enum Dialect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cron {
     pub dialect: Dialect,
-    /// Explains how the day fields were interpreted, if other cron implementations would differ.
+    /// A note for the user on how the day-of-month and day-of-week fields were interpreted. Present
+    /// only if other cron implementations would interpret them differently.
     pub note: Option<String>,
     /// Bit n is set if second n matches.
     seconds: u64,
@@ -65,8 +67,8 @@ const ALIASES: [(&str, &str); 7] = [
 ];
 
 impl Cron {
-    /// Parses a cron expression. `schedule_name` seeds the values of `H`, and `json_path` locates
-    /// errors.
+    /// Parses a cron expression. A field written as `H` gets a value derived from a hash of
+    /// `schedule_name`. `json_path` is the expression's location, for error messages.
     ///
     /// # Errors
     /// The expression is invalid or matches no existing date.
@@ -93,7 +95,8 @@ impl Cron {
         }
         let upper = text.to_ascii_uppercase();
         let words = split_fields(&upper);
-        // Detect a pasted crontab line: no field starts with a path, but a command often does.
+        // Detect a whole crontab line pasted with its command: look after the fifth field for a
+        // word that starts like a path (`/` and a letter), which no cron field does.
         let command = words.iter().skip(5).find(|(_, word)| {
             let name = word.strip_prefix('/').and_then(|rest| rest.chars().next());
             name.is_some_and(char::is_alphabetic)
@@ -171,8 +174,8 @@ impl Cron {
         }
     }
 
-    /// Returns whether the expression matches any date. Until 2099 the calendar repeats every 28
-    /// years.
+    /// Returns whether the expression matches any date. Without a year field, checking 28 years is
+    /// enough, because until 2099 the calendar repeats every 28 years.
     fn matches_any_date(&self) -> bool {
         let years = (YEAR_FIRST..=YEAR_LAST).filter(|year| self.has_year(*year));
         let cycle = if self.years.is_some() { usize::MAX } else { 28 };
@@ -355,19 +358,21 @@ fn parse_day_fields(
     Ok(days)
 }
 
-/// Returns whether a day field counts as restricted. As in POSIX this depends on how the field is
-/// written, so `1-31` is restricted although it matches every day.
+/// Returns whether a day field restricts the days, as opposed to being a wildcard. As in POSIX this
+/// depends on how the field is written, so `1-31` counts as a restriction although it matches every
+/// day.
 fn is_restricted(item: &FieldToken<'_>) -> bool {
     !matches!(item.text, "*" | "?" | "*/1")
 }
 
-/// Returns whether a field starts with `*` or `/`. In classic cron, both day fields must then
-/// match.
+/// Returns whether a field starts with `*` or `/`. If either day field does, classic cron requires
+/// a date to match both day-of-month and day-of-week, instead of just one.
 fn starts_with_wildcard(item: &FieldToken<'_>) -> bool {
     item.text.starts_with(['*', '/'])
 }
 
-/// Explains how the day fields were interpreted, if other cron implementations would differ.
+/// Returns a note for the user on how the day-of-month and day-of-week fields were interpreted, or
+/// `None` if other cron implementations would agree.
 fn dialect_note(
     combination: DayCombination,
     days: &DayFields,

@@ -1,5 +1,5 @@
-//! Evaluates the day-of-month and day-of-week fields of a cron expression, including `L`, `W` and
-//! `#`.
+//! Evaluates the day-of-month and day-of-week fields of a cron expression, including `L` (last),
+//! `W` (nearest workday) and `#` (nth weekday of the month).
 
 use jiff::civil::Date;
 
@@ -12,13 +12,14 @@ pub(super) type DayBits = u32;
 /// Which day fields determine whether a day matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DayMatch {
-    /// Neither field is restricted.
+    /// Every day matches, because day-of-month and day-of-week are both wildcards.
     Every,
     ByDate,
     ByWeekday,
-    /// Both fields are restricted, and a match of either is enough.
+    /// Neither day-of-month nor day-of-week is a wildcard, and a day needs to match only one of
+    /// them.
     Either,
-    /// Both fields are restricted, and both must match.
+    /// Neither day-of-month nor day-of-week is a wildcard, and a day must match both.
     Both,
 }
 
@@ -28,17 +29,22 @@ pub(super) struct DayFields {
     pub rule: DayMatch,
     /// Plain days of the month. `15` sets bit 15.
     pub dates: DayBits,
-    /// Offsets from the last day of the month. `L-3` sets bit 3.
+    /// Days counted back from the end of the month, as a bit set. `L-3`, three days before the last
+    /// day, sets bit 3.
     pub from_last: u32,
-    /// Offsets from the last day, moved to the nearest workday. `L-3W` sets bit 3.
+    /// Days counted back from the end of the month and then moved to the nearest workday, as a bit
+    /// set. `L-3W`, the workday nearest to three days before the last day, sets bit 3.
     pub from_last_workday: u32,
-    /// Days that are moved to the nearest workday. `15W` sets bit 15.
+    /// Days of the month that are moved to the nearest workday, as a bit set. `15W`, the workday
+    /// nearest to the 15th, sets bit 15.
     pub near_workday: DayBits,
-    /// Plain weekdays. Bit 0 is Sunday.
+    /// Weekdays that match in every week, as a bit set. Bit 0 is Sunday.
     pub weekdays: u8,
-    /// The nth weekdays of the month. `FRI#2` sets bit 5 of `nth[1]`.
+    /// `nth[i]` is the bit set of weekdays that match on their (i + 1)th occurrence in the month.
+    /// `FRI#2`, the second Friday, sets bit 5 of `nth[1]`.
     pub nth: [u8; 5],
-    /// The last weekdays of the month. `FRIL` sets bit 5.
+    /// Weekdays that match on their last occurrence in the month, as a bit set. `FRIL`, the last
+    /// Friday, sets bit 5.
     pub last_weekdays: u8,
 }
 
@@ -56,7 +62,7 @@ impl DayFields {
         }
     }
 
-    /// Adds one list item of the day-of-month field.
+    /// Parses one comma-separated item of the day-of-month field and adds the days that it matches.
     pub fn add_day_of_month(&mut self, item: &FieldToken<'_>) -> Result<(), PlanError> {
         let text = item.text;
         if let Some(rest) = text.strip_prefix('L') {
@@ -85,7 +91,7 @@ impl DayFields {
         Ok(())
     }
 
-    /// Adds one list item of the day-of-week field.
+    /// Parses one comma-separated item of the day-of-week field and adds the days that it matches.
     pub fn add_day_of_week(&mut self, item: &FieldToken<'_>) -> Result<(), PlanError> {
         let text = item.text;
         let weekday_bit = |item: FieldToken<'_>| {

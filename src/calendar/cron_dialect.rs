@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SixFields {
-    /// 1 is Sunday. Either day-of-month or day-of-week must be `?` or `*`.
+    /// Quartz rules: weekday 1 is Sunday, and either day-of-month or day-of-week must be `?` or
+    /// `*`.
     #[default]
     Quartz,
-    /// 0 and 7 are Sunday. Both day fields must match.
+    /// Spring rules: weekdays 0 and 7 are Sunday, and a date must match both day-of-month and
+    /// day-of-week.
     Spring,
     /// Unix cron with seconds, as in node-cron. 0 and 7 are Sunday, and the day fields follow
     /// [`DayRule::Cron`].
@@ -29,7 +31,8 @@ pub enum DayRule {
     Cron,
 }
 
-/// The dialect options of a plan. The defaults apply to stored plans that have none.
+/// The options that select how a schedule's cron expressions are interpreted. A schedule that was
+/// stored without them gets the defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reading {

@@ -1,11 +1,13 @@
-//! Parses one field of a cron expression: lists, ranges, steps and `H`.
+//! Parses one field of a cron expression: lists, ranges, steps and `H` (a value derived from a hash
+//! of the schedule's name).
 
 use super::error::PlanError;
 use super::schedule_name_hash;
 
 /// The first year that cron expressions support, as in Quartz.
 pub const YEAR_FIRST: i16 = 1970;
-/// The last year that cron expressions support. Only `at` can fire after it.
+/// The last year that cron expressions support. Only a one-off time (a schedule's `at` field) can
+/// fire later.
 pub const YEAR_LAST: i16 = 2099;
 
 /// The valid values of a cron field.
@@ -43,7 +45,8 @@ const fn numeric_field(name: &'static str, low: u16, high: u16) -> CronField {
 pub(super) const SECOND: CronField = numeric_field("second", 0, 59);
 pub(super) const MINUTE: CronField = numeric_field("minute", 0, 59);
 pub(super) const HOUR: CronField = numeric_field("hour", 0, 23);
-/// The day-of-month field. The hashed value `H` only selects days that exist in every month.
+/// The day-of-month field. `H`, which picks a day from a hash of the schedule's name, only picks
+/// days that exist in every month.
 pub(super) const DAY: CronField = CronField {
     hash_max: Some(28),
     ..numeric_field("day-of-month", 1, 31)
@@ -64,7 +67,8 @@ pub(super) const WEEKDAY_QUARTZ: CronField = CronField {
     names: WEEKDAYS,
     ..numeric_field("day-of-week", 1, 7)
 };
-/// The year field. Its ranges do not wrap, and it does not support `H`.
+/// The year field. Its ranges do not wrap around, and it does not accept `H` (a value hashed from
+/// the schedule's name).
 pub(super) const YEAR: CronField = CronField {
     hash_max: None,
     ..numeric_field("year", YEAR_FIRST as u16, YEAR_LAST as u16)
@@ -174,7 +178,8 @@ impl<'a> FieldToken<'a> {
     pub fn for_each_value(&self, emit: &mut impl FnMut(u16)) -> Result<(), PlanError> {
         let (range, step) = match self.text.find('/') {
             Some(at) => {
-                // Reject larger steps, which would silently match only the first value.
+                // Reject a step above the field's maximum, which would silently match only the
+                // first value of the range.
                 let step = self.suffix(at + 1).parse_number(1, self.field.high)?;
                 (self.prefix(at), Some(step))
             }

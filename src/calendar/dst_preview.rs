@@ -15,13 +15,14 @@ const MAX_LISTED_TIMES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// The times fall in a gap and do not fire.
+    /// The times are skipped when clocks go forward, and the schedule does not fire for them.
     Skipped,
-    /// The times fall in a gap and fire once in total, at the end of the gap.
+    /// The times are skipped when clocks go forward, and the schedule fires once for all of them,
+    /// right after the change.
     MovedToEnd,
-    /// The times are repeated and fire only the first time.
+    /// The times occur twice when clocks go back, and the schedule fires only the first time.
     FiresOnce,
-    /// The times are repeated and fire both times.
+    /// The times occur twice when clocks go back, and the schedule fires both times.
     FiresTwice,
 }
 
@@ -37,9 +38,9 @@ pub struct Jump {
     pub wall_from: String,
     /// The exclusive end of the skipped or repeated local times.
     pub wall_to: String,
-    /// The number of times in that range that the expression matches.
+    /// How many of the skipped or repeated local times the cron expression matches.
     pub count: usize,
-    /// The first few of the matching times.
+    /// The first few of the skipped or repeated local times that the cron expression matches.
     pub times: Vec<String>,
 }
 
@@ -83,7 +84,8 @@ fn transition_effect(
 ) -> Option<Jump> {
     let has_fixed_hours = !cron.matches_all_hours();
     let ((from, to), effect) = match (period.gap(), period.overlap()) {
-        // An expression that matches every hour keeps its interval across a gap.
+        // When clocks go forward, an expression that matches every hour still fires at its usual
+        // interval, so there is nothing to report.
         (Some(_), _) if !has_fixed_hours => return None,
         (Some(gap), _) => match plan.dst.gap {
             Gap::Skip => (gap, Effect::Skipped),

@@ -1,4 +1,5 @@
-//! The error type for invalid plans, with the location, the value found and what was expected.
+//! The error type for invalid schedule timing rules, with the location, the value found and what
+//! was expected.
 
 use std::fmt;
 

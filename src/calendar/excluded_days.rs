@@ -1,4 +1,4 @@
-//! Dates and weekdays on which a plan does not fire.
+//! Dates and weekdays on which a schedule does not fire.
 
 use jiff::civil::{Date, DateTime};
 use serde::{Deserialize, Serialize};

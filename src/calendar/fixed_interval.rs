@@ -6,11 +6,12 @@ use super::schedule_name_hash;
 use crate::model::Span;
 use crate::model::limits::EVERY_MIN;
 
-/// A fixed interval with an optional phase: `90s`, `90s phase 10s` or `90s phase H`.
+/// A fixed interval, optionally shifted by an offset: `90s`, `90s phase 10s` or `90s phase H`,
+/// where `H` derives the offset from a hash of the schedule's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FixedInterval {
     period: i64,
-    /// The offset from the anchor in milliseconds. Less than the period.
+    /// How far occurrences are shifted from `anchor`, in milliseconds. Less than the period.
     phase: i64,
     /// The time from which periods are counted: the plan's start, or the Unix epoch.
     anchor: i64,

@@ -1,4 +1,4 @@
-//! Forecasts the number of occurrences per second across many plans, to find load peaks.
+//! Forecasts the number of occurrences per second across many schedules, to find load peaks.
 
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -12,8 +12,8 @@ use crate::model::{Span, Time};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Forecast {
     pub from: Time,
-    /// The exclusive end of the counted range. Earlier than requested if the enumeration limit was
-    /// reached.
+    /// The exclusive end of the counted range. Earlier than requested if counting stopped at its
+    /// limit on the number of occurrences.
     pub until: Time,
     pub occurrences: u64,
     /// The busiest seconds and their occurrence counts, busiest first.
@@ -37,7 +37,7 @@ pub fn forecast<'a>(
     let mut heap: BinaryHeap<Reverse<(Time, usize)>> = BinaryHeap::new();
     let mut cursors: Vec<(&Plan, Occurrences<'a>)> = Vec::new();
     for plan in plans {
-        // Jitter can move an earlier occurrence into the range.
+        // Start searching before the range, because jitter can delay an earlier occurrence into it.
         let early = Time(from.0.saturating_sub(plan.jitter().0));
         let mut occurrences = plan.since(early).without_limit();
         heap.extend(occurrences.next().map(|at| Reverse((at, cursors.len()))));
@@ -51,7 +51,8 @@ pub fn forecast<'a>(
             break;
         }
         if enumerated == OCCURRENCES_ENUMERATED_MAX {
-            // The counts are complete up to the start of this occurrence's second.
+            // Counting stops at this occurrence, so end the reported range at the start of its
+            // second, which is only partly counted.
             complete_until = Time(planned.0 / 1_000 * 1_000);
             break;
         }

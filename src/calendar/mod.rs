@@ -54,12 +54,12 @@ mod named_calendar;
 mod named_calendar_storage;
 mod normalise_cron;
 mod occurrence_times;
-mod plan_spec;
 mod schedule_name_hash;
-mod stored_plan;
+mod stored_timing_rules;
 #[cfg(test)]
 mod tests;
 mod time_zone;
+mod unparsed_timing_rules;
 
 pub use compare_occurrences::{Difference, Foreseen, Move, compare, moved};
 pub use cron::Dialect;
@@ -74,6 +74,6 @@ pub use named_calendar_storage::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
 pub use occurrence_times::{Count, Occurrences, Plan};
-pub use plan_spec::PlanSpec;
-pub use stored_plan::{from_text, to_text};
+pub use stored_timing_rules::{from_text, to_text};
 pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
+pub use unparsed_timing_rules::PlanSpec;

@@ -1,9 +1,9 @@
 //! Named calendars: shared sets of days, hours and freeze periods during which schedules do not
 //! run.
 //!
-//! A plan without attached calendars yields all its occurrences, which is what the run history
-//! accounts for. [`Plan::ruling`](super::Plan::ruling) reports how the calendars affect each one,
-//! and previews omit the excluded ones.
+//! A plan (a schedule's parsed timing rules) ignores calendars until they are attached to it. The
+//! run history accounts for every occurrence, including excluded ones, while previews omit those.
+//! [`Plan::ruling`](super::Plan::ruling) reports how the calendars affect one occurrence.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -62,7 +62,8 @@ pub struct Freeze {
 pub struct Calendar {
     zone: Option<Zone>,
     days: Exclusions,
-    /// Half-open ranges, in seconds since local midnight. A range may wrap past midnight.
+    /// The excluded hours of each day, as half-open ranges in seconds since local midnight. A range
+    /// may wrap past midnight.
     hours: Vec<(i64, i64)>,
     freezes: Vec<Freeze>,
 }
@@ -137,7 +138,8 @@ impl Calendar {
             false if time >= *from => Some(DAY_SECONDS - time + to),
             false => (time < *to).then(|| to - time),
         });
-        // Stop at the next offset change, which shifts the local time.
+        // End the excluded period no later than the zone's next change of UTC offset, because the
+        // remaining time was computed with the current offset.
         remaining.map(|remaining| (second + remaining).min(zone.period_at(second).end) * 1_000)
     }
 }
@@ -204,7 +206,7 @@ impl CalendarsSpec {
     }
 }
 
-/// The decision for an occurrence that a calendar excludes.
+/// What happens to a schedule's occurrence that falls on a time which a calendar excludes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ruling {
     /// The name of the calendar that excludes the occurrence.

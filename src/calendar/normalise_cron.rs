@@ -3,8 +3,9 @@
 use super::error::PlanError;
 use super::time_zone::Zone;
 
-/// Blanks out a `CRON_TZ=` prefix and replaces Unicode look-alike characters with ASCII. Columns
-/// are preserved for error messages.
+/// Overwrites a `CRON_TZ=` prefix with spaces, and replaces Unicode look-alike characters with
+/// ASCII. Every character keeps its position, so that columns in error messages match the original
+/// text.
 pub(super) fn normalise_expression(text: &str) -> String {
     let mut normalised: String = text.chars().map(to_ascii).collect();
     if let Some((from, to)) = zone_prefix_range(&normalised) {
@@ -43,7 +44,8 @@ fn zone_prefix_range(text: &str) -> Option<(usize, usize)> {
     known.then_some((from, from + end))
 }
 
-/// Removes zero steps. In Quartz, `0/0` means just the value 0.
+/// Removes steps of zero (`/0`) from a cron expression. Quartz accepts them, and reads `0/0` as
+/// just the value 0.
 fn without_zero_steps(text: &str) -> String {
     if !text.contains("/0") {
         return text.to_owned();
@@ -65,11 +67,11 @@ fn is_value(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric())
 }
 
-/// Normalises expressions and a zone into a form that earlier versions can also parse. Input that
-/// they already accept is left unchanged.
+/// Normalises cron expressions and a time zone into a form that earlier horolog releases can also
+/// parse. Input that those already accept is left unchanged.
 ///
 /// # Errors
-/// An expression names a zone that conflicts with the plan's or another expression's.
+/// An expression names a zone that conflicts with `zone` or with another expression's.
 pub(super) fn normalise_for_storage(
     crons: &[String],
     zone: Option<&str>,

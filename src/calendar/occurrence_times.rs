@@ -1,5 +1,5 @@
-//! Plans, which turn cron expressions, intervals, a time zone and a DST policy into occurrence
-//! times.
+//! `Plan`, the parsed timing rules of a schedule. It computes occurrence times from cron
+//! expressions, intervals, a time zone and a DST policy.
 
 use serde::Serialize;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use super::excluded_days::Exclusions;
 use super::fixed_interval::FixedInterval;
 use super::named_calendar::{AttachedCalendars, Calendar, CalendarsSpec, Ruling, Then};
 use super::normalise_cron::normalise_expression;
-use super::plan_spec::PlanSpec;
 use super::schedule_name_hash;
 use super::time_zone::{Dst, Gap, OffsetPeriod, Overlap, Zone};
+use super::unparsed_timing_rules::PlanSpec;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{
     EXPRESSIONS_MAX, NEXT_DAY_WITHIN, OCCURRENCES_ENUMERATED_MAX, PASSED_OVER_MAX,
@@ -26,7 +26,7 @@ const WEEKDAY_NAMES: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat
 /// An upper bound on any zone's offset from UTC, in seconds.
 const MAX_OFFSET_SECONDS: i64 = 26 * 3_600;
 
-/// One source of occurrences in a plan.
+/// One timing rule of a schedule: a cron expression, a fixed interval or a single time.
 #[derive(Clone, Debug)]
 pub(super) enum PlanRule {
     Cron(Cron),
@@ -45,8 +45,8 @@ pub struct Plan {
     pub(super) dst: Dst,
     pub(super) exclusions: Exclusions,
     pub(super) calendars: Option<CalendarsSpec>,
-    /// The named calendars that the plan observes. Occurrences that they exclude, and do not
-    /// postpone, are omitted.
+    /// The named calendars (such as holidays) that apply to this schedule. An occurrence that they
+    /// exclude is omitted, unless it is postponed to another day.
     attached: Option<AttachedCalendars>,
     /// The inclusive start and exclusive end of the plan, in epoch milliseconds.
     active_range: (i64, i64),
@@ -55,8 +55,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Parses and validates a plan. `name`, such as `group.name`, seeds `H` and the jitter, and may
-    /// be empty if neither is used.
+    /// Parses and validates a schedule's timing rules. `name` is the schedule's name, such as
+    /// `group.name`. It is hashed to choose the jitter and the value of cron fields written as `H`,
+    /// and may be empty if neither is used.
     ///
     /// # Errors
     /// An expression, zone or date is invalid, a limit is exceeded, or a rule never fires.
@@ -166,8 +167,8 @@ impl Plan {
         notes.collect()
     }
 
-    /// Returns whether the expressions match different days in `other`, a plan with the same
-    /// expressions and other dialect options.
+    /// Returns whether the day fields of the cron expressions mean different days in this plan and
+    /// in `other`. `other` must have the same expressions, parsed with different dialect options.
     pub fn means_other_days(&self, other: &Plan) -> bool {
         let days = |plan: &Plan| -> Vec<_> {
             let crons = plan.rules.iter().filter_map(|(_, rule)| match rule {
@@ -263,7 +264,7 @@ impl Plan {
         self.jitter
     }
 
-    /// Replaces the zone, to simulate a change of its rules.
+    /// Replaces the time zone, so that tests can simulate a change of the zone's rules.
     #[cfg(test)]
     pub(super) fn with_zone(self, zone: Zone) -> Plan {
         Plan { zone, ..self }
@@ -363,13 +364,15 @@ impl Plan {
         None
     }
 
-    /// Returns the next time worth searching from: `end`, or later if nothing can match before
-    /// then. Without this, a rare expression would visit every offset change of every year.
+    /// Returns the time at which to continue searching for a match of `cron` after a period of
+    /// constant UTC offset ends at `end`. This is `end`, or a later time if nothing can match
+    /// before then. Without skipping, a rarely matching expression would visit every offset change
+    /// of every year.
     fn skip_ahead(&self, cron: &Cron, end: i64, offset: i64) -> Option<i64> {
         if end >= SEARCH_HORIZON {
             return None;
         }
-        // A lower bound on all local times after `end`.
+        // No local time after `end` can be earlier than this, however the UTC offset changes.
         let earliest_local = end + offset - 2 * MAX_OFFSET_SECONDS;
         let next = cron.at_or_after(earliest_local, &self.exclusions)?;
         Some(end.max(next - MAX_OFFSET_SECONDS))
@@ -429,8 +432,8 @@ impl Plan {
         }
     }
 
-    /// Finds the day to which an excluded occurrence is postponed. If the schedule already has an
-    /// occurrence at that time, the two are coalesced.
+    /// Finds the next allowed day for an occurrence that a calendar excludes, keeping its local
+    /// time. If the schedule already fires at that time, the two are coalesced into one run.
     fn postpone(&self, attached: &AttachedCalendars, planned: i64) -> Instead {
         for days in 1..=NEXT_DAY_WITHIN {
             let Some(second) = self.zone.add_local_days(planned.div_euclid(1_000), days) else {
@@ -476,8 +479,8 @@ impl Plan {
         rules.any(|(_, rule)| self.next_planned(rule, at, &mut None) == Some(at))
     }
 
-    /// If the calendars drop the occurrence at `at`, returns the time from which to resume the
-    /// search, in epoch milliseconds.
+    /// If a calendar excludes the occurrence at `at` without postponing it, returns the time from
+    /// which to search for the next occurrence, in epoch milliseconds.
     fn resume_after_exclusion(&self, at: i64) -> Option<i64> {
         let attached = self.attached.as_ref()?;
         let (_, until) = attached.find_exclusion(at, &self.zone)?;
@@ -493,7 +496,7 @@ impl Plan {
 
 /// 2100-01-01T00:00:00Z in epoch seconds: the end of the supported range.
 const RANGE_END: i64 = 4_102_444_800;
-/// The time at which the supported range has ended in every time zone.
+/// The epoch second by which the year 2099, the last supported one, has ended in every time zone.
 const SEARCH_HORIZON: i64 = RANGE_END + MAX_OFFSET_SECONDS;
 const _: () = assert!(YEAR_LAST == 2099);
 
@@ -543,8 +546,8 @@ impl<'a> Occurrences<'a> {
         }
     }
 
-    /// Accounts for `runs` past runs, so that iteration ends when the plan's `max_runs` is reached.
-    /// By default, no past runs are assumed.
+    /// Tells the iterator that the schedule has already run `runs` times, so that it stops when the
+    /// total reaches `max_runs`. The default is zero.
     pub fn having_run(self, runs: u64) -> Occurrences<'a> {
         let limit = self.plan.max_runs.unwrap_or(u64::MAX);
         let remaining = limit.saturating_sub(runs);

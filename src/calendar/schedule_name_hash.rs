@@ -1,5 +1,5 @@
-//! Deterministic hashing of schedule names, for `H` fields and jitter. Results must be the same on
-//! every node and in every release.
+//! Deterministic hashing of schedule names, which chooses each schedule's jitter and the value of
+//! cron fields written as `H`. Results must be the same on every node and in every release.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,7 +17,8 @@ pub(super) fn hash_below(schedule_name: &str, purpose: &str, bound: u64) -> u64 
 mod tests {
     use super::*;
 
-    /// Changing these values would move every schedule that uses `H` or jitter.
+    /// The hashes must never change: that would shift the fire times of every schedule that uses
+    /// jitter or a hashed (`H`) cron field.
     #[test]
     fn hash_values_are_stable() {
         let values = ["minute", "hour", "second"].map(|field| hash_below("shop.report", field, 60));

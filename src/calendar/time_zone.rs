@@ -77,10 +77,11 @@ fn windows_to_iana(name: &str) -> Option<&'static str> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Gap {
-    /// Occurrences in the gap do not fire.
+    /// Occurrences at the skipped local times do not fire.
     #[default]
     Skip,
-    /// Occurrences in the gap fire once in total, at the end of the gap.
+    /// The schedule fires once, right after the clock change, for all occurrences at the skipped
+    /// local times.
     After,
 }
 
@@ -88,10 +89,10 @@ pub enum Gap {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Overlap {
-    /// Occurrences fire only the first time.
+    /// An occurrence at a repeated local time fires only the first time that the clock shows it.
     #[default]
     Once,
-    /// Occurrences fire both times.
+    /// An occurrence at a repeated local time fires both times that the clock shows it.
     Twice,
 }
 
@@ -207,7 +208,8 @@ impl Zone {
     /// Returns the offset period that contains an epoch second.
     pub fn period_at(&self, second: i64) -> OffsetPeriod {
         let at = |second| Timestamp::from_second(second).unwrap_or(Timestamp::MAX);
-        // `preceding` and `following` both exclude the given time itself.
+        // Add one second so that a transition exactly at `second` is found: `preceding` and
+        // `following` both exclude the given time itself.
         let start = self.tz.preceding(at(second.saturating_add(1))).next();
         let start = start.map_or(i64::MIN, |change| change.timestamp().as_second());
         let end = self.tz.following(at(second)).next();
@@ -229,7 +231,8 @@ impl Zone {
             return i64::MAX;
         };
         let midnight = self.tz.to_ambiguous_timestamp(midnight.at(0, 0, 0, 0));
-        // If midnight is repeated, its first instance may already have passed.
+        // If a clock change makes midnight occur twice, the first one may already have passed, so
+        // consider both.
         let both = [midnight.earlier(), midnight.later()];
         let both = both.into_iter().flatten().map(|at| at.as_second());
         both.filter(|at| *at > second).min().unwrap_or(second + 1)

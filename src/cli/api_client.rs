@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::input_parsing::parse_pairs;
+use super::flag_and_file_input::parse_pairs;
 use super::print_table::enable_wide;
 use super::problem_message::{describe_problem, without_json_position};
 use super::terminal_output::print_data;
@@ -163,7 +163,8 @@ pub struct ApiResponse {
 }
 
 impl ApiClient {
-    /// Creates a client. Also applies `--wide` to all later tables of this process.
+    /// Creates a client. As a side effect, `--wide` turns off the width limit for every table that
+    /// this process prints afterwards.
     ///
     /// # Errors
     /// Fails if the URL or the CA file is invalid.
@@ -265,7 +266,8 @@ fn problem_to_error(status: StatusCode, body: &str, keep_positions: bool) -> any
             };
             describe_problem(&title, status.as_u16(), detail)
         }
-        // A proxy in front of the server can send any body.
+        // The body is not one of the API's JSON errors, perhaps because a proxy sent it, so report
+        // only the status.
         Err(_) => format!("the server returned {status}"),
     };
     match status.is_client_error() {

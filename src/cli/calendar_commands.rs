@@ -11,7 +11,7 @@ use super::UsageError;
 use super::api_client::{
     ApiClient, ApiRequest, ApiResponse, RemoteCommand, RequestRejected, api_path,
 };
-use super::input_parsing::read_input;
+use super::flag_and_file_input::read_input;
 use super::terminal_output::{cell, print_fields, print_rows};
 use crate::api::models::{CalendarDto, CalendarList, CalendarVersions, CalendarView, FreezeDto};
 use crate::model::Time;

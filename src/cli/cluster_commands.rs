@@ -67,7 +67,8 @@ pub enum ClusterCommand {
     ///
     /// The exit status is 1 if a problem could not be repaired.
     Check,
-    /// Runs a maintenance job now: on the contacted node, or on the leader if it is a leader job.
+    /// Runs a maintenance job now. It runs on the node that receives the request, unless it is a
+    /// job that only the leader runs.
     Run {
         /// Maintenance job to run.
         job: MaintenanceJobArg,
@@ -77,7 +78,7 @@ pub enum ClusterCommand {
 /// A maintenance job that nodes normally run periodically.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum MaintenanceJobArg {
-    /// Load the tasks that are due soon.
+    /// Load the tasks that are due soon from disk into memory.
     Load,
     /// Redispatch due tasks that no node is working on.
     Watchdog,
@@ -178,7 +179,8 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
 /// Periodically prints the catch-up progress of a new node. A large state can take hours.
 async fn report_catch_up(server: &ApiClient, id: u64) -> Infallible {
     loop {
-        #[allow(clippy::disallowed_methods)] // Polls over HTTP.
+        #[allow(clippy::disallowed_methods)]
+        // Progress is polled over HTTP, so there is no event to wait for.
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let response = server.get("/v1/cluster").await;
         let Ok(cluster) = response.and_then(|response| response.parse::<ClusterDto>()) else {

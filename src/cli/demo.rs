@@ -10,7 +10,7 @@ use std::io::{IsTerminal as _, stderr, stdout};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-use super::local_cluster::{LocalCluster, LocalNodeHandle};
+use super::spawn_local_nodes::{LocalCluster, LocalNodeHandle};
 use super::terminal_output::{StdoutError, plural, print_line, try_print_data};
 use super::test_receiver::{ReceivedRequest, format_micros};
 use crate::api::models::ClusterDto;
@@ -19,8 +19,8 @@ use crate::node::SystemClock;
 
 /// Number of tasks submitted at the beginning.
 const INITIAL_TASKS: u64 = 60;
-/// The initial tasks are due within this period. It is also the delay with which each later task is
-/// submitted.
+/// The demo's first batch of tasks is due within this period. Each later task is submitted this
+/// long before it is due.
 const INITIAL_PERIOD: Span = Span::seconds(20);
 /// Delay until the first task is due, which leaves time to read the preceding output.
 const FIRST_DELAY: Span = Span::seconds(2);
@@ -164,7 +164,7 @@ async fn submit(nodes: &RefCell<LocalCluster>, plan: &DemoPlan, output: &DemoOut
         let accepted = async {
             // Retrying is idempotent, because the task has an id.
             while post_to_any_node(nodes, "/v1/tasks", &task).await.is_err() {
-                #[allow(clippy::disallowed_methods)] // Retry delay.
+                #[allow(clippy::disallowed_methods)] // This sleep is the delay between retries.
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
@@ -204,12 +204,13 @@ async fn print_deliveries(
     while let Some(call) = calls.recv().await {
         let task = call.task.as_ref().filter(|task| task.app == APP);
         let Some(task) = task else {
-            // Not a demo task: the user submitted it.
+            // This request is not for a demo task, so the user caused it. Print it in full.
             output.print_request(&call, "")?;
             continue;
         };
         if !(task.id.starts_with(ID_PREFIX) && task.id.ends_with(&id_suffix)) {
-            // A run of the demo's schedule, or a task from an earlier demo.
+            // This is a run of the demo's schedule or a task from an earlier demo, so show it
+            // without counting it.
             output.show_latest(&call)?;
             continue;
         }
@@ -232,7 +233,8 @@ async fn print_deliveries(
             delayed.push((task.late_us, task.id.clone()));
         } else {
             output.show_latest(&call)?;
-            // Wait until all due tasks have fired.
+            // Summarise the late deliveries once the cluster has caught up, that is, once every
+            // task due so far has fired.
             if fired >= plan.due_by(call.at)
                 && let Some((max_late, id)) = delayed.iter().max()
             {

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::local_cluster::LocalCluster;
+use super::spawn_local_nodes::LocalCluster;
 use super::terminal_output::{print_line, print_note};
 use super::test_receiver::{ResponseArgs, listen};
 use super::{block_on, demo};
 
-/// Offset of the receiver's port from `--port`; above the ports of all nine possible nodes.
+/// The test webhook receiver listens on `--port` plus this offset, which is above the ports of all
+/// nine possible nodes.
 const RECEIVER_PORT_OFFSET: u16 = 50;
 /// How often the node processes are checked for exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -107,7 +108,8 @@ async fn run_until_stopped(
         }
         print_line(&example_command(&nodes.borrow().nodes[0].url, &receiver));
         while let Some(call) = calls.recv().await {
-            // A script that waited for `ready` may have closed the pipe. Keep the nodes running.
+            // Ignore a write error and keep the nodes running: a script may have closed standard
+            // output after reading the `ready` line.
             let _ = call.print();
         }
         Ok(())
@@ -160,7 +162,8 @@ async fn supervise(
             };
             status.suspend(|| print_note(&format!("node {id} exited; {hint}")));
         }
-        #[allow(clippy::disallowed_methods)] // Polls for process exit.
+        #[allow(clippy::disallowed_methods)]
+        // This sleep is the interval between checks for exited processes.
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

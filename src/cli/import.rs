@@ -35,7 +35,7 @@ use crate::model::limits::TASK_BYTES_MAX;
 
 /// Maximum number of tasks in a batch.
 const BATCH_LINES: usize = 1_000;
-/// Maximum size of a batch. The task that reaches this size is still included.
+/// A batch is closed once it reaches this many bytes, so its last task may take it over the limit.
 const BATCH_BYTES: usize = 8 << 20;
 /// Extra request timeout for a batch.
 const BATCH_TIMEOUT: Span = Span::minutes(2);
@@ -75,7 +75,8 @@ struct ImportCounts {
 struct Importer {
     server: ApiClient,
     lines: TaskReader,
-    /// Tasks that were read ahead.
+    /// Tasks that were read while skipping the lines that an earlier run imported, and that still
+    /// have to be sent.
     read_ahead: VecDeque<NumberedTask>,
     progress_file: ProgressFile,
     rejects: Option<File>,
@@ -231,7 +232,8 @@ impl Importer {
                 );
             }
             if attempt > 0 {
-                #[allow(clippy::disallowed_methods)] // Backs off from a busy server.
+                #[allow(clippy::disallowed_methods)]
+                // This sleep is the back-off before retrying a busy server.
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             waiting = self.send_once(waiting).await?;
@@ -304,7 +306,8 @@ impl Importer {
 fn parse_batch_result(line: &str) -> Result<BatchResult> {
     const UNEXPECTED: &str = "the server's response contains a line that is not a batch result";
     match serde_json::from_str(line) {
-        // An incomplete problem can parse as `Accepted`; it must not be recorded as imported.
+        // An error object with missing fields can deserialise as `Accepted`, so check the status
+        // before recording the task as imported.
         Ok(BatchResult::Accepted(line)) if !matches!(line.status, 200 | 201) => bail!(UNEXPECTED),
         Ok(result) => Ok(result),
         Err(error) if error.is_data() => Err(error).context(UNEXPECTED),

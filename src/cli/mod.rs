@@ -11,14 +11,14 @@ mod bridge_commands;
 mod bulk_actions;
 mod calendar_commands;
 mod cluster_commands;
+mod consumer_shard_sets;
 mod demo;
 mod dev_cluster;
+mod flag_and_file_input;
 mod generate_certs;
 mod help_examples;
 mod import;
-mod input_parsing;
 mod inspect_log;
-mod local_cluster;
 mod print_table;
 mod problem_message;
 mod queue_commands;
@@ -26,8 +26,8 @@ mod recover_quorum;
 mod run_node;
 mod schedule;
 mod schedule_audit;
-mod shard_sets;
 mod signing_keys;
+mod spawn_local_nodes;
 mod task;
 mod terminal_output;
 mod test_receiver;
@@ -76,7 +76,7 @@ enum Command {
     /// Submits, inspects and updates tasks.
     Task(RemoteCommand<task::TaskCommand>),
     /// Manages shard sets, which partition tasks among consumers.
-    Shards(RemoteCommand<shard_sets::ShardsCommand>),
+    Shards(RemoteCommand<consumer_shard_sets::ShardsCommand>),
     /// Manages schedules and previews cron expressions.
     Schedule(RemoteCommand<schedule::ScheduleCommand>),
     /// Manages calendars: holidays and freeze periods shared by schedules.
@@ -137,7 +137,8 @@ struct UsageError(String);
 
 /// Parses the process arguments and runs the command.
 pub fn run() -> ExitCode {
-    // Storage code reports file corruption as an error, so suppress the panic backtrace.
+    // The storage code catches panics caused by corrupt files and returns them as errors, so
+    // install a hook that does not print their backtraces.
     crate::log::install_engine_panic_hook();
     // Exits with status 2 on a usage error.
     let matches = help_examples::add_to_help(Cli::command()).get_matches();
@@ -148,7 +149,7 @@ pub fn run() -> ExitCode {
         Command::Receiver(args) => block_on(test_receiver::run(args)),
         Command::Bench(args) => bench::run(&args),
         Command::Task(args) => block_on(task::run(args)),
-        Command::Shards(args) => block_on(shard_sets::run(args)),
+        Command::Shards(args) => block_on(consumer_shard_sets::run(args)),
         Command::Schedule(args) => block_on(schedule::run(args)),
         Command::Calendar(args) => block_on(calendar_commands::run(args)),
         Command::Top(args) => block_on(top_dashboard::run(args)),
@@ -211,8 +212,8 @@ mod tests {
         Cli::command().debug_assert();
     }
 
-    /// The command lines include the old names of renamed subcommands, which must keep working as
-    /// aliases.
+    /// Command lines from earlier releases must still parse. Some use the old names of renamed
+    /// subcommands, which are kept as aliases.
     #[test]
     fn released_command_lines_still_parse() {
         for line in [

@@ -62,7 +62,7 @@ pub fn render_table<'a>(
     }
     let widths = table.column_max_content_widths();
     let named = || header.iter().copied().zip(&widths);
-    // No gap follows the last column.
+    // Each column is counted with a gap after it, but the last has none, so allow one extra gap.
     let mut remaining = max_width.map_or(u16::MAX, |max_width| max_width.saturating_add(GAP));
     if max_width.is_some() {
         let required = named().filter(|(name, _)| REQUIRED_COLUMNS.contains(name));

@@ -27,10 +27,10 @@ pub enum QueueCommand {
     Update {
         /// Queue name.
         queue: String,
-        /// Maximum number of concurrent leases.
+        /// Maximum number of tasks leased to workers at the same time.
         #[arg(long, value_name = "N")]
         concurrency: Option<String>,
-        /// Rate limit for leases, such as 500/s, 30/m or 10/h.
+        /// Maximum rate at which tasks are leased to workers, such as 500/s, 30/m or 10/h.
         #[arg(long)]
         rate: Option<String>,
         /// Maximum number of due tasks waiting for a worker.
@@ -39,13 +39,14 @@ pub enum QueueCommand {
         /// Maximum number of concurrent leases per fairness key (such as a tenant).
         #[arg(long, value_name = "N")]
         key_concurrency: Option<String>,
-        /// Rate limit for leases per fairness key.
+        /// Maximum rate at which tasks are leased to workers, per fairness key (such as a tenant).
         #[arg(long, value_name = "RATE")]
         key_rate: Option<String>,
         /// Maximum number of due tasks waiting per fairness key.
         #[arg(long, value_name = "N")]
         key_waiting: Option<String>,
-        /// Duration of a lease, unless the worker extends it.
+        /// How long a worker may hold a task before its lease expires, unless the worker extends
+        /// it.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         lease: Option<Span>,
         /// Relative weight: how often this queue is tried first when a worker polls several queues.
@@ -76,8 +77,8 @@ pub enum QueueCommand {
     },
 }
 
-/// A queue with its settings as plain JSON, so that an update keeps those that this version does
-/// not know.
+/// A queue with its settings as plain JSON, so that an update preserves settings which this CLI
+/// version does not know.
 #[derive(Deserialize)]
 struct EditableQueue {
     settings: Value,

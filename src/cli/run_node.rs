@@ -88,8 +88,8 @@ async fn serve(config: Config, removed_status: i32, stop_with_stdin: bool) -> Re
         std::process::exit(status);
     });
     let mut hangups = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
-    // Install the handlers before starting: the node may become ready before this task first
-    // yields.
+    // Install the signal handlers before starting the node. It may report that it is ready before
+    // this task first yields, and a stop signal could follow immediately.
     let listen = |kind| signal(kind).context("cannot listen for signals");
     let signals = [
         listen(SignalKind::interrupt())?,
@@ -100,7 +100,8 @@ async fn serve(config: Config, removed_status: i32, stop_with_stdin: bool) -> Re
         node = Node::start(config, fault) => node?,
         () = &mut stop => return Ok(()),
     };
-    // The test harnesses of the Go and Java clients parse this line for the address.
+    // Do not reword this message: the test harnesses of the Go and Java clients read the node's
+    // address from it.
     tracing::info!(id, %dir, http = %node.http(), "node started and takes part in the cluster");
     loop {
         tokio::select! {

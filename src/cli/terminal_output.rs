@@ -1,5 +1,5 @@
 //! Terminal output: results go to standard output, notes and errors to standard error. Tables are
-//! in `table`.
+//! in `print_table`.
 //!
 //! Labels, reasons and errors are untrusted, since any client that submits tasks controls them.
 //! Control characters are therefore escaped in human-readable output. JSON output is printed
@@ -107,13 +107,15 @@ pub fn cell(field: &impl Serialize) -> String {
         Ok(Value::Null) => String::new(),
         Ok(Value::String(text)) => text,
         Ok(other) => other.to_string(),
-        // User-supplied JSON can be too deep for a `Value`, or have too large a number.
+        // Serialise directly if the field does not fit in a `Value`: user-supplied JSON can be
+        // nested too deeply or contain too large a number.
         Err(_) => serde_json::to_string(field).unwrap_or_default(),
     };
     escape_inline(&text)
 }
 
-/// Like `cell`, for a stored error or reason, which is shown in its display wording.
+/// Formats an error or reason from the cluster state as a table cell, first translating the stored
+/// text into the wording shown to users.
 pub fn stored_cell(stored: Option<&str>) -> String {
     cell(&stored.map(display_text))
 }

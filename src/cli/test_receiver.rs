@@ -54,7 +54,8 @@ pub(super) struct ReceivedRequest {
     pub(super) at: Time,
     method: Method,
     path: String,
-    /// `None` if the request did not come from a node.
+    /// The task details from the request's headers, or `None` if the request did not come from a
+    /// horolog node.
     pub(super) task: Option<DeliveryHeaders>,
     body: String,
     status: StatusCode,
@@ -133,7 +134,8 @@ async fn handle_request(State(state): State<Arc<ReceiverState>>, request: Reques
     // The channel is closed only while the process is exiting.
     let _ = state.sender.send(call).await;
     if let Some(delay) = state.responses.delay {
-        #[allow(clippy::disallowed_methods)] // The delay that `--delay` requests.
+        #[allow(clippy::disallowed_methods)]
+        // This sleep is the response delay that `--delay` requests.
         tokio::time::sleep(delay.std()).await;
     }
     status

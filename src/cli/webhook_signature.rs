@@ -6,7 +6,7 @@ use clap::Args;
 use std::path::PathBuf;
 
 use super::UsageError;
-use super::input_parsing::read_input;
+use super::flag_and_file_input::read_input;
 use super::terminal_output::{print_data, print_line};
 use crate::executor::signing::Secret;
 use crate::model::{Clock as _, Span, Time};
@@ -146,7 +146,8 @@ pub fn verify(args: &VerifyArgs) -> Result<()> {
 }
 
 fn read_body(file: Option<&PathBuf>) -> Result<Vec<u8>> {
-    // Avoid `input::read_input`: it strips a byte order mark, which would change the signed bytes.
+    // Read the file directly, because `read_input` strips a byte order mark, which would change the
+    // signed bytes.
     let name = |file: &PathBuf| format!("cannot read {}", file.display());
     match file {
         None => Ok(Vec::new()),

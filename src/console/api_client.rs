@@ -20,7 +20,8 @@ use crate::model::{Clock, Time};
 
 /// Name of the session cookie.
 pub const SESSION_COOKIE: &str = "horolog";
-/// Header sent by an auto-refreshing page, with the hash of its current content.
+/// Request header that a page sends when it refreshes itself. Its value is the hash of the content
+/// that the page currently shows.
 const REFRESH_HEADER: &str = "x-again";
 /// Maximum size of an API response that a page reads.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -215,14 +216,14 @@ pub struct Visitor {
     pub url: String,
     /// For an automatic refresh, the hash of the content that the browser already has.
     pub refresh_hash: Option<String>,
-    /// Why the page may be out of date, if the node could not catch up.
+    /// If this node could not catch up with the leader, the reason why the page may be out of date.
     pub stale: Option<String>,
     started: Duration,
 }
 
 impl Visitor {
-    /// Returns true if the visitor has the role `needs`, for `app` if the action concerns one
-    /// application.
+    /// Returns true if the visitor has at least the role `needs`. If `app` is given, the visitor
+    /// must also be allowed to change that application.
     pub fn is_allowed(&self, needs: VisitorRole, app: Option<&str>) -> bool {
         let covered = || match app {
             Some(app) => self.apps.iter().any(|own| own == app),
@@ -303,7 +304,8 @@ pub fn check_origin(site: &ConsoleState, headers: &HeaderMap) -> Result<(), Stri
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let (origin, host) = (text(header::ORIGIN), text(header::HOST));
     let from = origin.and_then(|origin| Some(origin.split_once("://")?.1));
-    // The port must match too: another program on the same host also receives the cookie.
+    // Compare the port as well as the host: browsers also send the session cookie for forms served
+    // by another program on the same host.
     let listed = |from: &str| site.names.iter().any(|own| own.eq_ignore_ascii_case(from));
     if from.is_some_and(|from| Some(from) == host || listed(from)) {
         return Ok(());

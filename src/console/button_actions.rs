@@ -23,7 +23,8 @@ pub type FormFields = BTreeMap<String, String>;
 /// Time limit for counting the items that a bulk action would affect.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A bulk route. Each request handles one page of items and returns a cursor.
+/// An API route that applies an action to many items. Each request handles one page of them and
+/// returns a cursor for the next.
 #[derive(Clone, Copy)]
 enum BulkRoute {
     Tasks,
@@ -51,8 +52,8 @@ impl BulkRoute {
     }
 }
 
-/// An API request decoded from a form. The `call` field holds method and path; fields prefixed with
-/// `text.`, `json.` or `list.` form the body.
+/// An API request decoded from an HTML form. The form field `call` holds the method and path. Form
+/// fields whose names start with `text.`, `json.` or `list.` become the fields of the JSON body.
 struct FormRequest {
     method: Method,
     path: String,
@@ -179,7 +180,7 @@ pub async fn execute(
     };
     match (result, fields.get("shows")) {
         (Ok(_), None) => Redirect::to(return_path(&fields)).into_response(),
-        // The API returns a new token only once.
+        // Show a newly created token right away, because the API returns it only once.
         (Ok(response), Some(_)) => {
             let body = parse_response(&response).map(|created: CreatedToken| {
                 html! {

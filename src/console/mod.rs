@@ -84,7 +84,8 @@ async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, CSP),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // With `no-referrer` forms would be sent with `Origin: null`.
+        // Do not use `no-referrer`: browsers would then send forms with `Origin: null`, which fails
+        // the CSRF check.
         (header::REFERRER_POLICY, "same-origin"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));

@@ -1,4 +1,5 @@
-//! Merges the per-node results of a broadcast attempt into one outcome event.
+//! Merges the results of a broadcast attempt, which runs once on each of several nodes, into one
+//! outcome event.
 
 use std::sync::Arc;
 
@@ -10,11 +11,13 @@ use crate::model::{Accepted, AttemptEnd, Done, Event, Failed, NodeId, Span, Time
 /// The result of a broadcast attempt on one node.
 pub(super) enum BroadcastPart {
     Ended(Event),
-    /// The attempt was lost on that node and may have started, or it could not start in time.
+    /// That node reported no outcome: either it did not respond, although it may have started the
+    /// attempt, or it could not start the attempt in time.
     Failed(String),
 }
 
-/// A `BroadcastPart` in a uniform shape for merging.
+/// One node's result of a broadcast attempt, converted into a common form so that all nodes'
+/// results can be merged.
 struct NodeOutcome {
     node: NodeId,
     end: AttemptEnd,

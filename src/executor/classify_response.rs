@@ -26,8 +26,9 @@ enum Classification {
     },
 }
 
-/// Classifies a delivery result. A permanent-failure status (410, 489) counts even if the response
-/// is incomplete, but a success requires the complete response.
+/// Classifies a delivery result as success, retryable failure or permanent failure. HTTP 410 and
+/// the non-standard 489 mean permanent failure even if the rest of the response was cut off, but a
+/// success requires the complete response.
 fn classify(delivered: &DeliveryResult, now: Time) -> Classification {
     let status = delivered.status;
     let header = match status {
@@ -173,8 +174,8 @@ impl OutcomeBuilder {
         self.failed(Verdict::Expired, end, &format!("not started by {at}"))
     }
 
-    /// Builds the outcome of an attempt that waited past its `max_age`. The retry policy then ends
-    /// the task.
+    /// Builds the failure event for an attempt that could not start within the retry policy's
+    /// `max_age`. No retry is allowed that late, so the task then ends.
     pub fn overdue(self, reason: &str, metrics: &Metrics) -> Event {
         metrics.count(AttemptResult::Expired);
         let end = self.end(self.started);
@@ -235,7 +236,7 @@ mod tests {
             retry_after: retry_after.map(Into::into),
             ..DeliveryResult::status(status)
         };
-        // 1994-11-06T08:49:37Z
+        // The current time passed here is 1994-11-06T08:49:37Z.
         match classify(&delivered, Time(784_111_777_000)) {
             Classification::Failed { verdict, .. } => Some(verdict),
             _ => None,

@@ -21,7 +21,7 @@ pub struct DeliveryRequest {
     pub fence: Fence,
     pub key: Key,
     pub due: Time,
-    /// The results of the tasks that this task waited for, if it is a group.
+    /// If this is a parent task that waited for child tasks, the results of those children.
     pub group: Option<Group>,
     /// Wall-clock time at which the attempt started.
     pub started: Time,

@@ -1,5 +1,6 @@
 //! Flow control for deliveries: queues, concurrency limits, circuit breakers and fair queueing. A
-//! *flow* is the queue of one application's deliveries to one target.
+//! *flow* is the queue of one application's deliveries to one target. A *permit* allows one
+//! delivery to run, and each node has a fixed number of them.
 //!
 //! ```text
 //! due attempt ─► flow's queue ─► target has capacity ─► round-robin over applications ─► permit
@@ -12,14 +13,15 @@
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
 //! * When permits are scarce, a target may hold at most twice the number that are still free (the
-//!   dynamic threshold of shared-buffer switches). Unresponsive targets therefore cannot take all
+//!   "dynamic threshold" rule of network switches). Unresponsive targets therefore cannot take all
 //!   permits.
-//! * An outbound remote attempt counts against the target's concurrency limit here, but holds no
-//!   permit. An inbound one counts against that limit on its owner, and takes a permit from a
-//!   second pool of the same size.
-//! * Queue memory is shared by the same dynamic threshold (`queue_overflow.rs`). Attempts that do
-//!   not fit are *spilled*: dropped and later reloaded from the state. A paused application keeps
-//!   nothing in memory.
+//! * An attempt that another node delivers for this one (outbound) counts against the target's
+//!   concurrency limit here, but holds no permit. One that this node delivers for another (inbound)
+//!   counts against the target's limit on that other node, and takes a permit from a second pool of
+//!   the same size.
+//! * Queue memory is shared by a similar rule (`queue_overflow.rs`). Attempts that do not fit are
+//!   *spilled*: dropped from memory and later reloaded from the replicated state. A paused
+//!   application keeps nothing in memory.
 
 mod circuit_breaker;
 mod concurrency_limit;
@@ -41,19 +43,20 @@ pub use circuit_breaker::{BreakerSettings, BreakerState};
 pub(super) use delivery_permits::DeliveryPermit;
 pub use target_state::TargetView;
 
-/// A reference to a due attempt that is waiting for a permit.
+/// A small handle to a due delivery attempt that is waiting for a concurrency permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AttemptRef {
     pub id: AttemptId,
     pub at: Time,
-    /// When the attempt left the timer heap.
+    /// When the executor's timer found the attempt due and passed it on for delivery.
     pub released_at: Time,
-    /// Size of the task's spec in bytes, or 0 until the spec has been read from the state.
+    /// Size of the task's encoded definition in bytes, or 0 until it has been read from the
+    /// replicated state.
     pub bytes: usize,
     /// When the attempt expires (`expires_at` or `max_age`), if known.
     pub deadline: Option<Time>,
-    /// The deadline passed while the circuit breaker was open, so the attempt fails without a
-    /// delivery.
+    /// True if the attempt's start deadline passed while its target's circuit breaker was open. The
+    /// attempt then fails without being delivered.
     pub overdue: bool,
     /// Whether the attempt may be offloaded to another node when this one is overloaded.
     pub offloadable: bool,
@@ -79,7 +82,8 @@ pub(super) struct TargetFeedback {
 }
 
 impl TargetFeedback {
-    /// Feedback for an attempt that made no delivery.
+    /// The value to report when an attempt sent no request, and so revealed nothing about its
+    /// target's health.
     pub const NONE: TargetFeedback = TargetFeedback {
         health: TargetHealth {
             succeeded: None,
@@ -101,17 +105,19 @@ pub(super) struct FlowLimits {
     pub breaker: BreakerSettings,
 }
 
-/// Number of targets above which idle ones are evicted, with their breaker and limit state.
+/// Once more targets than this are tracked, idle ones are forgotten, along with their circuit
+/// breaker and concurrency limit.
 const MAX_IDLE_TARGETS: usize = 4096;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum FlowState {
     #[default]
     Idle,
-    /// Waiting for capacity in the target's `blocked` queue.
+    /// This queue is on its target's wait list, because the target cannot take another delivery
+    /// yet.
     Blocked,
-    /// Has a concurrency slot reserved at its target, and waits for its turn within its
-    /// application.
+    /// The target has reserved a concurrency slot for this queue, which now waits for its
+    /// round-robin turn among its application's queues.
     Offered,
 }
 
@@ -119,8 +125,8 @@ enum FlowState {
 struct Flow {
     queue: VecDeque<AttemptRef>,
     state: FlowState,
-    /// The (due time, seq) of the earliest attempt that did not fit into the queue and must be
-    /// reloaded.
+    /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
+    /// the (due time, task sequence number) of the earliest one, where the reload starts.
     spilled: Option<(Time, Seq)>,
 }
 
@@ -136,8 +142,8 @@ struct AppFlows {
     paused: bool,
     /// When the application was last resumed. Attempts due earlier were delayed by the pause.
     resumed: Option<Time>,
-    /// The (due time, seq) of the earliest attempt dropped from memory because the application was
-    /// paused or at its queue limit.
+    /// The (due time, task sequence number) of the earliest attempt that was dropped from memory
+    /// because the application was paused or at its queue limit. Reloading starts there.
     spilled: Option<(Time, Seq)>,
 }
 
@@ -165,8 +171,8 @@ pub(super) struct Flows {
     /// Open circuit breakers, ordered by when they become half-open.
     open_breakers: BTreeSet<(Duration, TargetKey)>,
     in_flight: usize,
-    /// Number of attempts that this node is delivering for other nodes. They have a permit pool of
-    /// their own.
+    /// Number of attempts that this node is delivering for other nodes. They are limited separately
+    /// from this node's own attempts.
     inbound: usize,
     bytes: usize,
     queued: usize,
@@ -225,10 +231,11 @@ impl Flows {
         app.queued = adjust(app.queued);
     }
 
-    /// Evicts idle applications and targets, so that one-off names do not leak memory.
+    /// Forgets `app` if it is idle, so that names that are used only once do not leak memory. If
+    /// too many targets are tracked, also forgets all idle targets and applications.
     ///
-    /// A resumed application may be idle before its attempts have been reloaded, so it is kept
-    /// until the next sweep.
+    /// An application that has been resumed can look idle until its attempts have been reloaded, so
+    /// only that full clean-up removes it.
     fn evict_idle(&mut self, app: &App) {
         let is_evictable = |app: &AppFlows| app.is_idle() && app.resumed.is_none();
         if self.apps.get(app).is_some_and(is_evictable) {

@@ -1,10 +1,11 @@
 //! The HTTP client for webhook deliveries: builds the request and reads a bounded part of the
 //! response.
 //!
-//! Redirects are not followed, because no client submitted their target. A broken exchange is a
-//! failed attempt, since the receiver may have acted on it. The exceptions are requests that were
-//! certainly not processed or are idempotent, which may be resent immediately (`resend.rs`).
-//! Requests are signed if the application has signing keys (`signing/`).
+//! Redirects are not followed, because only URLs that a client submitted may be called. If the
+//! connection breaks mid-request, the attempt counts as failed, since the receiver may have acted
+//! on it. The exceptions are requests that were certainly not processed or are idempotent, which
+//! may be resent immediately (`resend.rs`). Requests are signed if the application has signing keys
+//! (`signing/`).
 
 mod connector;
 mod dns;
@@ -150,8 +151,9 @@ impl Delivery for HttpDelivery {
                         if resends.may_have_been_processed()
                             && failure.kind == FailureKind::ResourceExhausted
                         {
-                            // An earlier send of this request may have been processed, so report a
-                            // failed attempt rather than one that never started.
+                            // Running out of local resources normally means that the attempt never
+                            // started. But this was a resend, and the receiver may have processed
+                            // the earlier request, so report a failed attempt instead.
                             failure.kind = FailureKind::Connect;
                         }
                         DeliveryResult {
@@ -182,7 +184,8 @@ fn check_connection(
         // The peer may be dead, so the next delivery must use a new connection.
         connection.poison();
     }
-    // Only a proxy sends 407. Its other responses are indistinguishable from the receiver's.
+    // Status 407 can only come from the proxy, so report it as a connection failure. The proxy's
+    // other responses cannot be told apart from the receiver's.
     let auth_required = delivered.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED;
     if let Some(proxy) = proxy.filter(|_| auth_required && connection.is_proxied()) {
         let (kind, text) = (
@@ -374,9 +377,9 @@ fn horolog_headers(
     always.into_iter().chain(signatures).chain(group)
 }
 
-/// Returns the `webhook-id`, the receiver's idempotency key. It is equal for all attempts of a task
-/// and differs between tasks, even across clusters. It has no dot, which separates the signed
-/// parts.
+/// Returns the value of the `webhook-id` header, which receivers use as an idempotency key. It is
+/// the same for all attempts of a task and differs between tasks, even across clusters. It contains
+/// no dot, because the signature format uses dots as separators.
 fn webhook_id(call: &DeliveryRequest) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher

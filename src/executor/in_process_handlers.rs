@@ -27,7 +27,8 @@ use crate::raft::HandlerNames;
 pub struct Invocation {
     /// The name under which the handler is registered.
     pub handler: String,
-    /// The arguments from the target. See [`Invocation::argument`] for typed access.
+    /// The arguments written in the task's handler call, such as `"a"` and `2L` in `shop.bill("a",
+    /// 2L)`. See [`Invocation::argument`] for typed access.
     pub arguments: Vec<Argument>,
     /// The `params` JSON object of the task or schedule, verbatim.
     pub params: Option<String>,
@@ -43,7 +44,7 @@ pub struct Invocation {
     pub fence: Fence,
     /// When the task was due.
     pub due: Time,
-    /// The results of the tasks that this task waited for, if it is a group.
+    /// If this is a parent task that waited for child tasks, the results of those children.
     pub group: Option<Group>,
     /// When the attempt started, by the executing node's wall clock.
     pub started: Time,

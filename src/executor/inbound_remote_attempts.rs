@@ -1,12 +1,14 @@
-//! Inbound remote attempts: this node executes an attempt for its owner.
+//! Inbound remote attempts: this node executes an attempt on behalf of its owner, the node that is
+//! responsible for the task's shard.
 //!
 //! The owner has started the attempt, counts it against the target's concurrency limit and proposes
 //! the outcome. Here the attempt needs only a permit and bypasses the queues. An attempt offloaded
 //! by a busy owner is instead subject to this node's limits, and may not overtake queued attempts.
 //!
-//! Safety: the delivery starts only if the fencing token is current in this node's state, `wall ≥
-//! at`, and `now < until` on the monotonic clock. This assumes that `until`, the owner's lease
-//! expiry translated to this node's clock, is never later than the real expiry.
+//! Safety: the delivery starts only if the fencing token is current in this node's state, the wall
+//! clock has reached the due time, and the owner's dispatch lease (its time-limited right to start
+//! attempts) has not expired. This assumes that the lease expiry, once translated to this node's
+//! monotonic clock, is never later than the real expiry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +21,8 @@ use crate::model::{Time, Wait};
 use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
 
 impl Inner {
-    /// Executes an attempt that its owner has started, if it is still current and this node has
-    /// capacity.
+    /// Executes an attempt on behalf of the node that owns its task, if the attempt is still
+    /// current and this node has capacity.
     ///
     /// An error means that the attempt certainly did not start here. `Ok(None)` means that it may
     /// have started but has no outcome, because this node is stopping.
@@ -63,7 +65,8 @@ impl Inner {
             let mut slot = slot;
             slot.polled = true;
             let mut wall_us = inner.clock.wall_us();
-            // This node's clock may be a little behind the owner's.
+            // Wait until the attempt is due by this node's clock, which may be a little behind that
+            // of the node that sent the attempt.
             while wall_us < attempt.at.0.saturating_mul(1_000) {
                 if inner.clock.steady() >= attempt.lease_end {
                     return Err(AttemptRejection::ClockBehind);
@@ -78,7 +81,8 @@ impl Inner {
             inner
                 .metrics
                 .record_lateness(wall_us.saturating_sub(attempt.at.0.saturating_mul(1_000)));
-            // The owner fills in the queueing delay.
+            // Leave the reason for waiting at its default. The node that sent the attempt fills it
+            // in, because only that node knows why the attempt was queued.
             let start = (Time(wall_us / 1_000), Wait::default());
             let (event, feedback) = tokio::select! {
                 biased;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::attempt_lookup::PreparedAttempt;
 use super::classify_response;
 use super::delivery_trait::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
 use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
 use super::in_process_handlers::AttemptContext;
 use super::metrics::AttemptResult;
+use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
@@ -66,8 +66,9 @@ impl Inner {
             node: self.settings.node,
             started,
             queued: match waited_for {
-                // The attempt went back to the timer heap or was reloaded while it waited, so
-                // `released_at` would understate the wait. Measure from the due time.
+                // During a pause or a wait for an eligible node, the attempt passes through the
+                // timer again, which resets `released_at`. So measure the wait from the due time
+                // instead.
                 Wait::Paused | Wait::Node => started.since(reference.at),
                 _ => started.since(reference.at.max(reference.released_at)),
             },
@@ -102,7 +103,7 @@ impl Inner {
             }
         };
         let sent_at = self.clock.steady();
-        // A panic in the delivery must not leave the attempt open forever.
+        // Catch a panic in the delivery. Otherwise the attempt would never get an outcome.
         let delivered = AssertUnwindSafe(in_flight.future).catch_unwind().await;
         let delivered = delivered.unwrap_or_else(|_| {
             DeliveryResult::failed(
@@ -166,7 +167,8 @@ impl Inner {
                 };
                 self.settings.handlers.call(handled, attempt).boxed()
             }
-            // The state machine never hands queue tasks to the executor.
+            // This should not happen: tasks in a queue are leased by workers, and are never handed
+            // to the executor.
             Target::Queue(_) => return Err(UnusableTarget::Queue),
         };
         Ok(InFlightDelivery {
@@ -176,10 +178,11 @@ impl Inner {
         })
     }
 
-    /// Reschedules an attempt that could not start for lack of local resources.
+    /// Schedules another try for an attempt that could not start for lack of local resources.
     ///
-    /// Returns a redispatch event if the attempt cannot wait here: its shard is being moved, and
-    /// this node has already reported the attempt as started.
+    /// If the task's shard is being moved to another node, this node has already reported the
+    /// attempt as started and cannot hold it back. In that case, returns an event that asks the
+    /// cluster to dispatch the attempt again.
     pub fn defer_start(&self, key: &FlowKey, reference: AttemptRef, reason: &str) -> Option<Event> {
         tracing::warn!(
             "deliveries are delayed because this node is out of resources: {reason}; no retry is \

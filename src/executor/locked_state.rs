@@ -1,5 +1,7 @@
-//! The executor's state under its single lock: timer heap, queues, permits, dispatch lease and
-//! withdrawals, and the test-and-set that starts an attempt.
+//! The executor's state under its single lock: the timer heap of attempts that are not yet due, the
+//! delivery queues and permits, the dispatch lease (this node's time-limited right to start
+//! attempts), and the attempts held back for a pending cancel or update. The decision to start an
+//! attempt is made here, atomically.
 //!
 //! This module does no I/O, reads no clock and calls nothing outside, so the lock is held briefly
 //! and each rule can be tested in isolation.
@@ -7,7 +9,7 @@
 mod attempt_phases;
 mod node_placement;
 mod released_shards;
-mod remote_attempt_load;
+mod remote_load_accounting;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,23 +22,25 @@ use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
 use crate::state::{OpenAttempt, ShardRelease};
 use attempt_phases::{AttemptPhase, AttemptTable};
 use released_shards::ReleasedShards;
-use remote_attempt_load::OutboundAttempts;
+use remote_load_accounting::OutboundAttempts;
 
 pub(super) use node_placement::NodeChoice;
 
-/// Interval of the periodic check for attempts that were dropped from memory (spilled) and for
-/// attempts that expired behind an open circuit breaker.
+/// Interval of the periodic check for attempts that were dropped from memory and can now be
+/// reloaded, and for attempts that expired while their target's circuit breaker was open.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of [`Core::try_start`], the test-and-set that starts an attempt.
+/// The result of [`Core::try_start`], which atomically checks whether an attempt may start and
+/// marks it as started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartDecision {
     /// The attempt has started, and the caller must deliver it. Only one caller gets this result
     /// for each start.
     Started,
-    /// The attempt was closed or withdrawn, or its shard was released.
+    /// The attempt must not start: it has already ended, it is held back for a pending cancel or
+    /// update, or its shard is moving to another node.
     Dropped,
-    /// The attempt cannot start yet and was put back.
+    /// The attempt cannot start yet, and will be tried again later.
     Deferred,
 }
 
@@ -46,27 +50,29 @@ pub(super) struct Core {
     lease: Duration,
     held_max: usize,
     heap: BinaryHeap<Reverse<(Time, Seq, Fence)>>,
-    /// The earliest (due time, seq) position at which an open attempt may be missing from memory.
-    /// The next reload starts here.
+    /// The (due time, task sequence number) of the earliest unfinished attempt that may have been
+    /// left out of memory. The next reload from the replicated state starts here.
     first_missing: Option<(Time, Seq)>,
-    /// The (due time, seq) position from which attempts are currently being reloaded into memory.
+    /// While attempts that did not fit into memory are being reloaded: the (due time, task sequence
+    /// number) at which the reload started.
     reloading_from: Option<(Time, Seq)>,
     pub attempts: AttemptTable,
     pub flows: Flows,
     pub outbound: OutboundAttempts,
-    /// The last contact with a leader that had a quorum, on the monotonic clock. The dispatch lease
-    /// runs from this time.
+    /// The last contact with a leader that had a quorum, on the monotonic clock. This node may
+    /// start attempts only for a limited time (the dispatch lease) after it.
     last_contact: Option<Duration>,
     released: ReleasedShards,
-    /// The epoch of the first shard assignment since this process started. Attempts from older
-    /// epochs were dispatched before the restart.
+    /// The epoch (generation number) of the first assignment of shards to nodes since this process
+    /// started. Attempts from older epochs were dispatched before the restart.
     first_epoch: Option<Epoch>,
     pub stopping: bool,
-    /// Asks the timer loop to grant permits.
+    /// Set to make the timer loop check whether queued attempts can start.
     pub dispatch_requested: bool,
     /// When the periodic check last ran, on the monotonic clock.
     last_housekeeping: Duration,
-    /// Whether to scan the queues behind open circuit breakers for expired attempts.
+    /// Whether the timer loop should look for queued attempts that expired while their target's
+    /// circuit breaker was open.
     scan_overdue: bool,
 }
 
@@ -131,7 +137,8 @@ impl Core {
         }
     }
 
-    /// Adds an attempt to the timer heap, or marks its position for reloading if memory is full.
+    /// Adds an attempt to the timer heap, where it waits until it is due. If memory is full, only
+    /// records that it must be reloaded from the replicated state later.
     pub fn hold(&mut self, open: OpenAttempt) {
         let (at, id) = (open.at, (open.seq, open.fence));
         let older = self
@@ -176,7 +183,8 @@ impl Core {
                 .attempts
                 .get(id)
                 .filter(|e| e.phase == AttemptPhase::Held);
-            // Use the original due time, even if the attempt was held until later.
+            // Take the due time from the attempt's entry and not from the timer heap, where it may
+            // have been postponed.
             let Some(at) = held.map(|entry| entry.at) else {
                 continue;
             };
@@ -196,8 +204,9 @@ impl Core {
         due
     }
 
-    /// Returns whether a waiting attempt may proceed. A withdrawn attempt is parked until it is
-    /// restored, and one whose shard this node has released is dropped.
+    /// Returns whether a waiting attempt may proceed towards delivery. If a cancel or update of its
+    /// task is pending, the attempt is parked until that is resolved. If its shard is moving to
+    /// another node, it is dropped.
     pub fn admit(&mut self, id: AttemptId) -> bool {
         let entry = self.attempts.get(id);
         if entry.is_some_and(|entry| self.released.contains(id, entry.hash)) {
@@ -259,9 +268,9 @@ impl Core {
         taken
     }
 
-    /// Returns whether the timer loop should grant permits: on request, when a circuit breaker
-    /// becomes half-open, or when the scan for expired attempts is due. Also runs the periodic
-    /// check.
+    /// Returns whether the timer loop should try to start queued attempts: because that was
+    /// requested, a circuit breaker has become half-open, or it is time to look for expired
+    /// attempts. Also runs the periodic housekeeping when it is due.
     pub fn should_dispatch(&mut self, monotonic: Duration) -> bool {
         if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
             self.last_housekeeping = monotonic;
@@ -275,8 +284,8 @@ impl Core {
         std::mem::take(&mut self.dispatch_requested) || half_open || overdue
     }
 
-    /// Dequeues up to `max` attempts that expired behind an open circuit breaker, each with a
-    /// permit.
+    /// Dequeues up to `max` attempts that expired while their target's circuit breaker was open, so
+    /// that they can be reported as failed. Each takes a concurrency permit.
     pub fn dequeue_overdue(
         &mut self,
         max: usize,
@@ -291,10 +300,11 @@ impl Core {
         overdue
     }
 
-    /// The test-and-set that starts an attempt. It must be queued, not withdrawn, in a shard that
-    /// is not released, due, covered by the dispatch lease and not paused.
+    /// Atomically checks that a queued attempt may start, and marks it as started. It may start if
+    /// it is due, no cancel or update is pending, its shard is not moving away, its application is
+    /// not paused, and this node has had recent contact with the leader (the dispatch lease).
     ///
-    /// The caller holds a permit, and keeps it only on [`StartDecision::Started`].
+    /// The caller holds a concurrency permit, and keeps it only on [`StartDecision::Started`].
     pub fn try_start(
         &mut self,
         key: &FlowKey,
@@ -330,8 +340,8 @@ impl Core {
         }
     }
 
-    /// Releases a permit. If the attempt's queue now has capacity for attempts that were dropped
-    /// from memory, schedules their reload.
+    /// Releases a delivery's concurrency permit. If its queue had overflowed and now has capacity
+    /// again, schedules a reload of the attempts that it dropped from memory.
     pub fn release_permit(
         &mut self,
         key: &FlowKey,
@@ -346,8 +356,8 @@ impl Core {
         }
     }
 
-    /// Undoes one withdrawal of an attempt. If none remains and the attempt fell due meanwhile, it
-    /// returns to the timer heap.
+    /// Lifts one hold that a pending cancel or update had placed on the attempt. If no hold remains
+    /// and the attempt fell due in the meantime, it returns to the timer heap to be started.
     pub fn restore(&mut self, id: AttemptId) {
         self.attempts.restore(id);
         if let Some(entry) = self.attempts.get(id)
@@ -358,8 +368,9 @@ impl Core {
         }
     }
 
-    /// Stops starting attempts in the given shards, and returns those that have started and are not
-    /// yet closed in the log.
+    /// Stops starting attempts in the given shards, which are about to move to another node.
+    /// Returns the attempts that have already started and whose end is not yet recorded in the Raft
+    /// log.
     pub fn release(&mut self, release: &ShardRelease) -> Vec<AttemptId> {
         self.released.add(release);
         let mut requested = ReleasedShards::default();
@@ -368,36 +379,37 @@ impl Core {
             .started_unclosed(|id, hash| requested.contains(id, hash))
     }
 
-    /// Cancels the shard releases requested in earlier terms, and reloads the attempts dropped
-    /// because of them.
+    /// Handles a new Raft term: resumes the shards that an earlier leader had asked this node to
+    /// stop working on, and reloads their attempts.
     pub fn new_term(&mut self, term: u64) {
         if self.released.cancel_before(term) {
             self.mark_missing((Time(0), Seq(0)));
         }
     }
 
-    /// Extends the dispatch lease from a contact with the leader. Returns true if this revived an
-    /// expired lease.
+    /// Extends the dispatch lease (this node's time-limited right to start attempts) after a
+    /// contact with the leader. Returns true if the lease had expired and is now valid again.
     pub fn renew_lease(&mut self, contact: Duration, monotonic: Duration) -> bool {
         let was_valid = self.may_start(monotonic);
         self.last_contact = self.last_contact.max(Some(contact));
         !was_valid && self.may_start(monotonic)
     }
 
-    /// Returns when the dispatch lease expires, on the monotonic clock.
+    /// Returns when this node must stop starting attempts unless it hears from the leader again
+    /// (the end of its dispatch lease), on the monotonic clock.
     pub fn lease_expiry(&self) -> Duration {
         self.last_contact
             .map_or(Duration::ZERO, |contact| contact.saturating_add(self.lease))
     }
 
-    /// Puts a tracked attempt back into the timer heap until `until`.
+    /// Postpones an attempt until `until`, by putting it back into the timer heap.
     pub fn hold_until(&mut self, id: AttemptId, until: Time) {
         self.attempts.set_phase(id, AttemptPhase::Held);
         self.heap.push(Reverse((until, id.0, id.1)));
     }
 
-    /// Returns whether attempts may start: the executor is not stopping and the dispatch lease is
-    /// valid.
+    /// Returns whether this node may start attempts: it is not shutting down, and its last contact
+    /// with the leader is recent enough (the dispatch lease has not expired).
     pub fn may_start(&self, monotonic: Duration) -> bool {
         let leased = |contact: Duration| monotonic < contact.saturating_add(self.lease);
         let skip_check = bugs::on(Bug::LeaseIgnored)
@@ -407,8 +419,8 @@ impl Core {
         !self.stopping && (skip_check || self.last_contact.is_some_and(leased))
     }
 
-    /// Records that an open attempt at this (due time, seq) position is not in memory and must be
-    /// reloaded.
+    /// Records that the unfinished attempt at this (due time, task sequence number) is not in
+    /// memory, and must be reloaded from the replicated state.
     pub fn mark_missing(&mut self, position: (Time, Seq)) {
         self.first_missing = Some(
             self.first_missing
@@ -416,18 +428,18 @@ impl Core {
         );
     }
 
-    /// Returns whether to reload attempts from the state: some are missing from memory, and the
-    /// timer heap uses at most half of the capacity that the queues leave.
+    /// Returns whether to reload attempts that were left out of memory. That is done once the timer
+    /// heap uses at most half of the memory capacity not taken by the delivery queues.
     pub fn needs_reload(&self) -> bool {
         let left = self.held_max.saturating_sub(self.flows.queued());
         self.first_missing.is_some() && self.held() <= left / 2
     }
 
-    /// Starts reloading attempts from the state. Returns the position after which to read, and how
-    /// many attempts to read.
+    /// Starts reloading attempts that were left out of memory. Returns the position after which to
+    /// read them from the replicated state, and how many to read.
     ///
-    /// Attempts dropped from memory from now on are recorded afresh, so reading without the lock
-    /// loses none.
+    /// The caller can read without holding the lock: any attempt that is dropped from memory in the
+    /// meantime is recorded for the next reload.
     pub fn start_reload(&mut self, max: usize) -> Option<((Time, Seq), usize)> {
         let limit = max
             .min(self.held_max - self.waiting().min(self.held_max))
@@ -437,27 +449,30 @@ impl Core {
             .map(|position| (predecessor(position), limit))
     }
 
-    /// Adds the reloaded attempts to the timer heap. A full batch means that more may follow.
+    /// Adds the attempts that were reloaded from the replicated state to the timer heap. If the
+    /// batch has `limit` attempts, there may be more, so another reload is scheduled.
     pub fn finish_reload(&mut self, batch: &[OpenAttempt], limit: usize) {
         if batch.len() >= limit
             && let Some(last) = batch.last()
         {
             self.mark_missing((last.at, Seq(last.seq.0.saturating_add(1))));
         }
-        // Attempts dispatched before this process's first shard assignment predate the restart, and
-        // may already have been started.
+        // Skip attempts that were dispatched before this process received its first shard
+        // assignment. They date from before the restart, and may already have been started then.
         let since = self.first_epoch;
         let own = |open: &&OpenAttempt| since.is_some_and(|since| open.fence.epoch >= since);
         batch.iter().filter(own).for_each(|open| self.hold(*open));
         self.reloading_from = None;
     }
 
-    /// Returns whether the executor still knows the attempt, so that the watchdog must not
-    /// redispatch it. Does not cover attempts that a full queue dropped from memory.
+    /// Returns whether the executor is still handling the attempt. If not, the watchdog (the job
+    /// that finds lost attempts) dispatches it again. The caller must check separately for attempts
+    /// that a full queue dropped from memory.
     pub fn is_tracked(&self, open: &OpenAttempt, monotonic: Duration) -> bool {
         let (id, position) = ((open.seq, open.fence), (open.at, open.seq));
         self.attempts.is_tracked(id, monotonic)
-            // A released shard is about to be reassigned, or is reloaded in the next term.
+            // An attempt in a shard that this node is giving up is not lost: either another node is
+            // about to take the shard over, or this node reloads the attempt in the next Raft term.
             || self.released.contains(id, open.hash)
             || self.first_missing.iter().chain(&self.reloading_from).any(|first| *first <= position)
     }

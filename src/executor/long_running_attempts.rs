@@ -1,4 +1,5 @@
-//! Reports long-running attempts to the log, and sweeps attempts that the log never closed.
+//! Records the start of long-running attempts in the Raft log, and cleans up tracked attempts whose
+//! end the log never reported.
 //!
 //! Starts are not logged individually: most deliveries finish within milliseconds, and the log
 //! would double in size. Attempts that keep running are reported in batches, so that operators can
@@ -18,14 +19,17 @@ const REPORT_AGE: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// Maximum number of attempts per `Started` event.
 const REPORT_MAX: usize = 1024;
-/// Interval between sweeps for attempts that the log never closed.
+/// Interval between clean-ups of attempts that the executor still tracks because the Raft log never
+/// reported their end.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
-/// After this long, a finished or withdrawn attempt that the log never closed is checked against
-/// the state, so that it can be forgotten.
+/// The executor tracks a finished or held-back attempt until the Raft log reports its end. If that
+/// has not happened after this long, it checks the replicated state to see whether the attempt can
+/// be forgotten.
 const STALE_AGE: Duration = Duration::from_secs(600);
 
 impl Inner {
-    /// Reports long-running attempts in batches, and sleeps while there are none.
+    /// Records the starts of long-running attempts in the Raft log, in batches. Sleeps while there
+    /// are none.
     pub(super) async fn run_reporter(self: &Arc<Self>) {
         loop {
             self.attempt_started.notified().await;
@@ -71,8 +75,9 @@ impl Inner {
         by_node
     }
 
-    /// Periodically removes entries that no `Closed` change will ever remove, such as a withdrawal
-    /// that arrived after the attempt ended.
+    /// Periodically forgets tracked attempts whose end the state machine will never report. This
+    /// happens, for example, if a request to hold an attempt back for a cancel arrives after the
+    /// attempt has ended.
     pub(super) async fn run_sweeper(&self) {
         loop {
             #[allow(clippy::disallowed_methods)] // Paces the periodic sweep.
@@ -83,8 +88,8 @@ impl Inner {
         }
     }
 
-    /// Removes attempts that finished or were withdrawn before `before`, unless the state still has
-    /// them open.
+    /// Forgets attempts that finished, or were held back for a cancel or update, earlier than
+    /// `before`. Attempts that the replicated state still shows as unfinished are kept.
     pub(super) fn remove_stale(&self, before: Duration) {
         let ids = self.lock().attempts.stale(before, LOOKUP_BATCH_SIZE);
         if ids.is_empty() {

@@ -39,12 +39,13 @@ results! {
     Broken = "broken",
     /// Not started before `expires_at` or `max_age`.
     Expired = "expired",
-    /// The attempt had already been closed or superseded when it was looked up, so nothing was
-    /// delivered.
+    /// The attempt had already ended, or been replaced by a newer one, by the time it was about to
+    /// start. Nothing was delivered.
     Stale = "stale",
     /// Executed by another node, which counts the actual result.
     Remote = "away",
-    /// The remote executor did not respond, so the attempt was redispatched.
+    /// The other node that was to execute the attempt did not respond, so the attempt was
+    /// dispatched again.
     Lost = "lost",
     /// Deferred because this node was out of file descriptors, ports or memory.
     ResourceExhausted = "short",

@@ -33,7 +33,7 @@
 //!
 //! Layers, from the bottom: `http_client.rs` sends requests, `flow_control.rs` has the queues,
 //! `locked_state.rs` decides under the lock, and `shared_state.rs` ties them together.
-//! `run_attempt.rs` drives one attempt, `dispatch.rs` picks the next attempt and its node, and
+//! `run_attempt.rs` drives one attempt, `pick_next_attempt.rs` picks the next attempt and its node, and
 //! `timer.rs` waits for due times. Each uses only lower layers, except that a finished attempt
 //! passes its permit on.
 //!
@@ -41,11 +41,9 @@
 //! first byte on the wire, so each request carries a fencing token with which the receiver can
 //! reject stale attempts.
 
-mod attempt_lookup;
 mod broadcast_outcome;
 mod classify_response;
 mod delivery_trait;
-mod dispatch;
 mod flow_control;
 mod http_client;
 mod in_process_handlers;
@@ -55,6 +53,8 @@ mod locked_state;
 mod long_running_attempts;
 mod metrics;
 mod outbound_remote_attempts;
+mod pick_next_attempt;
+mod prepare_attempt;
 mod raft_hooks;
 mod run_attempt;
 mod shared_state;
@@ -74,7 +74,6 @@ use crate::model::{Clock, Event, Fence, NodeId, Placement, Seq, Time};
 use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
-pub use attempt_lookup::target_of;
 pub use delivery_trait::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
 pub use flow_control::{BreakerSettings, BreakerState, TargetView};
 pub(crate) use http_client::{Connector, TrustStore};
@@ -83,6 +82,7 @@ pub use in_process_handlers::{
     FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply,
 };
 pub use metrics::AttemptResult;
+pub use prepare_attempt::target_of;
 pub use shared_state::RemoteNodes;
 
 use shared_state::Inner;
@@ -109,8 +109,8 @@ pub struct Settings {
     /// Limit on the total size of the tasks in flight, in bytes.
     pub bytes: usize,
     pub breaker: BreakerSettings,
-    /// Maximum number of attempt references in memory. The rest are reloaded from the state when
-    /// capacity frees up.
+    /// Maximum number of waiting attempts kept in memory. The rest are reloaded from the replicated
+    /// state when capacity frees up.
     pub held_max: usize,
     /// Dispatch lease: how long after the last contact with a leader attempts may still start.
     pub lease: Duration,
@@ -137,7 +137,7 @@ pub struct Settings {
 
 impl Settings {
     /// Returns the defaults: 256 concurrent deliveries per target, 4,096 deliveries and 256 MiB in
-    /// total, and 262,144 references in memory.
+    /// total, and 262,144 waiting attempts in memory.
     pub fn new(node: NodeId, guard: Guard) -> Settings {
         Settings {
             node,
@@ -165,13 +165,13 @@ impl Settings {
 /// Identifies an attempt: the task's sequence number and the attempt's fencing token.
 type AttemptId = (Seq, Fence);
 
-/// Looks up attempts under one short state lock. Yields `None` for an attempt that is no longer
-/// current.
+/// Reads a batch of attempts from the replicated state, locking it once. Yields `None` for an
+/// attempt that has ended or been replaced by a newer one.
 pub type LookupFn =
     Box<dyn Fn(&[(Seq, Fence)]) -> Vec<Option<crate::state::Dispatch>> + Send + Sync>;
 
-/// Lists this node's open attempts after a position, ordered by due time and sequence number, up to
-/// a limit.
+/// Lists the unfinished attempts assigned to this node, ordered by (due time, task sequence
+/// number). The arguments are the position to start after and the maximum number to return.
 pub type ListOpenFn = Box<dyn Fn(Option<(Time, Seq)>, usize) -> Vec<OpenAttempt> + Send + Sync>;
 
 /// The executor's read access to the state.
@@ -191,8 +191,9 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Starts the timer and the reporting tasks. Must be called inside a tokio runtime, which also
-    /// runs the deliveries. No attempt starts before the first dispatch lease.
+    /// Starts the executor's timer and background tasks. Must be called inside a tokio runtime,
+    /// which also runs the deliveries. No attempt starts until the first contact with a leader has
+    /// been reported.
     pub fn start(
         settings: Settings,
         clock: Arc<dyn Clock>,
@@ -235,14 +236,16 @@ impl Executor {
         Executor { inner }
     }
 
-    /// Enables remote attempts. Until this is called, all attempts run locally.
+    /// Lets the executor send attempts to other nodes. Until this is called, all attempts run
+    /// locally.
     pub fn set_remote_nodes(&self, remote_nodes: Arc<dyn RemoteNodes>) {
-        // Set once, after the node has joined the cluster.
+        // Ignore the "already set" error: this is called only once, after the node has joined the
+        // cluster.
         let _ = self.inner.remote_nodes.set(remote_nodes);
     }
 
-    /// Returns the number of permits in use: deliveries in flight or waiting for the outcome
-    /// channel.
+    /// Returns the number of deliveries that are in flight, or have finished and are waiting to
+    /// hand over their outcome.
     pub fn in_flight(&self) -> usize {
         self.inner.lock().flows.in_flight()
     }
@@ -273,8 +276,8 @@ impl Executor {
     /// Shuts down gracefully: starts no more attempts, joins the timer, waits up to `grace` for
     /// deliveries in flight to hand over their outcomes, then abandons the rest.
     ///
-    /// Abandoned attempts have no outcome. They are redispatched once this node's dispatch lease
-    /// has expired.
+    /// Abandoned attempts have no outcome. The cluster dispatches them again once this node's
+    /// dispatch lease (its time-limited right to start attempts) has expired.
     pub async fn stop(&self, grace: Duration) {
         let inner = &self.inner;
         inner.lock().stopping = true;

@@ -1,39 +1,43 @@
-//! Outbound remote attempts: another node executes an attempt for this one.
+//! Outbound remote attempts: another node executes an attempt for this one, which owns the task's
+//! shard.
 //!
-//! The owner starts the attempt exactly like a local one: in queue order, with the test-and-set
-//! under the executor's lock, and under its dispatch lease. It then sends the attempt to the remote
-//! executor and proposes the outcome itself.
+//! This node starts the attempt exactly like a local one: in queue order, under the executor's
+//! lock, and only while its dispatch lease is valid. It then sends the attempt to the other node,
+//! and proposes the outcome itself.
 //!
-//! A rejected attempt has certainly not started, so the owner requeues it under the same fencing
-//! token. A lost attempt may have started, so it is redispatched through the log with a new token.
+//! If the other node rejects the attempt, it has certainly not started, so it is requeued with the
+//! same fencing token. If the other node does not respond, the attempt may have started, so it is
+//! dispatched again through the Raft log with a new token.
 //!
-//! The remote executor's side is in `inbound_remote_attempts.rs`.
+//! The other node's side is in `inbound_remote_attempts.rs`.
 
 use futures::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::attempt_lookup::{PLACEMENT_RETRY_DELAY, PreparedAttempt};
 use super::broadcast_outcome::{self, BroadcastPart};
 use super::flow_control::{AttemptRef, TargetFeedback};
 use super::locked_state::NodeChoice;
 use super::metrics::AttemptResult;
+use super::prepare_attempt::{PLACEMENT_RETRY_DELAY, PreparedAttempt};
 use super::run_attempt::AttemptSlot;
 use super::shared_state::Inner;
 use crate::bugs::{self, Bug};
 use crate::model::{Again, Event, NodeId, Placement, Spec, Time, Wait};
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, RemoteAttempt, RemoteResult, TargetHealth};
 
-/// How long placement avoids a node after it rejects an attempt.
+/// After a node rejects an attempt, it is sent no further attempts for this long.
 const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(200);
-/// How long placement avoids a node that did not respond. By then the node has either sent a
-/// heartbeat or is known to be down. Without this pause, the redispatched attempt could be lost on
-/// the same node again.
+/// After a node fails to respond to an attempt, it is sent no further attempts for this long. By
+/// then it has either sent a heartbeat or is known to be down. Without this pause, the retried
+/// attempt could be lost on the same node again.
 const AVOID_AFTER_LOSS: Duration = Duration::from_secs(3);
-/// How long a broadcast waits for a node to have capacity. The attempt's timeout caps this, because
-/// the log expects the outcome soon after that timeout.
+/// How long an attempt that must run on several nodes (a broadcast) waits for a busy node. The wait
+/// is also capped by the attempt's timeout, because the cluster expects the outcome soon after
+/// that.
 const MAX_BROADCAST_WAIT: Duration = Duration::from_secs(15);
-/// Error text for a broadcast whose local part was abandoned at shutdown.
+/// Error text for when this node shuts down while executing its own part of an attempt that runs on
+/// several nodes.
 const NODE_STOPPED: &str = "this node has stopped";
 /// Error text for a remote attempt made before the cluster membership is known.
 const PEERS_UNKNOWN: &str = "the other nodes are not known yet";
@@ -144,8 +148,9 @@ impl Inner {
                 let mut core = self.lock();
                 core.outbound.avoid(node, monotonic + AVOID_AFTER_REJECTION);
                 if retry_at.is_some() {
-                    // Record the wait for a node here: the remote executor measures only from when
-                    // it accepts the attempt.
+                    // Remember here that the attempt had to wait for a node. The node that finally
+                    // executes it cannot report that, because it measures only from when it accepts
+                    // the attempt.
                     core.attempts.mark_waiting_for_node(prepared.reference.id);
                 }
                 let requeued = core.revert_start(&prepared.key, prepared.reference, retry_at);
@@ -191,7 +196,8 @@ impl Inner {
         )
     }
 
-    /// Executes one node's part of a broadcast, retrying rejections for a limited time.
+    /// Executes on `node` an attempt that runs on several nodes (a broadcast). If the node rejects
+    /// it, retries for a limited time.
     async fn execute_broadcast_part(
         self: &Arc<Self>,
         node: NodeId,
@@ -226,7 +232,8 @@ impl Inner {
         }
     }
 
-    /// Fills in the queueing delay and its cause, which only the owner knows.
+    /// Adds to an outcome event from another node how long the attempt was queued and why, which
+    /// only this node knows.
     fn with_queue_delay(&self, mut event: Event, reference: AttemptRef, waited_for: Wait) -> Event {
         let end = match &mut event {
             Event::Done(e) => &mut e.end,

@@ -5,20 +5,21 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::attempt_lookup::{decode_spec, flow_key};
+use super::prepare_attempt::{decode_spec, flow_key};
 use super::{AttemptId, Executor};
 use crate::model::{Change, Fence, Seq};
 use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome};
 use crate::state::{OpenAttempt, ShardRelease};
 
-/// Maximum number of attempts that one watchdog query looks up to check whether a full queue
-/// dropped them from memory.
+/// When the watchdog asks whether attempts are lost, at most this many are read from the replicated
+/// state to check whether a full queue merely dropped them from memory.
 const MAX_SPILL_LOOKUPS: usize = 64;
 
 impl ExecutorHooks for Executor {
-    /// Runs on the apply path, so it takes one lock and neither reads the state nor waits. The
-    /// executor remembers that an attempt started until a change closes it, so every triggered
-    /// attempt must eventually be closed, whatever its outcome.
+    /// Receives the attempts that the state machine has triggered or ended. This runs while the
+    /// Raft log is being applied, so it takes one lock and neither reads the replicated state nor
+    /// waits. The executor remembers a started attempt until a change reports its end, so every
+    /// triggered attempt must eventually get such a change, whatever its outcome.
     fn on_changes(&self, changes: &[Change]) {
         let mut core = self.inner.lock();
         let before = core.next_at();
@@ -38,8 +39,9 @@ impl ExecutorHooks for Executor {
     fn renew_lease(&self, contact: Duration) {
         let mut core = self.inner.lock();
         let renewed = core.renew_lease(contact, self.inner.clock.steady());
-        // Wake the dispatcher also if attempts are queued: they may now be offloaded to another
-        // node, and nothing else would trigger that check.
+        // Wake the timer loop if this node may start attempts again. Also wake it if attempts are
+        // queued, because they may now be able to move to another node and nothing else would
+        // trigger that check.
         if renewed || core.flows.queued() > 0 {
             core.dispatch_requested = true;
             drop(core);
@@ -47,7 +49,8 @@ impl ExecutorHooks for Executor {
         }
     }
 
-    /// Works even if the change that triggers the attempt has not arrived yet.
+    /// Keeps an attempt from starting while a cancel or update of its task commits. Returns false
+    /// if it is too late. Works even if the executor has not been told about the attempt yet.
     fn withdraw(&self, seq: Seq, fence: Fence) -> bool {
         let monotonic = self.inner.clock.steady();
         let mut core = self.inner.lock();
@@ -68,10 +71,12 @@ impl ExecutorHooks for Executor {
         self.inner.timer.wake();
     }
 
-    /// Attempts that a full queue dropped from memory still count as known. Checking that needs a
-    /// state lookup to find the attempt's queue, so only a rotating sample is checked and the rest
-    /// are assumed known. A lost attempt is then detected slightly later, but a long pause does not
-    /// cause its whole backlog to be read.
+    /// Returns, for each attempt, whether the executor is still handling it or has lost it.
+    ///
+    /// An attempt that a full queue dropped from memory is not lost, because it will be reloaded.
+    /// Confirming that takes a read of the replicated state, so each call checks only a rotating
+    /// sample and assumes that the rest are fine. A lost attempt is then detected slightly later,
+    /// but a long pause does not cause its whole backlog to be read.
     fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool> {
         let monotonic = self.inner.clock.steady();
         let core = self.inner.lock();
@@ -102,7 +107,7 @@ impl ExecutorHooks for Executor {
         let found = (self.inner.source.dispatch)(&ids);
         let core = self.inner.lock();
         for (n, dispatch) in sample.into_iter().zip(found) {
-            // An attempt that the log has closed cannot be lost.
+            // Skip an attempt that has ended in the meantime; it is not lost.
             let Some(dispatch) = dispatch else { continue };
             let (key, position) = (
                 flow_key(&dispatch, &decode_spec(&dispatch)),

@@ -1,21 +1,23 @@
-//! Drives one attempt from its permit to its outcome, whether it executes locally or remotely.
+//! Runs one attempt, on this node or on others, from when it gets a concurrency permit until its
+//! outcome has been reported.
 
 use std::sync::Arc;
 
 use super::AttemptId;
-use super::attempt_lookup::PreparedAttempt;
 use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
+use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
 use crate::model::{Event, Time, Wait};
 
-/// RAII guard for the capacity that an attempt occupies: its permit and its share of each remote
-/// executor. Releases them on drop, even after a panic.
+/// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
+/// the load of any other nodes that execute it. Releases them on drop, even after a panic.
 pub(super) struct AttemptSlot {
     inner: Arc<Inner>,
     id: AttemptId,
     pub choice: NodeChoice,
-    /// The local permit, or `None` if the attempt went to another node straight from the queue.
+    /// This node's concurrency permit for the attempt, or `None` if the attempt was moved from its
+    /// queue to another node without taking one.
     pub permit: Option<(FlowKey, DeliveryPermit)>,
     pub feedback: TargetFeedback,
     /// Whether the attempt's tokio task has been polled.
@@ -61,8 +63,9 @@ impl Drop for AttemptSlot {
         if let Some((key, grant)) = &self.permit {
             core.release_permit(key, *grant, self.feedback, (wall, monotonic));
         }
-        // A task dropped before its first poll means that the runtime has shut down. Stop, or each
-        // following attempt would be spawned and dropped too.
+        // If the attempt's tokio task was dropped without ever being polled, the runtime has shut
+        // down. Stop the executor, or every queued attempt would in turn be spawned and dropped
+        // too.
         core.stopping |= !self.polled;
         core.dispatch_requested |= self.is_remote();
         drop(core);
@@ -93,8 +96,8 @@ impl Inner {
         );
     }
 
-    /// Starts the attempt, executes it and sends its outcome. The slot is held until the outcome
-    /// channel accepts the event, which provides backpressure.
+    /// Starts the attempt, executes it and sends its outcome. Its concurrency permit (in `slot`) is
+    /// held until the outcome channel accepts the event, which provides backpressure.
     async fn run_attempt(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: &mut AttemptSlot) {
         let wall_us = self.clock.wall_us();
         let wall = Time(wall_us / 1000);
@@ -126,8 +129,8 @@ impl Inner {
             }
         };
         match event {
-            // The channel closes only at shutdown. The attempt is then redispatched through the
-            // log.
+            // Ignore a send error. The outcome channel closes only at shutdown, and the cluster
+            // then dispatches the attempt again.
             Some(event) => drop(self.outcomes.send(event).await),
             None => slot.started = false,
         }

@@ -22,8 +22,9 @@ const SPIN_MARGIN: Duration = Duration::from_micros(150);
 const MAX_SPINS: u32 = 4096;
 /// Number of attempts reloaded from the state per batch.
 const RELOAD_BATCH_SIZE: usize = 1024;
-/// While busy, the loop reloads one batch of attempts from the state once per this many iterations.
-/// Attempts in memory have priority, but the others do not starve.
+/// While the timer loop is busy, it reloads a batch of the attempts that did not fit into memory
+/// only once per this many iterations. Attempts in memory thus have priority, but the others do not
+/// starve.
 const RELOAD_EVERY: u32 = 8;
 
 /// The next step of the timer loop.
@@ -81,7 +82,7 @@ impl Inner {
             };
             if !sleep.is_zero() {
                 busy = 0;
-                // A timeout only means that nothing woke the loop.
+                // Sleep until woken or until the time is up. Both are normal, so ignore the result.
                 let _ = tokio::time::timeout(sleep, self.timer.task.notified()).await;
             }
             if busy.is_multiple_of(RELOAD_EVERY) {

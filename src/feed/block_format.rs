@@ -30,7 +30,8 @@ pub(super) enum BlockError {
     Empty,
     #[error("it has format {0}, but this version supports only format {FORMAT}")]
     UnknownFormat(u8),
-    /// The block does not start where its predecessor ends, which is at this position.
+    /// The block does not start where the previous block ends. Holds the position at which the
+    /// previous block ends.
     #[error("it is corrupt at position {0}")]
     Gap(FeedPosition),
     #[error(transparent)]

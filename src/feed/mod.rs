@@ -59,7 +59,7 @@ pub struct Keep {
     pub bytes: u64,
 }
 
-/// The error for a position whose following events are no longer available.
+/// A reader asked for the events after a position, but some of them are no longer retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FeedGone {
     /// The oldest position from which the feed can be read.
@@ -72,7 +72,8 @@ pub struct FeedGone {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct FeedChunk {
     pub events: Vec<(FeedPosition, News)>,
-    /// The position up to which the page is complete. The next read continues from here.
+    /// The position at which the next read continues. The page contains every event between the
+    /// requested position and this one.
     pub upto: FeedPosition,
 }
 
@@ -90,12 +91,14 @@ struct FeedInner {
     upto: watch::Sender<FeedPosition>,
     /// Whether the memory limit for unwritten events has been reached.
     full: watch::Sender<bool>,
-    /// Whether [`Feed::resume_at`] has been called.
+    /// Whether the feed has been aligned with the state machine since the node started, by
+    /// [`Feed::resume_at`].
     started: AtomicBool,
 }
 
-/// The index of the feed's events. `blocks` covers positions up to `written`, and `recent` covers
-/// those after `from`. Invariant: `from <= written <= upto`.
+/// Records where the feed's events are. Those up to position `written` are on disk, listed in
+/// `blocks`. Those after `from` are in memory, in `recent`. `upto` is the end of the feed.
+/// Invariant: `from <= written <= upto`.
 #[derive(Default)]
 struct FeedIndex {
     blocks: VecDeque<(BlockHeader, RecordLocation)>,
@@ -103,9 +106,9 @@ struct FeedIndex {
     from: FeedPosition,
     written: FeedPosition,
     upto: FeedPosition,
-    /// The memory used by `recent`, in bytes.
+    /// The memory used by the events held in memory (`recent`), in bytes.
     bytes: usize,
-    /// The memory used by events after `written`, in bytes.
+    /// The memory used by the events that are not on disk yet, in bytes.
     unwritten_bytes: usize,
     /// The total size of the segment files, in bytes.
     disk_bytes: u64,
@@ -169,15 +172,16 @@ impl Feed {
         Ok(feed)
     }
 
-    /// Aligns the feed with a state that has applied the log up to index `applied`. Events beyond
-    /// that index are kept. If the feed ends before it, the feed restarts there.
+    /// Aligns the feed with a state machine that has applied the log up to index `applied`. If the
+    /// feed already goes beyond that index, it keeps those events. If it ends before that index, it
+    /// would have a gap, so it discards its events and restarts at `applied`.
     pub fn resume_at(&self, applied: u64) {
         let at = FeedPosition::after_entry(applied);
         let is_startup = !self.0.started.swap(true, Ordering::Relaxed);
         let end = self.end_position();
         if end < at && !bugs::on(Bug::FeedGapHidden) {
-            // Report a gap only at startup. Later gaps come from installing a snapshot, which is
-            // routine.
+            // Log that the feed is missing events only at startup. Later, this happens whenever a
+            // Raft snapshot is installed, which is routine.
             if is_startup && applied > 0 {
                 tracing::warn!(
                     "the change feed ends at {end}, before the checkpoint, and restarts at {at}; this \
@@ -275,7 +279,8 @@ impl Feed {
         }
     }
 
-    /// Waits until the feed has advanced beyond `after`. There may still be no new events.
+    /// Waits until the feed's end position is beyond `after`. A read may still return nothing,
+    /// because the position also advances for log entries that produce no events.
     pub async fn wait_beyond(&self, after: FeedPosition) {
         // Cannot fail, because `self` owns the sender.
         let _ = self.0.upto.subscribe().wait_for(|upto| *upto > after).await;
@@ -331,8 +336,8 @@ impl FeedIndex {
         let events: Vec<_> = self.recent.range(first..).take(PAGE_MAX).cloned().collect();
         let upto = match events.last() {
             Some((last, _)) if first + events.len() < self.recent.len() => *last,
-            // The reader's position may come from a node that is ahead of this one, so never move
-            // it back.
+            // Never return a position before the one that the reader asked for. The reader may have
+            // got it from a node that is ahead of this one.
             _ => self.upto.max(after),
         };
         Ok(FeedLookup::InMemory(FeedChunk { events, upto }))

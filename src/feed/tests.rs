@@ -145,7 +145,7 @@ fn reports_gone_instead_of_skipping_events() {
     assert!(read_all_after(&feed, start).unwrap() == expected_events(4_001..=4_500));
     feed.sync();
     feed.close();
-    // The state advanced while the feed was disabled.
+    // Simulate a node that applied more log entries while its change feed was disabled.
     let feed = Feed::open(dir.path(), UNLIMITED).unwrap();
     feed.resume_at(4_600);
     assert_eq!(gone(&feed, 4_499).oldest, FeedPosition::after_entry(4_600));
@@ -223,7 +223,8 @@ async fn append_wakes_waiting_reader() {
     assert!(waiter.as_mut().now_or_never().is_none());
     append_entries(&feed, 6..=6);
     waiter.await;
-    // A position from a node that is further ahead must not move back.
+    // A reader may bring a position from a node that is further ahead. The read must not return an
+    // earlier position.
     let ahead = FeedPosition::after_entry(9);
     assert_eq!(feed.read_from_memory(ahead).unwrap().unwrap().upto, ahead);
 }
@@ -277,7 +278,8 @@ fn verify_reports_corruption_in_any_file_and_changes_nothing() {
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 1], at).unwrap();
     };
-    // The offsets are in the file header, a record header and the events.
+    // Each pair is a file number and the offset of a byte to corrupt. The offsets hit the file
+    // header, a record header and the event data.
     for (number, at) in [(1, 9), (1, 25), (1, 999), (2, 9), (2, 25), (2, 999)] {
         flip(number, at);
         assert!(!findings(LAST).is_empty(), "file {number}, byte {at}");

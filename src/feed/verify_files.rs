@@ -7,10 +7,12 @@ use super::block_format;
 use super::position::FeedPosition;
 use crate::log::Segments;
 
-/// Reads every block in `dir` and describes each loss of events. Changes nothing.
+/// Reads every block of the change feed in `dir`, and returns a message for each place where events
+/// are missing. Changes nothing.
 ///
-/// The files must reach the log index `checkpoint`. A torn tail beyond it is no loss, because replaying
-/// the log produces those events again. A feed without files is valid: it starts at the checkpoint.
+/// The files must contain all events up to the log index `checkpoint`. An incomplete write after
+/// that index is not a loss, because replaying the log produces those events again. A feed without
+/// files is valid: it starts at the checkpoint.
 ///
 /// # Errors
 /// The files cannot be opened.

@@ -9,13 +9,13 @@ use super::{FeedIndex, FeedInner, Keep};
 use crate::log::{RecordLocation, Segments};
 use crate::model::{News, Time};
 
-/// In-memory size of the events that make up one block, in bytes. Similar events compress to about
-/// a fifth. A reader decompresses a whole block at once.
+/// Events are grouped into one on-disk block once they use this many bytes of memory. Similar
+/// events compress to about a fifth. A reader decompresses a whole block at once.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 /// Size of a segment file. Retention deletes one file at a time.
 pub(super) const FILE_BYTES: u64 = 8 << 20;
-/// Size of the recent events that stay in memory after they are written, for readers at the end of
-/// the feed.
+/// Up to this many bytes of the newest events stay in memory after they are written to disk, so
+/// that readers who are caught up need no disk reads.
 const RECENT_BYTES_MAX: usize = 4 << 20;
 
 type BlockIndex = VecDeque<(BlockHeader, RecordLocation)>;
@@ -48,8 +48,9 @@ impl FeedWriter {
                 .read_prefix::<HEADER_BYTES>()
                 .map_err(BlockError::Io);
             let header = header.and_then(|header| block_format::decode_header(&header));
-            // The header is read without verifying the checksum, so check continuity: a wrong
-            // position would make readers skip events.
+            // Check that each block starts where the previous one ends. Block headers are read here
+            // without verifying their checksum, and a corrupt position would make readers skip
+            // events.
             let header = header.and_then(|header| match blocks.back() {
                 Some((last, _)) if last.upto != header.from => Err(BlockError::Gap(last.upto)),
                 _ => Ok(header),
@@ -223,7 +224,8 @@ impl FeedInner {
         let _ = writer.segments.remove_all();
     }
 
-    /// Discards all events and restarts the feed at `at`, because the log has moved beyond its end.
+    /// Discards all events and restarts the feed at `at`. Used when the state machine is already
+    /// past the feed's end, so the events in between cannot be produced.
     pub(super) fn restart_at(&self, at: FeedPosition) {
         let mut writer = self.writer();
         self.events().reset_to(at);

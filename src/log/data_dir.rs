@@ -1,8 +1,9 @@
-//! Opens the log in a data directory: selects the engine and detects missing files.
+//! Opens the log in a data directory: selects the storage engine and detects missing files.
 //!
-//! A node creates its files in a fixed order: identity, log, high-water mark files, feed and store.
-//! Then it adds the cluster id to its identity. A crash during the first start leaves a prefix of
-//! that sequence, so a later file without the identity or the log means that files were lost.
+//! A node creates its files in a fixed order: the identity file, the log, the high-water mark files
+//! (which detect lost writes), the change feed and the state store. Then it adds the cluster id to
+//! the identity file. A crash during the first start leaves only the first few of these. So if a
+//! later file exists but the identity file or the log does not, files were lost.
 
 use std::fs;
 use std::path::Path;
@@ -13,9 +14,10 @@ use super::disk::{HighWaterMark, Identity, atomic_files};
 use super::engine::{AppendEngine, Engine, Frame, RedbEngine};
 use super::error::LogFault;
 use super::format::LogHead;
-use super::store::LogStore;
+use super::log_store_handle::LogStore;
 
-/// Paths that higher layers create after the log exists.
+/// Paths in the data directory that are created only after the log. If one exists without a log,
+/// the log was lost.
 const DERIVED_PATHS: [&str; 2] = ["state/state.redb", "feed"];
 
 /// The storage engine of a log.
@@ -62,11 +64,11 @@ impl EngineKind {
     }
 }
 
-/// Checks that a directory is new, or has its current identity and a log. Returns the identity, if
-/// there is one, and changes nothing.
+/// Checks that a data directory is either new, or has an up-to-date identity file and a log.
+/// Returns the node's identity, if there is one, and changes nothing.
 ///
 /// # Errors
-/// The identity is missing, corrupt or stale, or the log is missing.
+/// The identity file is missing, corrupt or stale, or the log is missing.
 pub fn check_directory(dir: &Path) -> Result<Option<Identity>, LogFault> {
     let mut later_files = HighWaterMark::FILES.into_iter().chain(DERIVED_PATHS);
     let later_file = later_files.find(|name| holds_data(&dir.join(name)));
@@ -88,8 +90,9 @@ pub fn check_directory(dir: &Path) -> Result<Option<Identity>, LogFault> {
     if EngineKind::found(dir).is_none() && (identity.cluster != 0 || later_file.is_some()) {
         return corrupt("its log is missing, and with it the node's vote and acknowledged writes");
     }
-    // A start counter below the recorded one means a stale identity file. Reusing a counter value
-    // would make the node repeat the deliveries of that earlier start.
+    // The identity file counts the node's starts. If its count is below the one in the high-water
+    // mark files, it is an old copy. Reusing a start number would make the node repeat the
+    // deliveries of that earlier start.
     if identity.boot < HighWaterMark::last_boot(dir) {
         return corrupt("its identity file is an older copy: a later start has written to the log");
     }
@@ -114,7 +117,8 @@ impl LogStore {
         })
     }
 
-    /// Like [`LogStore::open`], for start number `boot` of a node that has passed [`check_directory`].
+    /// Like [`LogStore::open`], for a node that is starting for the `boot`th time and whose
+    /// directory has passed [`check_directory`].
     pub fn open_for_boot(dir: &Path, engine: EngineKind, boot: u64) -> Result<LogStore, LogFault> {
         LogStore::open_threaded(open_engine(dir, engine)?, |head| {
             HighWaterMark::open(dir, head, Some(boot)).map(Some)
@@ -122,8 +126,8 @@ impl LogStore {
     }
 
     /// Creates an empty log in a new folder, to [replace](LogStore::replace) this one. The new log
-    /// continues this log's write counter (frame number), so the high-water mark files, which
-    /// detect lost writes, are valid for both.
+    /// continues this log's numbering of writes. The high-water mark files, which detect lost
+    /// writes by that number, therefore stay valid for both logs.
     pub fn successor(&self, folder: &Path, engine: EngineKind) -> Result<LogStore, LogFault> {
         let engine = open_engine(folder, engine)?;
         let head = LogHead {
@@ -140,7 +144,7 @@ impl LogStore {
         LogStore::with_engine(engine)
     }
 
-    /// Replaces the log in `dir` with the closed successor log in `successor_dir`.
+    /// Replaces the log in `dir` with the one in `successor_dir`, which must be closed.
     ///
     /// # Errors
     /// A file cannot be renamed or removed.
@@ -148,7 +152,8 @@ impl LogStore {
         let Some(new) = EngineKind::found(successor_dir) else {
             return Err(LogFault::corrupt("the new log", "it does not exist"));
         };
-        // An interrupted conversion may have left a second log, which is stale by now.
+        // An interrupted conversion to another storage engine may have left a second log. It is
+        // stale by now, so remove it.
         remove_logs_except(dir, EngineKind::found(dir))?;
         let to = dir.join(new.file());
         fs::rename(successor_dir.join(new.file()), &to)

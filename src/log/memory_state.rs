@@ -26,7 +26,8 @@ pub(crate) type FaultHook = Box<dyn Fn(&LogFault) + Send + Sync>;
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of requests in the write queue, regardless of their size.
 pub const QUEUE_REQUESTS_MAX: usize = 16_384;
-/// Bytes that each queued request is charged in addition to its payload.
+/// Fixed overhead counted for each queued write request, on top of its payload, when checking the
+/// queue's size limit.
 const REQUEST_OVERHEAD_BYTES: usize = 64;
 
 pub(crate) enum LogMutation {
@@ -44,12 +45,14 @@ pub(crate) struct LogWriteRequest {
 }
 
 pub(crate) struct LogState {
-    /// Cleared on close, which unlocks the directory even while handles still exist.
+    /// The storage engine. Set to `None` on close, which releases its file locks even while handles
+    /// to the log still exist.
     pub(crate) engine: Option<Arc<dyn Engine>>,
     pub(crate) bounds: LogBounds,
     /// The log's bounds as of the last durable write.
     pub(crate) synced: LogBounds,
-    /// The index of the first live entry, if the log is not empty.
+    /// The index of the first entry that has not been purged. Meaningful only if the log is not
+    /// empty.
     pub(crate) first: u64,
     pub(crate) tail: TailCache,
     pub(crate) vote: Option<Bytes>,
@@ -66,7 +69,7 @@ pub(crate) struct LogState {
     pub(crate) poisoned: Option<String>,
     pub(crate) hook: Option<FaultHook>,
     pub(crate) syncs: u64,
-    /// The counter of the last durable write batch (frame).
+    /// The sequence number of the last atomic write batch (frame) that is durable.
     pub(crate) frame: u64,
 }
 
@@ -93,7 +96,8 @@ impl LogState {
         }
     }
 
-    /// Returns the engine, or an error if the log is poisoned or closed.
+    /// Returns the storage engine, or an error if the log is closed or has stopped after a failed
+    /// write.
     pub(crate) fn active_engine(&self) -> Result<&Arc<dyn Engine>, LogFault> {
         if let Some(reason) = &self.poisoned {
             return Err(LogFault::Poisoned {
@@ -106,14 +110,14 @@ impl LogState {
         }
     }
 
-    /// Returns whether a request of this size must wait. An empty queue accepts a request of any
-    /// size.
+    /// Returns whether the write queue is too full for a request of `bytes` bytes, which must then
+    /// wait. An empty queue accepts a request of any size.
     pub(crate) fn is_full(&self, bytes: usize) -> bool {
         let exceeds_bytes = self.queued_bytes + bytes > QUEUE_BYTES_MAX;
         !self.queue.is_empty() && (exceeds_bytes || self.queue.len() >= QUEUE_REQUESTS_MAX)
     }
 
-    /// Returns the number of live entries.
+    /// Returns the number of entries in the log, not counting purged ones.
     pub(crate) fn entry_count(&self) -> u64 {
         match self.bounds.next_index() {
             Some(next) if !self.bounds.is_empty() => next - self.first,
@@ -166,7 +170,8 @@ impl LogState {
         });
     }
 
-    /// Takes all queued requests. The queue's limits therefore also bound the size of one write.
+    /// Removes and returns all queued requests, which the writer then writes as one batch. The
+    /// queue's size limits therefore also limit the size of that batch.
     pub(crate) fn take_queue(&mut self) -> VecDeque<LogWriteRequest> {
         self.queued_bytes = 0;
         std::mem::take(&mut self.queue)

@@ -25,7 +25,7 @@
 //! makes it durable. [`Identity`] records which node owns the data directory.
 //!
 //! Each submodule depends only on earlier ones in this list: `error`, `format`, `disk`, `engine`,
-//! `tail_cache`, `memory_state`, `state_lock`, `read`, `writer`, `store`, `data_dir`, `salvage`,
+//! `tail_cache`, `memory_state`, `memory_state_lock`, `read`, `writer`, `store`, `data_dir`, `salvage`,
 //! `scrub`. The independent `segment_files` module stores arbitrary records in append-only files.
 
 mod data_dir;
@@ -33,13 +33,13 @@ mod disk;
 mod engine;
 mod error;
 mod format;
+mod log_store_handle;
 mod memory_state;
+mod memory_state_lock;
 mod read;
 mod salvage;
 mod scrub;
 mod segment_files;
-mod state_lock;
-mod store;
 mod tail_cache;
 #[cfg(test)]
 mod tests;
@@ -60,10 +60,10 @@ pub(crate) use error::RECOVERY_ADVICE;
 pub use format::{
     Entry, HEADER_BYTES, LogBounds, LogEntryKind, LogHead, LogPosition, PAYLOAD_BYTES_MAX,
 };
+pub use log_store_handle::{LogStatus, LogStore};
 pub use memory_state::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
 pub(crate) use salvage::SalvagedLog;
 pub use scrub::{LogScrub, LogScrubStep};
 pub use segment_files::{RecordLocation, SegmentScan, Segments};
-pub use store::{LogStatus, LogStore};
 pub use tail_cache::TAIL_BYTES_MAX;
 pub use writer::{LogWriter, WriterStep};

@@ -1,5 +1,5 @@
-//! The read path and startup recovery. Recent entries come from the tail cache, and older ones from
-//! disk with checksum verification.
+//! Reads log entries, and validates the log at startup. Recent entries come from an in-memory
+//! cache, and older ones from disk with checksum verification.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use super::engine::Engine;
 use super::error::LogFault;
 use super::format::{Entry, LogHead, LogPosition};
 use super::memory_state::LogState;
-use super::state_lock::SharedLogState;
+use super::memory_state_lock::SharedLogState;
 use super::tail_cache::ReadBudget;
 
 /// Reads and validates the log's metadata when the log is opened. Returns it with the index of the
@@ -131,7 +131,7 @@ pub(crate) fn read(
     }
 }
 
-/// Clamps `range` to the live entries.
+/// Narrows `range` to the indexes that are currently in the log.
 fn clamp_to_live(state: &LogState, range: &Range<u64>) -> Range<u64> {
     let end = match state.bounds.next_index() {
         Some(next) if !state.bounds.is_empty() => next.min(range.end),
@@ -159,8 +159,9 @@ fn read_disk(
         out.push(decode_row(index, &bytes)?);
         index += 1;
     }
-    // A size-limited read cannot tell a gap at its end from reaching the limit. The next read
-    // starts at the gap and reports it.
+    // The engine returned fewer entries than requested. That proves an entry is missing only if the
+    // read had no size limit or returned nothing. Otherwise the limit may be the cause, and the
+    // next read will start at any gap and report it.
     if index < range.end && (is_unlimited || index == range.start) {
         return Err(LogFault::Missing { index });
     }

@@ -1,10 +1,10 @@
-//! Incremental verification of the log on disk: the head, each entry's checksum and index, and then
-//! every block of the file. The scrub runs in small steps alongside normal work, and holds no lock
-//! while it reads.
+//! Incremental verification of the log on disk: its metadata, each entry's checksum and index, and
+//! then every block of the file. The scrub runs in small steps alongside normal work, and holds no
+//! lock while it reads.
 //!
-//! Unlike [`LogStore::read`], it never uses the tail cache. The log may change during a scrub, so
-//! entries that are purged meanwhile are skipped, and the last row is compared with the head only
-//! if nothing was written between the two reads.
+//! Unlike [`LogStore::read`], it never uses the in-memory cache of recent entries. The log may
+//! change during a scrub, so entries that are purged meanwhile are skipped, and the last entry is
+//! compared with the metadata only if nothing was written between reading the two.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use super::disk::BLOCK_BYTES;
 use super::engine::Engine;
 use super::error::LogFault;
 use super::format::LogHead;
+use super::log_store_handle::LogStore;
 use super::read::decode_row;
-use super::store::LogStore;
 
 /// The result of one scrub step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -83,7 +83,8 @@ pub struct Segments {
     files: VecDeque<Segment>,
     /// The write offset in the last file.
     end: u64,
-    /// The last record's chained checksum, which the next record's checksum includes.
+    /// The checksum of the last record. Each record's checksum includes the previous one, so the
+    /// records form a chain.
     checksum: u32,
     /// The number of the next file to create.
     next_number: u64,
@@ -92,9 +93,11 @@ pub struct Segments {
 /// The result of reading a folder without changing it.
 #[derive(Default)]
 pub struct SegmentScan {
-    /// The records after the last gap, in order.
+    /// The locations of the usable records, in order. If records are missing in the middle, only
+    /// those after the last such gap are included.
     pub locations: Vec<RecordLocation>,
-    /// Corruption that a torn write cannot explain.
+    /// A description of each corruption found, except damage that a crash during the last write
+    /// could explain.
     pub corruption: Vec<String>,
     /// The number of files, usable or not.
     pub files: usize,
@@ -156,7 +159,8 @@ impl Segments {
             let (path, is_last) = (segments.path(*number), Some(number) == numbers.last());
             let file = File::options().read(true).write(true).open(&path)?;
             let Some(previous_checksum) = read_file_header(&file, *number)? else {
-                // A crash can leave the last file without a header.
+                // A missing header is corruption, except in the last file, where a crash can cause
+                // it.
                 if !is_last {
                     scan.corruption
                         .push(format!("{} has a corrupt header", path.display()));
@@ -240,8 +244,9 @@ impl Segments {
         Ok(())
     }
 
-    /// Zeroes the last file after its last record. A torn write can leave intact records there,
-    /// which would rejoin the checksum chain if the torn record were written again.
+    /// Overwrites everything after the last valid record of the newest file with zeroes. A crash
+    /// can leave intact records beyond a torn one. If the torn record were later written again,
+    /// their checksums would match again and they would reappear.
     fn zero_after_last_record(&self) -> io::Result<()> {
         let Some(last) = self.files.back() else {
             return Ok(());
@@ -336,14 +341,14 @@ impl Segments {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Returns the number of records in the oldest file, or `None` unless there is a newer file to
-    /// write to.
+    /// Returns the number of records in the oldest file, or `None` if there are fewer than two
+    /// files, since the file being written cannot be dropped.
     pub fn oldest_record_count(&self) -> Option<usize> {
         (self.files.len() > 1).then(|| self.files.front().map_or(0, |file| file.records))
     }
 
-    /// Drops the oldest file. It is kept for recycling unless a `RecordLocation` still refers to
-    /// it.
+    /// Drops the oldest file. It is kept for reuse as a future segment, unless a `RecordLocation`
+    /// still refers to it.
     ///
     /// # Errors
     /// The file cannot be removed or renamed.
@@ -368,7 +373,7 @@ impl Segments {
         while let Some(file) = self.files.pop_front() {
             remove_if_exists(&self.path(file.number))?;
         }
-        // A full disk may have left the next file half created.
+        // Also remove the next file, which a full disk may have left half created.
         Ok(remove_if_exists(&self.path(self.next_number))?)
     }
 }
@@ -384,8 +389,8 @@ fn encode_file_header(number: u64, previous_checksum: u32) -> ([u8; FILE_HEADER_
     (header, checksum)
 }
 
-/// Returns the previous checksum from a file's header, or `None` unless the header is intact and
-/// has this file number.
+/// Reads a segment file's header and returns the checksum that links it to the previous file.
+/// Returns `None` if the header is corrupt or its file number is not `number`.
 fn read_file_header(mut file: &File, number: u64) -> io::Result<Option<u32>> {
     let mut read = Vec::with_capacity(FILE_HEADER_BYTES);
     io::Seek::rewind(&mut file)?;

@@ -15,7 +15,8 @@ pub const TAIL_BYTES_MAX: usize = 16 << 20;
 /// A cache of consecutive entries that ends at the end of the log.
 #[derive(Default)]
 pub(crate) struct TailCache {
-    /// Each entry is paired with the number of the request that appended it.
+    /// The cached entries, each with the sequence number of the write request that appended it.
+    /// That number shows whether the entry is durable yet.
     entries: VecDeque<(Entry, u64)>,
     bytes: usize,
 }
@@ -77,8 +78,8 @@ impl TailCache {
         }
     }
 
-    /// Evicts the oldest entries until the cache fits `bytes_max`. Only entries of requests up to
-    /// number `durable` can be evicted.
+    /// Evicts the oldest entries until the cache fits `bytes_max`. Entries that are not on disk yet
+    /// are never evicted; `durable` is the sequence number of the last write request that is.
     pub(crate) fn trim(&mut self, durable: u64, bytes_max: usize) {
         while self.bytes > bytes_max
             && self

@@ -1,7 +1,7 @@
-//! The log writer, which implements group commit: it drains the queue, writes one frame, syncs once
-//! and runs the callbacks in order.
+//! The log writer, which implements group commit: it drains the queue, writes all requests as one
+//! atomic batch, syncs once and runs the callbacks in order.
 //!
-//! There is no linger time. Requests accumulate while the previous frame is being synced, so
+//! It never waits for more requests. They accumulate while the previous batch is being synced, so
 //! batches grow with the load. Simulations call [`LogWriter::step`] directly; in production a
 //! dedicated thread calls it in a loop.
 
@@ -14,7 +14,7 @@ use super::engine::{Engine, Frame, RowOp};
 use super::error::LogFault;
 use super::format::{LogHead, LogPosition};
 use super::memory_state::{LogMutation, LogWriteRequest, WriteCallback};
-use super::state_lock::SharedLogState;
+use super::memory_state_lock::SharedLogState;
 use super::tail_cache::TAIL_BYTES_MAX;
 
 /// The result of one writer step.
@@ -32,6 +32,7 @@ pub enum WriterStep {
 pub struct LogWriter {
     shared: Arc<SharedLogState>,
     engine: Arc<dyn Engine>,
+    /// The files that record the last durable write, so that a later loss of writes is detected.
     /// `None` unless the log was opened in a data directory.
     high_water_mark: Option<HighWaterMark>,
     /// The log's metadata as of the last write.
@@ -130,8 +131,8 @@ impl LogWriter {
         })?;
         if let Some(high_water_mark) = &self.high_water_mark {
             high_water_mark.record(&self.head)?;
-            // Peers can detect lost entries but not a lost vote, so sync the high-water mark for
-            // votes.
+            // After a vote, also fsync the high-water mark, the file that reveals lost writes at
+            // startup. Peers can detect that this node lost entries, but not that it lost a vote.
             if has_vote {
                 high_water_mark.sync()?;
             }
@@ -175,7 +176,8 @@ impl LogWriter {
         if self.head.swept >= self.sweep_to {
             return Ok(());
         }
-        // After a snapshot is installed, the purge point may be far beyond the last stored entry.
+        // Start deleting at the first entry that actually exists. After a snapshot is installed,
+        // the purged range may extend far beyond the stored entries.
         let stored = self.engine.index_range()?.map(|(first, _)| first);
         let pending_indexes = ops.iter().filter_map(|op| match op {
             RowOp::Put(entry) => Some(entry.at.index),
@@ -195,7 +197,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Poisons the log, calls the fault hook and fails all pending requests.
+    /// Marks the log as failed so that it rejects further requests, calls the fault hook, and fails
+    /// all pending requests.
     fn fail(&self, error: io::Error, callbacks: Vec<WriteCallback>) {
         let reason = error.to_string();
         let (hook, queued) = {

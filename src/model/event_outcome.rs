@@ -6,22 +6,25 @@ use crate::model::primitives::ids::{Fence, NodeId, Seq};
 use crate::model::primitives::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
 use crate::model::schedules::schedule::Schedule;
 use crate::model::tasks::app_pause::Paused;
-use crate::model::tasks::consumer_partitions::ShardSet;
+use crate::model::tasks::consumer_shard_sets::ShardSet;
 use crate::model::tasks::stage::Stage;
 use crate::model::tasks::task::Task;
 
 /// The result of applying one event.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// A client's task event took effect, now or earlier. Holds the resulting task.
+    /// A client's command on a task succeeded, or repeated one that had already succeeded. Holds
+    /// the resulting task.
     Task {
         /// Whether this event created the task.
         new: bool,
         task: Box<Task>,
     },
-    /// A completion arrived before its task was submitted, and was stored for that submit.
+    /// The task that a client reported as complete does not exist yet. The report was stored, and
+    /// takes effect when the task is submitted.
     Marked,
-    /// An internal event was applied.
+    /// The event was applied and has no result to return, as with an attempt's report or a metadata
+    /// write.
     Folded,
     /// `count` tasks were triggered, purged or redispatched.
     Counted {
@@ -34,15 +37,16 @@ pub enum Outcome {
     Stale { held: Fence },
     /// The event was rejected and changed nothing.
     Refused(Refusal),
-    /// The shard set (task partitions for consumers) after the event, and the partition that the
-    /// event handed out, if any.
+    /// The result of an event on a shard set (a partitioning of tasks for external consumers): the
+    /// set afterwards and, if the event gave a consumer a partition, that partition.
     Set {
         set: Box<ShardSet>,
         popped: Option<u16>,
     },
-    /// The application's pause after the event, or `None` if it is not paused.
+    /// The result of pausing or resuming an application: the details of its pause, or `None` if it
+    /// is now not paused.
     App(Option<Box<Paused>>),
-    /// A client's schedule event took effect, now or earlier.
+    /// A client's command on a schedule succeeded, or repeated one that had already succeeded.
     Schedule {
         /// Whether this event created the schedule, added a version or started a run.
         new: bool,
@@ -71,15 +75,18 @@ pub enum Refusal {
     Changed,
     #[error("stale fencing token: the task's current token is {held}")]
     StaleFence { held: u64 },
-    /// Tells the proposer to ask the owner to withdraw the attempt. Never returned to clients.
+    /// The task has a pending attempt. The node that proposed the event must first ask the task's
+    /// owner node to withdraw that attempt, and then propose the event again. Never returned to
+    /// clients.
     #[error("the attempt is held by node {owner}")]
     Withdraw {
         seq: Seq,
         fence: Fence,
         owner: NodeId,
     },
-    /// The attempt that the owner was asked to withdraw is no longer the task's current attempt.
-    /// Returned to clients only after the retry deadline.
+    /// The task moved on while its owner node was withdrawing the pending attempt, so that attempt
+    /// is no longer current. The request is retried internally, and the client sees this error only
+    /// if the retry deadline passes.
     #[error("the task changed while the request was being processed; retry the request")]
     Moved,
     #[error("no task {group} waits for others: submit it first, and its parts before it runs")]
@@ -112,7 +119,8 @@ pub enum Refusal {
     SchedulesFull { most: u64, what: ScheduleBound },
     #[error("the planner is still processing earlier changes to this schedule; try again shortly")]
     ScheduleBusy,
-    /// Like [`Refusal::Content`], but the existing task has finished.
+    /// A task with this key already exists with different content, as in [`Refusal::Content`], and
+    /// that task has finished.
     #[error(
         "the task with this id is {stage} and has different content; submit with \"replace\": \
          \"final\" (CLI: --replace) to replace it, or use another id"
@@ -129,13 +137,13 @@ pub enum Refusal {
     MemosFull,
 }
 
-/// The schedule limit that was reached.
+/// Identifies which of the limits on schedules a rejected request would have exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum ScheduleBound {
     Schedules,
-    /// Total size of all definitions, including earlier versions.
+    /// The limit on the total size of all schedule definitions, including their earlier versions.
     Bytes,
-    /// Number of occurrences queued behind a run in progress.
+    /// The limit on a schedule's occurrences that are queued until its current run finishes.
     Waiting,
 }
 

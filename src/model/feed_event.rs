@@ -99,8 +99,8 @@ impl News {
         }
     }
 
-    /// Returns all event type names. `stale` is excluded: a late result changes nothing and is not
-    /// published.
+    /// Returns the names of all change-feed event types. They omit the task history event `stale`
+    /// (a late result that was ignored), which changes nothing and is not published.
     pub fn kinds() -> impl Iterator<Item = &'static str> {
         let rows = RowKind::ALL.iter().filter(|kind| **kind != RowKind::Stale);
         let rows = rows.map(|kind| kind.name());
@@ -117,8 +117,8 @@ impl News {
         }
     }
 
-    /// Returns the application name. For a schedule this is its group, which is the application of
-    /// its runs.
+    /// Returns the name of the application that this event concerns. For a schedule with the id
+    /// `group.name`, that is `group`, the application in which its tasks are created.
     pub fn app(&self) -> &str {
         match self {
             News::Notice(notice) => match notice.kind {

@@ -54,7 +54,7 @@ pub use task_spec::spec::{Spec, SpecError, When, check_label};
 pub use task_spec::target::{Cause, Handled, RunOf, Target};
 pub use task_spec::trace_context::{TRACEPARENT, TRACESTATE, Trace, TraceParent};
 pub use tasks::app_pause::Paused;
-pub use tasks::consumer_partitions::{Fill, ShardSet};
+pub use tasks::consumer_shard_sets::{Fill, ShardSet};
 pub use tasks::history::{AttemptEnd, Row, RowKind, Wait};
 pub use tasks::stage::{Decision, Stage, Verb};
 pub use tasks::task::{Group, Task};

@@ -7,10 +7,11 @@ use crate::model::primitives::ids::{Boot, Epoch, Fence, NodeId, Seq};
 use crate::model::primitives::time::Time;
 use crate::model::tasks::stage::Stage;
 
-/// An effect of applying one event. If a variant names a node, only that node acts on it.
+/// A notification that the state machine emits while applying an event, for the executor or for
+/// waiting clients. If a variant names a node, only that node acts on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new attempt was triggered. `owner` holds the attempt until `at`, then starts it.
+    /// A task has a new attempt, which the node `owner` must start at the time `at`.
     Triggered {
         seq: Seq,
         fence: Fence,
@@ -24,7 +25,7 @@ pub enum Change {
     Closed { seq: Seq, fence: Fence },
     /// The task reached a final stage. Wakes clients that wait for its outcome.
     Finished { seq: Seq, stage: Stage },
-    /// Queue tasks are ready for workers to fetch, or will be ready soon.
+    /// Tasks in a worker queue are ready for workers to fetch, or will be soon.
     Fetchable,
     /// Shards were assigned to a new owner.
     Assigned {

@@ -9,8 +9,8 @@ use super::Config;
 
 /// Descriptors reserved for the log, store, listeners, runtime and DNS lookups.
 const RESERVED_FOR_FILES: usize = 64;
-/// Descriptors reserved for peers: four connection classes in both directions, for a five-node
-/// cluster.
+/// File descriptors reserved for connections to other nodes. Sized for a five-node cluster, with
+/// four kinds of connection to and from each peer.
 const RESERVED_FOR_PEERS: usize = 40;
 
 /// Raises the process's soft limit to the hard limit. If that is still too low, reduces the client
@@ -46,8 +46,9 @@ fn raise_limit() -> Option<usize> {
     now.map(|now| usize::try_from(now).unwrap_or(usize::MAX))
 }
 
-/// Returns reduced limits for client connections and deliveries, or `None` if the wanted ones fit.
-/// Each side gets at least half of the available descriptors, if it wants that many.
+/// Divides a file descriptor `limit` between client connections and deliveries. Returns `None` if
+/// the wanted numbers fit, and otherwise reduced ones. Each of the two gets at least half of the
+/// available descriptors, if it wants that many.
 fn divide_limit(limit: usize, (clients, deliveries): (usize, usize)) -> Option<(usize, usize)> {
     let available = limit
         .saturating_sub(RESERVED_FOR_FILES + RESERVED_FOR_PEERS)

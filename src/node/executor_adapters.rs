@@ -13,9 +13,10 @@ use crate::state::SharedState;
 /// Callback for a fatal error.
 pub(super) type FaultHandler = Arc<dyn Fn(String) + Send + Sync>;
 
-/// Builds the executor's state reader. Each lookup also refreshes the signing keys in `keyring`.
+/// Builds the functions through which the executor reads attempts from the replicated state. Each
+/// read also refreshes the cached webhook signing keys in `keyring`.
 ///
-/// A store error is fatal, because an unreadable attempt must not be mistaken for a finished one.
+/// A storage error is fatal, because an unreadable attempt must not be mistaken for a finished one.
 pub(super) fn state_reader(
     state: &SharedState,
     node: NodeId,

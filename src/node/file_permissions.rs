@@ -35,8 +35,8 @@ pub(super) fn restrict(dir: &Path) {
         let mode = if meta.is_dir() { 0o700 } else { 0o600 };
         fs::set_permissions(entry.path(), Permissions::from_mode(mode))
     };
-    // Process all entries before checking errors, so that one owned by another user does not leave
-    // the rest exposed.
+    // Try to restrict every file before reporting an error, so that one file owned by another user
+    // does not leave the rest exposed.
     let restricted = fs::read_dir(dir).and_then(|entries| {
         let restricted: Vec<_> = entries.map(restrict_entry).collect();
         restricted.into_iter().collect::<io::Result<()>>()

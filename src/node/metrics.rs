@@ -4,7 +4,7 @@ use super::backups::Backups;
 use super::process_stats;
 use crate::api::AccessLog;
 use crate::api::bridges;
-use crate::api::metric_collectors::{Metric, counter, counters, gauge, gauges};
+use crate::api::metric_export_helpers::{Metric, counter, counters, gauge, gauges};
 use crate::executor::{AttemptResult, Executor, TargetView};
 use crate::feed::Feed;
 use crate::model::{Fate, Span, Stage, Time};
@@ -40,7 +40,7 @@ pub(super) fn process_metrics(cluster: Option<&Cluster>) -> Vec<Metric> {
             "1 from when the scrub finds corruption until a complete pass finds none",
             gauge(u64::from(damaged)),
         ),
-        // The standard names used by Prometheus client libraries.
+        // The following `process_*` metrics use the standard names of Prometheus client libraries.
         (
             "process_open_fds",
             "Open file descriptors",
@@ -62,8 +62,8 @@ pub(super) fn process_metrics(cluster: Option<&Cluster>) -> Vec<Metric> {
     list
 }
 
-/// Returns the metrics that exist only after the node has joined. Reporting zeros earlier would
-/// look like a drop followed by a spike.
+/// Returns the metrics that exist only after the node has joined its cluster. They are omitted
+/// until then, because reporting zeros would look like a drop followed by a spike.
 pub(super) fn member_metrics(
     cluster: &Cluster,
     executor: &Executor,
@@ -263,7 +263,8 @@ fn maintenance_metrics(cluster: &Cluster) -> Vec<Metric> {
     ]
 }
 
-/// Returns cluster-wide metrics over every bridge that has ever run.
+/// Returns cluster-wide metrics for every bridge (connector to another system, such as Kafka) that
+/// has ever run.
 fn bridge_metrics(cluster: &Cluster) -> Vec<Metric> {
     let (mut counts, mut lag, mut rejected) = ([0_u64; 3], 0, 0);
     for (_, bridge) in bridges::all_statuses(cluster) {
@@ -343,8 +344,8 @@ fn backpressure_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
     ]
 }
 
-/// Returns the queue metrics. A queue with settings is reported even when empty, because
-/// autoscalers need the zero.
+/// Returns the metrics of the job queues. A queue that has been configured is reported even when
+/// empty, because autoscalers need to see a length of zero.
 fn queue_metrics(cluster: &Cluster, now: Time) -> Vec<Metric> {
     let stats: Vec<(String, [u64; 2], f64)> = cluster.state().read(|state| {
         let configured = state
@@ -442,7 +443,8 @@ fn schedule_metrics(cluster: &Cluster, now: Time) -> Vec<Metric> {
             "Occurrences that wait for an earlier run to end",
             gauge(waiting),
         ),
-        // A gauge, not a counter: deleting a schedule removes its occurrences.
+        // This metric is a gauge and not a counter, because it decreases when a schedule is
+        // deleted.
         (
             "horolog_schedule_occurrences",
             "Past occurrences of the existing schedules, by outcome and reason",

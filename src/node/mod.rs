@@ -30,15 +30,15 @@
 //! ```
 
 pub(crate) mod backups;
-mod cluster_member;
 pub mod descriptors;
 mod executor_adapters;
 mod file_permissions;
 mod log_rate_limit;
 mod metrics;
 mod outcome_proposer;
-mod peer_network;
+mod peer_transport_setup;
 mod process_stats;
+mod replication_and_executor_startup;
 mod secret_files;
 pub mod settings;
 mod startup_config;
@@ -73,8 +73,8 @@ use crate::supervisor::{Supervisor, essential};
 
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
-pub use cluster_member::Part;
-use peer_network::PeerNetwork;
+use peer_transport_setup::PeerNetwork;
+pub use replication_and_executor_startup::Part;
 pub use secret_files::SecretFiles;
 pub use settings::{keys as settings_keys, load as settings_load};
 pub use system_clock::SystemClock;
@@ -92,7 +92,7 @@ pub struct Config {
     pub origin: Origin,
     pub engine: EngineKind,
     pub timing: Timing,
-    /// This node's labels, used for placement.
+    /// This node's labels. A task can use them to select the nodes that may execute it.
     pub labels: BTreeMap<String, String>,
     pub retention: Retention,
     pub cadence: Cadence,
@@ -130,7 +130,7 @@ pub struct Config {
     pub per_target: usize,
     /// Concurrency limit for deliveries across all targets.
     pub total: usize,
-    /// Default placement, for tasks that specify none.
+    /// The default rule for which node executes a task, for tasks that specify none.
     pub placement: Placement,
     /// Load (0 to 1) at which this node offloads attempts to other nodes.
     pub placement_threshold: f64,
@@ -139,7 +139,8 @@ pub struct Config {
     pub breaker: BreakerSettings,
     /// Rate limit per application, in submits per second. 0 means unlimited.
     pub app_rate: u32,
-    /// The highest feature level this node supports: that of its version, unless pinned lower.
+    /// The highest feature level (cluster protocol version) that this node offers: the newest that
+    /// its release supports, unless the settings pin a lower one.
     pub level: Level,
     pub disk: Watermark,
     /// The access log's directory, retention in days and rotation. `None` disables it.
@@ -169,7 +170,8 @@ pub struct Node {
     server: JoinHandle<()>,
     stop_server: CancellationToken,
     http: SocketAddr,
-    // Must be dropped last, when nothing in this process uses the directory any more.
+    // This field must stay last, so that the data directory is unlocked only after everything that
+    // uses it has been dropped.
     _lock: DirLock,
 }
 
@@ -345,7 +347,7 @@ impl Node {
     }
 }
 
-/// Locks the data directory and increments the boot counter in its identity file.
+/// Locks the data directory, and increments the count of node starts in its identity file.
 fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
     file_permissions::create_private_dir(&config.dir)
         .with_context(|| format!("cannot create the data directory {}", config.dir.display()))?;
@@ -378,8 +380,8 @@ pub(crate) fn random() -> anyhow::Result<u128> {
     Ok(u128::from_le_bytes(bytes))
 }
 
-/// Opens the change feed if it is enabled. Otherwise deletes any old feed files, which could never
-/// be continued without a gap.
+/// Opens the change feed if it is enabled. Otherwise deletes any old feed files: events are missed
+/// while the feed is disabled, so it could never be continued from them.
 fn open_feed(config: &Config) -> anyhow::Result<Option<Feed>> {
     let dir = config.dir.join("feed");
     match config.feed {
@@ -456,7 +458,7 @@ fn api_state(
         }
         list
     };
-    api::metric_collectors::register(&mut metrics, Box::new(source));
+    api::metric_export_helpers::register(&mut metrics, Box::new(source));
     let guard = config.guard.clone();
     Ok(Arc::new(Api {
         cluster: cluster.clone(),

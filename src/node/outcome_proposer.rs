@@ -15,8 +15,9 @@ const MAX_BATCH_SIZE: usize = 512;
 /// Delay between retries while no leader accepts the events.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
-/// Proposes the executor's events until each is committed, because a shard's next owner would
-/// repeat an attempt whose outcome is missing. After `stop`, drains the channel and returns.
+/// Proposes the outcome events of delivery attempts to Raft, retrying until each is committed. If
+/// an outcome were lost, the next node to own the task's shard would repeat the delivery. Once
+/// `stop` is cancelled, drains the channel and returns.
 pub(super) async fn run(
     cluster: Cluster,
     mut inbox: mpsc::Receiver<Event>,
@@ -47,7 +48,8 @@ where
 {
     while !events.is_empty() {
         let mut results = decide(events.clone()).await.into_iter();
-        // Retrying is idempotent: a duplicate outcome finds its attempt closed and changes nothing.
+        // Keep the events that failed, to propose them again. That is safe even if one was in fact
+        // committed, because a duplicate outcome for a finished attempt changes nothing.
         events.retain(|_| results.next().is_none_or(|result| result.is_err()));
         if bugs::on(Bug::OutcomeDropped) {
             events.clear();

@@ -4,7 +4,7 @@ use rustix::process::{Resource, getrlimit};
 
 /// Returns the number of open file descriptors (0 if unknown) and their limit.
 pub(super) fn open_files() -> (u64, u64) {
-    // Reading the directory uses one descriptor itself.
+    // Subtract one, because reading the directory uses a file descriptor itself.
     let open = std::fs::read_dir("/dev/fd").map_or(0, |all| all.count().saturating_sub(1) as u64);
     // Report "unlimited" as the maximum value.
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -17,7 +17,8 @@ mod tests {
 
     #[test]
     fn counts_open_files() {
-        // Other tests of this process open files, too.
+        // Open 50 files and check only a lower bound, because other tests in this process open
+        // files too.
         let files: Vec<_> = (0..50).map(|_| std::fs::File::open("/dev/null")).collect();
         let (open, limit) = open_files();
         assert!(

@@ -13,11 +13,12 @@ use crate::log::Identity;
 use crate::model::utf8;
 use crate::raft::{Cluster, Origin};
 
-/// Minimum secret length for a new cluster. Each online guess costs a connection, but a shorter
-/// secret could still be guessed within days.
+/// Minimum length of the cluster secret when a new cluster is created. An attacker needs a new
+/// connection for each guess, but could still guess a shorter secret within days.
 const SECRET_CHARS_MIN: usize = 6;
-/// Secret length below which a warning is logged. One handshake with a node of an older version
-/// allows offline guessing, which only a random secret of this length resists.
+/// A warning is logged if the cluster secret is shorter than this. An attacker who completes one
+/// handshake with a node of an older release can guess the secret offline, and only a random secret
+/// of this length resists that.
 const SECRET_CHARS_RECOMMENDED: usize = 16;
 
 /// Why a credential is unusable. Never includes the credential.
@@ -47,7 +48,7 @@ pub(super) enum CredentialError {
 pub(super) enum FileProblem {
     #[error("cannot be read: {0}")]
     Unreadable(#[source] io::Error),
-    /// The message of [`utf8`].
+    /// The file is not valid UTF-8. Holds the error message from [`utf8`].
     #[error("{0}")]
     Encoding(String),
     #[error("{CREDENTIAL_FORMAT}")]
@@ -128,7 +129,8 @@ pub(super) fn read(key: &str, file: &Path) -> Result<String, CredentialError> {
     }
 }
 
-/// The format rule for credentials, as the continuation of an error message.
+/// The part of an error message that describes the valid format of a credential. It follows the
+/// name of the setting or file.
 pub(super) const CREDENTIAL_FORMAT: &str = "must not be empty, and may contain only visible ASCII characters; separate multiple values \
      with whitespace";
 

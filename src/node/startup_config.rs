@@ -105,7 +105,8 @@ impl Config {
     }
 }
 
-/// A node other than node 1 has no data and no setting that names its cluster.
+/// A node whose id is not 1 was started with an empty data directory and no setting that says which
+/// cluster to join.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{dir} is empty, and no setting says which cluster node {id} belongs to. If it should contain \
@@ -121,11 +122,12 @@ pub(crate) struct ImplicitBootstrap {
 }
 
 impl Config {
-    /// Rejects starting a node other than node 1 if it would implicitly bootstrap its own cluster.
-    /// That usually means a missing volume or a missing `--cluster`. Embedded nodes skip this
-    /// check.
+    /// Fails if a node whose id is not 1 would create a new cluster just because it has no data and
+    /// was not told to join one. That usually means a missing volume or a missing `--cluster`.
+    /// Nodes embedded in another program skip this check.
     pub(crate) fn check_implicit_bootstrap(&self) -> Result<(), ImplicitBootstrap> {
-        // Other problems with the directory are reported when it is opened.
+        // Only check whether the directory already holds a node's data. Other problems with it are
+        // reported later, when it is opened.
         let existing = check_directory(&self.dir);
         let new =
             existing.is_ok_and(|existing| existing.is_none_or(|identity| identity.cluster == 0));

@@ -24,12 +24,14 @@ use crate::model::{Again, Event, Lease, Outcome, Time};
 use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 use crate::state::{State, StoreFault};
 
-/// A lease that takes longer than this to commit is released instead of delivered.
+/// If a worker's lease on a task takes longer than this to commit, the task goes back to its queue
+/// instead of being sent to the worker.
 pub(super) const GRANT_TIMEOUT: Duration = OWNERSHIP_GRACE;
-/// If applying a committed lease takes longer than this, for example on a full disk, the lease is
-/// released.
+/// If this node takes longer than this to apply a committed worker lease, for example because its
+/// disk is full, the task goes back to its queue.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a proposal is retried. A lease that still commits afterwards is left to expire.
+/// How long the proposal of a worker lease is retried. If the lease is committed after that anyway,
+/// no worker receives it and it simply expires.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The tasks chosen for one worker's poll.
@@ -39,7 +41,8 @@ pub(super) struct LeaseGrant {
     pub chosen_at: Duration,
 }
 
-/// Returns the event that ends leases without counting an attempt.
+/// Builds the event that ends these worker leases and returns their tasks to the queue, without
+/// using up one of their attempts.
 pub fn release_event(attempts: Vec<AttemptId>) -> Event {
     let cause = RELEASE_CAUSE.into();
     Again { attempts, cause }.into()
@@ -105,7 +108,8 @@ impl Inner {
         self.wake.notify_one();
     }
 
-    /// Waits for a task that was leased ahead of its due time. Gives up if the wall clock is set back.
+    /// Waits until `due`, so that a task that was leased slightly early does not reach its worker
+    /// before it is due. Gives up if the wall clock is set back.
     async fn wait_until(&self, due: Time) {
         let deadline = self.clock.steady() + LEASE_AHEAD.std() * 2;
         while self.clock.steady() <= deadline {
@@ -120,7 +124,8 @@ impl Inner {
         }
     }
 
-    /// Responds to the poll. Returns the committed leases that the worker does not get.
+    /// Sends the newly leased tasks to the waiting worker. Returns the leases that were committed
+    /// but could not be sent, which the caller must release.
     fn deliver(&self, cluster: &Cluster, grant: LeaseGrant) -> Vec<AttemptId> {
         let LeaseGrant {
             poll,
@@ -135,7 +140,8 @@ impl Inner {
         let (mut tasks, mut undelivered) = (Vec::new(), Vec::new());
         // A store error can be ignored here, because it stops the node.
         let _ = cluster.read(|state| {
-            // An overlapping try of the same request may have received leases meanwhile.
+            // If the worker retried this request and the other try has received tasks meanwhile,
+            // return those same tasks instead of new ones.
             if deliverable {
                 tasks = owner_state.leases.replay(&poll.fetch, state, now.0);
             }
@@ -181,7 +187,8 @@ impl Inner {
         undelivered
     }
 
-    /// Returns the task if the log has leased the chosen attempt through this node.
+    /// Returns the selected task, ready to send to its worker, if the replicated state shows that
+    /// it is leased and that this node proposed the lease.
     fn leased_here(
         &self,
         state: &State,

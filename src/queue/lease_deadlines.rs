@@ -15,18 +15,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
+use super::per_queue_settings::settings_of;
 use super::rpc_messages::{ExtensionRequest, Fetch, GrantedTask};
-use super::settings::settings_of;
 use super::worker_registry::{Scope, covers};
 use crate::model::{Epoch, NodeId, Progress, Time};
 use crate::state::State;
 
-/// How long an owner keeps extending leases without reaching a leader. Longer than an election.
+/// How long a queue's owner keeps extending workers' leases while it cannot confirm with a leader
+/// that it still owns the queue. Longer than an election takes.
 pub(super) const OWNERSHIP_GRACE: Duration = Duration::from_secs(10);
-/// Minimum interval between two logged progress reports for one lease.
+/// Minimum interval between writing two of a worker's progress reports for the same attempt to the
+/// Raft log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// The progress interval grows to the attempt's age divided by this, which keeps the history of
-/// long attempts short.
+/// As an attempt gets older, its progress reports are stored less often: the interval between them
+/// grows to the attempt's age divided by this number. That keeps the history of long attempts
+/// short.
 const PROGRESS_AGE_DIVISOR: u32 = 4;
 
 pub(super) struct Lease {
@@ -35,12 +38,14 @@ pub(super) struct Lease {
     pub worker: Option<Arc<str>>,
     pub started: (Time, Duration),
     pub deadline: Duration,
-    /// The ownership epoch under which `deadline` is valid, or `None` once the queue has moved to
-    /// another node.
+    /// The period of this node's ownership of the queue (its epoch) in which `deadline` was set;
+    /// the deadline holds only within it. `None` once the queue has moved to another node.
     epoch: Option<Epoch>,
-    /// Number of responses that carried this lease and may have reached the worker.
+    /// How many responses carried this lease and may have reached the worker. There can be several,
+    /// because a retried request receives the same leases again.
     deliveries: u32,
-    /// The end of the lease has been proposed, so it can be neither extended nor delivered again.
+    /// Whether an event that ends this lease has been proposed. From then on, the lease can be
+    /// neither extended nor sent to the worker again.
     pub ending: bool,
     unsaved_progress: Option<Arc<str>>,
     progress_saved_at: Duration,
@@ -77,7 +82,8 @@ impl Lease {
     }
 }
 
-/// Identifies an idempotent fetch: the worker, its token's scope and its request id.
+/// Identifies a worker's request for tasks across retries: the worker's name, the applications that
+/// its token may access, and the request's idempotency key.
 type RequestKey = (Arc<str>, Scope, Arc<str>);
 
 fn request_key(fetch: &Fetch) -> Option<RequestKey> {
@@ -88,8 +94,8 @@ fn request_key(fetch: &Fetch) -> Option<RequestKey> {
 #[derive(Default)]
 pub(super) struct LeaseTable {
     leases: BTreeMap<AttemptId, Lease>,
-    /// Responses to idempotent fetches, kept for replay until the initial lease duration has
-    /// passed.
+    /// The tasks sent in response to each worker request that had an idempotency key, so that a
+    /// retry receives the same tasks. Kept until their initial lease duration has passed.
     responses: BTreeMap<RequestKey, Vec<GrantedTask>>,
 }
 
@@ -113,7 +119,8 @@ impl LeaseTable {
         }
     }
 
-    /// Returns the still valid leases that an earlier try of this request received.
+    /// If `fetch` is a retry (it has the idempotency key of an earlier request), returns the tasks
+    /// that the earlier request received and whose leases are still valid.
     pub fn replay(&mut self, fetch: &Fetch, state: &State, now: Time) -> Vec<GrantedTask> {
         let earlier = request_key(fetch).and_then(|key| self.responses.get(&key));
         let mut tasks = Vec::new();
@@ -130,7 +137,8 @@ impl LeaseTable {
         tasks
     }
 
-    /// Records that a response was not delivered. Returns the leases that no other response carried.
+    /// Records that a response carrying these leases did not reach its worker. Returns those that
+    /// can be released, because no response to a retry of the request carried them too.
     pub fn undelivered(&mut self, mut attempts: Vec<AttemptId>) -> Vec<AttemptId> {
         attempts.retain(|id| {
             self.leases.get_mut(id).is_some_and(|lease| {
@@ -142,8 +150,9 @@ impl LeaseTable {
         attempts
     }
 
-    /// Returns the entry for a lease in a queue that this node owns. A lease from an earlier
-    /// ownership epoch is inherited with a conservative deadline.
+    /// Returns the in-memory record of a worker lease in a queue that this node owns, creating it
+    /// if necessary. A lease granted before this node took over the queue gets a deadline no
+    /// earlier than any that the previous owner could have promised.
     fn track(
         &mut self,
         state: &State,
@@ -168,7 +177,8 @@ impl LeaseTable {
         lease
     }
 
-    /// Drops leases that have ended, and inherits those of queues that have moved to this node.
+    /// Brings the in-memory table of worker leases in line with the replicated state: drops leases
+    /// that have ended, and adds those of queues that this node has taken over.
     pub fn reconcile(&mut self, state: &State, node: NodeId, now: (Time, Duration)) {
         self.leases.retain(|id, lease| {
             if state.queue_owner_node(&lease.queue) != node {
@@ -246,8 +256,9 @@ impl LeaseTable {
         self.progress_due(Duration::MAX)
     }
 
-    /// Returns the progress reports that must be logged now: their minimum interval has passed, or
-    /// their queue has moved to another node.
+    /// Returns the workers' buffered progress reports that must now be written to the Raft log:
+    /// enough time has passed since the attempt's last stored report, or the queue has moved to
+    /// another node.
     pub fn progress_due(&self, now: Duration) -> Vec<Progress> {
         let due = self.leases.iter().filter(|(_, lease)| {
             let age = now.saturating_sub(lease.started.1);

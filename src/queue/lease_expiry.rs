@@ -1,10 +1,11 @@
-//! Ends leases that were not extended in time, and ready tasks past their `expires_at` or `max_age`.
+//! Expires worker leases that were not extended in time, and tasks that are still waiting for a
+//! worker past their `expires_at` or `max_age`.
 
 use std::time::Duration;
 
 use super::grant_leases::release_event;
 use super::lease_deadlines::Lease;
-use super::settings::settings_of;
+use super::per_queue_settings::settings_of;
 use super::{AttemptId, Inner, OwnerState, sleep};
 use crate::model::{
     AttemptEnd, Event, Failed, NodeId, Progress, Span, Spec, Task, Time, Verdict, Wait,
@@ -73,7 +74,8 @@ impl Inner {
             .filter(|(_, lease)| lease.deadline <= now.1);
         for (id, lease) in overdue.take(BATCH_MAX) {
             if state.lease_of(&lease.queue, id.0, id.1).is_none() {
-                // The lease was already revoked; only its concurrency slot is left to free.
+                // The lease was revoked earlier, for example by a cancel, but still counts against
+                // the queue's concurrency limit. Release it to free that slot.
                 events.push(release_event(vec![*id]));
             } else if state.is_held_by_restore(&lease.app) {
                 lease.deadline = now.1 + settings_of(state, &lease.queue).0.lease().std();

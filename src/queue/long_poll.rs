@@ -20,23 +20,27 @@ use super::{RETRY_DELAY, sleep};
 use crate::model::{Clock, NodeId, Span};
 use crate::raft::{Cluster, WeakCluster};
 
-/// How long a poll waits for a queue's owner to lease tasks. Tasks that arrive later are released.
+/// How long a worker's poll waits for the node that owns the queue to lease tasks to it. Tasks that
+/// are leased after that go back to the queue.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest single wait at a queue's owner for tasks to become ready. Bounds the time spent waiting
-/// at a node that no longer owns the queue.
+/// A long poll waits for ready tasks through repeated requests to the node that owns the queue.
+/// Each request waits at most this long, which limits the time lost if that node no longer owns the
+/// queue.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest single wait for ready tasks when the polled queues have several owners. It is shorter,
-/// because the waits at the other owners keep running after the first one responds.
+/// How long each request waits for ready tasks when a worker polls queues that are owned by several
+/// nodes. Shorter than with one owner, because once one owner responds, the requests to the others
+/// keep running until they time out.
 const MULTI_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many times in a row an owner may report ready tasks immediately, without the poll getting
-/// one, before the poll backs off.
+/// A queue's owner may report ready tasks that the poll then fails to lease. After this many such
+/// immediate reports in a row, the poll pauses before it tries again.
 const FAST_RETRIES: u32 = 3;
 
-/// The worker has deregistered.
+/// The error for a poll from a worker that has deregistered and may no longer receive tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkerDeregistered;
 
-/// Leased tasks on their way to a worker. Dropping this releases them without counting an attempt.
+/// Leased tasks on their way to a worker. If this is dropped before they are delivered, they go
+/// back to their queues without using up an attempt.
 #[derive(Default)]
 pub struct ClaimedTasks(Vec<Claim>);
 
@@ -114,8 +118,9 @@ pub async fn fetch(
 
 type OwnedQueues = (NodeId, Vec<Arc<str>>);
 
-/// Returns the leases that an earlier try of this request received. Needed only if the queues have
-/// several owners: a sole owner returns them when it is first asked for tasks.
+/// If `fetch` is a retry, asks every owner of its queues for the tasks that the earlier try
+/// received. Needed only if there are several owners: a sole owner returns those tasks in response
+/// to the ordinary request.
 async fn replay(cluster: &Cluster, fetch: &Fetch) -> Result<ClaimedTasks, WorkerDeregistered> {
     if fetch.request.is_none() || fetch.queues.len() < 2 {
         return Ok(ClaimedTasks::default());
@@ -158,8 +163,8 @@ async fn claim_from(
         };
         // Spawned so that the response is still received, and its tasks released, if this future is dropped.
         let claim = tokio::spawn(claim(cluster.clone(), *owner, fetch));
-        // Do not let the leases already obtained from other owners run out while waiting for an
-        // unresponsive one.
+        // Use a shorter timeout once tasks have been leased from another owner, so that their
+        // leases do not run out while this poll waits for an unresponsive node.
         let timeout = match claimed.tasks().next() {
             Some(_) => MULTI_WATCH_TIMEOUT,
             None => CLAIM_TIMEOUT,
@@ -194,7 +199,8 @@ async fn watch(cluster: &Cluster, owners: Vec<OwnedQueues>, fetch: &Fetch, remai
         let fetch = Fetch {
             queues,
             max: 0,
-            // Rounded up, so that the last wait ends after the poll's deadline.
+            // Add a millisecond to round up, so that the final wait does not end just before the
+            // poll's deadline.
             wait: (wait + Duration::from_millis(1)).into(),
             request: None,
             ..fetch.clone()

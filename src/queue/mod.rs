@@ -14,9 +14,9 @@
 //!
 //! * `long_poll.rs`, `owner_client.rs`: requests to the owners, from the node that the worker is
 //!   connected to.
-//! * `rpc_messages.rs`, `owner_rpc.rs`: those messages, and their handlers.
+//! * `rpc_messages.rs`, `owner_rpc_handlers.rs`: those messages, and their handlers.
 //! * `poll_matching.rs`, `task_selection.rs`, `rate_limit.rs`: matching polls with ready tasks,
-//!   within the limits in `settings.rs`.
+//!   within the limits in `per_queue_settings.rs`.
 //! * `grant_leases.rs`: committing leases, and why an attempt has only one holder.
 //! * `lease_deadlines.rs`, `lease_expiry.rs`: lease deadlines, and why a lease lasts as long as the
 //!   worker was promised.
@@ -27,11 +27,11 @@ mod lease_deadlines;
 mod lease_expiry;
 mod long_poll;
 mod owner_client;
-mod owner_rpc;
+mod owner_rpc_handlers;
+mod per_queue_settings;
 mod poll_matching;
 mod rate_limit;
 mod rpc_messages;
-mod settings;
 mod task_selection;
 mod worker_registry;
 
@@ -52,13 +52,13 @@ use worker_registry::Workers;
 pub use grant_leases::release_event;
 pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
-pub use rpc_messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
-pub use settings::{
+pub use per_queue_settings::{
     InvalidQueueSettings, InvalidRate, KeyLimits, PerKeyLimits, QueueLimits, QueuePause,
     QueueSettings, Rate, memo_of, settings_of,
 };
+pub use rpc_messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
 
-/// The cause recorded when a lease is released without counting an attempt.
+/// The reason recorded when a leased task is returned to its queue without using up an attempt.
 pub const RELEASE_CAUSE: &str = "given back";
 
 /// Delay between retries while there is no leader or a queue is changing owner.
@@ -88,7 +88,8 @@ struct Inner {
     owner_state: Mutex<OwnerState>,
     /// Wakes the loop that matches polls with ready tasks.
     wake: Notify,
-    /// The tokio tasks that are committing and delivering leases. `abort` cancels them.
+    /// The tokio tasks that are committing worker leases and sending the leased tasks to workers.
+    /// The `abort` field cancels them.
     grants: TaskTracker,
     abort: CancellationToken,
 }
@@ -110,8 +111,9 @@ impl Inner {
         started
     }
 
-    /// Finishes the lease grants in flight and logs the buffered progress reports, so that a
-    /// graceful shutdown loses neither.
+    /// Waits for the worker leases that are still being committed and delivered, and writes
+    /// workers' buffered progress reports to the Raft log, so that a graceful shutdown loses
+    /// neither.
     async fn drain(&self) {
         self.lock().waiting.close();
         self.grants.close();
@@ -138,15 +140,15 @@ pub fn start_owner(
         grants: TaskTracker::new(),
         abort: CancellationToken::new(),
     });
-    cluster.open_desk(Arc::new(owner_rpc::OwnerRpcHandler(inner.clone())));
+    cluster.open_desk(Arc::new(owner_rpc_handlers::OwnerRpcHandler(inner.clone())));
     async move {
         tokio::select! {
             () = stop.cancelled() => {}
             () = inner.run_rounds() => {}
             () = inner.run_expiry() => {}
         }
-        // Time out, because nothing can commit without a quorum. The queue's next owner expires the
-        // leases that are left.
+        // Limit the wait, because without a quorum nothing can commit and shutdown would hang. The
+        // queue's next owner expires any leases that are left.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, inner.drain()).await;
         inner.abort.cancel();
     }

@@ -1,4 +1,5 @@
-//! Requests to the owners of queues.
+//! The client side of requests to the node that owns a queue, made on behalf of workers connected
+//! to this node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +137,8 @@ pub async fn owner_status(
     }
 }
 
-/// Sends one request, which the node may hold for `wait`.
+/// Sends one request to `node`, the owner of a queue. `wait` is how long that node may wait before
+/// responding, and is added to the timeout.
 pub(super) async fn call_owner(
     cluster: &Cluster,
     node: NodeId,

@@ -25,8 +25,8 @@ const WAITING_MAX: usize = 10_000;
 /// are woken, because the first may have been abandoned.
 pub(super) const WAKEUP_TIMEOUT: Duration = Duration::from_millis(25);
 
-/// A request waiting at the queue's owner, either to lease tasks (a claim) or to learn that some
-/// are ready (a watch). Dropping it sends an empty response.
+/// A worker's request that is waiting at the node that owns the queue, either to lease tasks or
+/// only to learn that some are ready. Dropping it sends an empty response.
 pub(super) struct Poll {
     pub fetch: Fetch,
     deadline: Duration,
@@ -40,8 +40,8 @@ impl Poll {
     }
 }
 
-/// Per queue, the number of waiting polls that were woken and have not yet asked for a task, and
-/// since when. Prevents a thundering herd, in which one task wakes every idle worker.
+/// For each queue, how many waiting polls have been told that a task is ready but have not yet come
+/// back to lease it, and since when. Used to avoid waking every idle worker for a single task.
 #[derive(Default)]
 pub(super) struct Wakeups(BTreeMap<Arc<str>, (usize, Duration)>);
 
@@ -76,8 +76,8 @@ pub(super) struct WaitingPolls {
     polls: VecDeque<Poll>,
     closed: bool,
     pub wakeups: Wakeups,
-    /// For each queue, the (application, key) pair that was served last, from which round-robin
-    /// continues.
+    /// For each queue, the (application, fairness key) pair whose task was leased last. Round-robin
+    /// selection continues after it.
     pub cursors: HashMap<Arc<str>, FairnessGroup>,
 }
 
@@ -85,8 +85,9 @@ impl WaitingPolls {
     pub fn add(&mut self, fetch: Fetch, now: Duration) -> oneshot::Receiver<Vec<GrantedTask>> {
         let (response, receiver) = oneshot::channel();
         let deadline = now + fetch.wait.std();
-        // Requests that lease without waiting are exempt from the limit: they finish in the next
-        // round, and no waiting poll can get a task without one.
+        // The limit on waiting polls does not apply to requests that lease tasks without waiting.
+        // Those finish in the next matching round, and a woken poll needs to send one to get its
+        // task.
         if deadline == now || self.polls.len() < WAITING_MAX {
             self.push(Poll {
                 fetch,
@@ -126,7 +127,8 @@ impl WaitingPolls {
 impl Inner {
     pub(super) async fn run_rounds(self: &Arc<Self>) {
         while let Some(cluster) = self.cluster.upgrade() {
-            // Until it has caught up, a restarted node sees tasks as ready that it has already leased.
+            // Lease nothing until this node has caught up with the log once. Before that, a
+            // restarted node may see tasks as ready that it had already leased.
             let caught_up = self.lock().synced_at.is_some() || bugs::on(Bug::LeaseGrantedTwice);
             if !caught_up && self.sync(&cluster).await.is_none() {
                 self.lock().waiting.polls.clear();
@@ -156,8 +158,8 @@ impl Inner {
         let mut owner_state = self.lock();
         let polls = std::mem::take(&mut owner_state.waiting.polls).into_iter();
         let polls = polls.filter(|poll| !poll.is_abandoned(now.1));
-        // Serve the requests that lease tasks first, so that those that only wait are woken only
-        // for the tasks that remain.
+        // Serve the requests that lease tasks before those that only wait to be told of ready
+        // tasks, so that the latter are woken only if tasks remain.
         let (claims, watches): (Vec<_>, Vec<_>) = polls.partition(|poll| poll.fetch.max > 0);
         let mut grants = Vec::new();
         let next = cluster.state().read(|state| {

@@ -1,8 +1,9 @@
-//! Token-bucket rate limiting for queues and their keys.
+//! Token-bucket rate limits on leasing tasks, for a whole queue and for each fairness key within
+//! it.
 //!
 //! A bucket holds 100 ms worth of tokens, and at least one, so no second exceeds the rate by much.
-//! A new bucket starts with one token, because a new queue owner does not know what its predecessor
-//! leased.
+//! A new bucket starts with one token, because a node that takes over a queue does not know how
+//! many tasks the previous owner has just leased.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,10 +12,12 @@ use std::time::Duration;
 use super::Rate;
 use crate::state::FairnessGroup;
 
-/// Identifies a token bucket: a whole queue, or one (application, key) pair in it.
+/// Identifies a rate limit's token bucket: the queue's name, plus an (application, fairness key)
+/// pair if the limit applies to that pair rather than to the whole queue.
 type BucketKey = (Arc<str>, Option<FairnessGroup>);
 
-/// Idle time after which a bucket is full and can be evicted.
+/// A token bucket that has been unused for this long has refilled completely, so it can be dropped
+/// from memory.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(7_200);
 /// Idle buckets are evicted when there are more buckets than this, and more than twice as many as
 /// the last eviction left.

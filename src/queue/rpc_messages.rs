@@ -23,8 +23,8 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// Returns whether the request neither leases tasks nor waits, and only asks for the earlier
-    /// response with the same idempotency key.
+    /// Returns whether this request only asks for the tasks that an earlier request with the same
+    /// idempotency key received. Such a request neither leases new tasks nor waits.
     pub(super) fn is_replay_only(&self) -> bool {
         self.max == 0 && self.wait == Span::ZERO
     }
@@ -36,12 +36,12 @@ pub struct GrantedTask {
     pub key: Key,
     pub seq: Seq,
     pub fence: Fence,
-    /// An encoded `Spec`.
+    /// The task's definition (`Spec`), in encoded form.
     pub spec: Arc<[u8]>,
     pub due: Time,
     /// When the task became ready.
     pub at: Time,
-    /// When the lease was delivered to the worker.
+    /// When the leased task was sent to the worker.
     pub started: Time,
     /// When the lease expires unless it is extended.
     pub expires_at: Time,
@@ -92,13 +92,14 @@ pub(super) enum OwnerRequest {
     },
     Deregister(Arc<str>),
     Status,
-    // Nodes below feature level 8 reject the variants from here on; callers treat that like an
-    // unavailable node.
+    // Nodes that do not support feature level 8 reject this variant and all that follow it. Callers
+    // treat that rejection like an unavailable node.
     DeregisterScoped {
         worker: Arc<str>,
         apps: Vec<Arc<str>>,
     },
-    /// A response with these leases did not reach the worker.
+    /// Tells the queue's owner that the response carrying these leases did not reach the worker, so
+    /// that it can release them.
     Undelivered(Vec<AttemptId>),
     SaveProgress(Vec<AttemptId>),
 }

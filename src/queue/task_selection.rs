@@ -1,13 +1,13 @@
-//! Selects ready tasks for each waiting poll, round-robin across keys and within the concurrency
-//! and rate limits.
+//! Selects ready tasks for each waiting worker, round-robin across the queue's fairness keys and
+//! within its concurrency and rate limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::per_queue_settings::{QueueSettings, settings_of};
 use super::poll_matching::WAKEUP_TIMEOUT;
 use super::rpc_messages::Fetch;
-use super::settings::{QueueSettings, settings_of};
 use super::{AttemptId, OwnerState};
 use crate::bugs::{self, Bug};
 use crate::model::{Epoch, NodeId, Seq, Span, Time};
@@ -22,12 +22,13 @@ const BATCH_WINDOW: Span = Span::millis(1);
 /// Size limit for the tasks of one response. A single larger task is still delivered.
 const FETCH_BYTES_MAX: usize = 8 << 20;
 
-/// Tasks whose leases have been proposed but not applied, so that the state does not count them
-/// yet.
+/// Tasks whose worker leases have been proposed to Raft but not yet applied. They are tracked here
+/// because the replicated state does not count them against the limits yet.
 #[derive(Default)]
 pub(super) struct PendingLeases {
     taken: BTreeSet<Seq>,
-    /// Number of pending leases per queue, and per (application, key) pair in it.
+    /// The number of worker leases proposed but not yet applied, for each queue and for each
+    /// (application, fairness key) pair within a queue.
     counts: BTreeMap<(Arc<str>, Option<FairnessGroup>), usize>,
 }
 
@@ -66,7 +67,9 @@ pub(super) struct SelectedTask {
     pub queue: Arc<str>,
     app_key: FairnessGroup,
     pub ready: ReadyTask,
-    /// The queue's ownership epoch when the limits were checked.
+    /// Identifies the period of queue ownership in which this task was checked against the queue's
+    /// limits. If the epoch has changed by the time the lease is committed, the task is not sent to
+    /// the worker.
     pub epoch: Epoch,
     pub first_lease: Span,
 }
@@ -167,8 +170,8 @@ impl<'a> Round<'a> {
         owns_any.then_some(chosen)
     }
 
-    /// Returns whether to wake a poll that is waiting for ready tasks, which is so if more tasks
-    /// are available than polls were already woken.
+    /// Returns whether to tell a waiting poll that tasks are ready. That is so only if the queue
+    /// has more tasks available than there are polls already woken for them.
     fn should_wake(&mut self, queue: (&Arc<str>, &QueueIndex), fetch: &Fetch, until: Time) -> bool {
         let woken = self
             .owner_state
@@ -186,13 +189,15 @@ impl<'a> Round<'a> {
         available > woken
     }
 
-    /// Returns the latest due time of the tasks that may be leased now, or `None` if none is due
-    /// soon.
+    /// Returns the cut-off for leasing from this queue: tasks due up to that time may be leased
+    /// now. It can be slightly in the future, to hide commit latency. Returns `None` if no task is
+    /// due soon.
     fn lease_horizon(&mut self, contents: &QueueIndex) -> Option<Time> {
         let now = self.now.0;
         let next_due = contents.next_due(Some(now));
         if let Some(next_due) = next_due {
-            // Schedule a round for the next task, whatever is leased now.
+            // Whatever is leased in this round, make sure that matching runs again in time to lease
+            // the next task that falls due.
             let pause = next_due.since(now.plus(LEASE_AHEAD)).std();
             self.next.within(pause.max(Duration::from_millis(1)));
         }

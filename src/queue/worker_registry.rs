@@ -15,7 +15,8 @@ const SEEN_TTL: Duration = Duration::from_secs(120);
 /// The applications that a token may act on; empty means all.
 pub(super) type Scope = Vec<Arc<str>>;
 
-/// Whether `outer` allows everything that `inner` does.
+/// Returns whether the list of permitted applications `outer` includes every application that
+/// `inner` permits. An empty list permits all.
 pub(super) fn covers(outer: &[Arc<str>], inner: &[Arc<str>]) -> bool {
     outer.is_empty() || (!inner.is_empty() && inner.iter().all(|app| outer.contains(app)))
 }
@@ -29,7 +30,9 @@ struct LastPoll {
 #[derive(Default)]
 pub(super) struct Workers {
     seen: BTreeMap<Arc<str>, LastPoll>,
-    /// Keyed by scope as well as name, because two applications may use the same worker name.
+    /// When each deregistered worker deregistered. Keyed by the worker's name and then by the
+    /// applications that its token may access, because two applications may use the same worker
+    /// name.
     deregistered: BTreeMap<Arc<str>, BTreeMap<Scope, Duration>>,
 }
 

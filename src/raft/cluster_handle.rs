@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::common::executor_hooks::RemoteAttempt;
 use super::common::node_health::{LocalStatus, Stall};
+use super::consensus::local_replica_handle::Replica;
 use super::consensus::recent_cluster_events::ClusterEvent;
-use super::consensus::replica::Replica;
 use super::disk::DiskManager;
 use super::forwarding::Forwarder;
-use super::forwarding::peer_state_query::QueryHandler;
+use super::forwarding::query_peer_memory::QueryHandler;
 use super::forwarding::remote_attempt::RemoteResult;
 use super::leader::Leader;
 use super::leader::consistency_check::CheckReport;
@@ -67,14 +67,15 @@ impl Cluster {
         self.0.replica.ctx.node
     }
 
-    /// Replaces the cluster secret with the whitespace-separated values in `text`. Two nodes can
-    /// connect if they share a value. Open connections are unaffected, and an empty `text` is
-    /// ignored.
+    /// Replaces the secrets that nodes authenticate each other with by the whitespace-separated
+    /// values in `text`. Two nodes can connect if they have any secret in common. Open connections
+    /// are unaffected, and an empty `text` is ignored.
     pub fn renew_secret(&self, text: &str) {
         self.0.replica.peers.reload_secret(text);
     }
 
-    /// Returns whether the cluster has reached `level`, so that every member supports its features.
+    /// Returns whether the cluster's feature level is at least `level`, which means that every
+    /// member supports the features of `level`.
     pub fn is_at(&self, level: Level) -> bool {
         self.0.replica.apply_ctx.levels.allows(level)
     }
@@ -112,7 +113,8 @@ impl Cluster {
         self.or_fail(self.state().read(f))
     }
 
-    /// Returns the value that was read, or fails the node on a store error.
+    /// Converts the result of a store read for the caller. A store error is fatal and stops this
+    /// node.
     fn or_fail<T>(&self, read: Result<T, StoreFault>) -> Result<T, Busy> {
         self.0.replica.ctx.ok_or_fail(read).ok_or(Busy::Fault)
     }
@@ -149,7 +151,8 @@ impl Cluster {
         self.or_fail(self.state().run_in_steps(slices))
     }
 
-    /// Calls `each` with the history of every task that the scan finds active in its time window.
+    /// Calls `each` with the history of every task that was active during the time range given in
+    /// `scan`.
     ///
     /// # Errors
     /// See [`Cluster::read`].
@@ -162,8 +165,9 @@ impl Cluster {
         self.or_fail(self.state().run_in_steps(slices))
     }
 
-    /// Returns the time since which this node's cluster history is complete (`None` if it has
-    /// applied nothing yet), and the cluster events between `from` and `to`.
+    /// Returns this node's record of cluster events, such as leader changes and shard moves, as a
+    /// pair: the time since which the record is complete (`None` if no log entry has been applied
+    /// yet), and the events between `from` and `to`.
     pub fn happened(&self, from: Time, to: Time) -> (Option<Time>, Vec<(Time, ClusterEvent)>) {
         self.0.replica.apply_ctx.history.between(from, to)
     }
@@ -188,12 +192,14 @@ impl Cluster {
         self.0.forward.read_barrier().await
     }
 
-    /// Returns the leader and the nodes that can accept remote attempts.
+    /// Returns the current leader and the nodes that are available to deliver task attempts on
+    /// behalf of other nodes.
     pub fn picture(&self) -> LiveNodes {
         self.0.nodes.live_nodes()
     }
 
-    /// Asks `node` to deliver an attempt that this node has started as its owner.
+    /// Asks `node` to deliver a task attempt on behalf of this node, which owns the task's shard
+    /// and has already started the attempt.
     pub async fn errand(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {
         self.0.forward.remote_attempt(node, attempt).await
     }
@@ -219,8 +225,8 @@ impl Cluster {
         self.0.replica.apply_ctx.fetchable.notified().await;
     }
 
-    /// Returns the notifier that fires when a metadata entry, such as a token, may have been
-    /// removed from this node's state.
+    /// Returns a notifier that fires when a replicated metadata entry, such as an API token, may
+    /// have been deleted from this node's state.
     pub(crate) fn memo_removals(&self) -> &tokio::sync::Notify {
         &self.0.replica.apply_ctx.memo_removals
     }
@@ -228,7 +234,7 @@ impl Cluster {
     /// Waits until this node has applied the log up to `index`.
     pub async fn folded(&self, index: u64) {
         let mut applied = self.0.replica.apply_ctx.applied.subscribe();
-        // Fails only at shutdown.
+        // The wait fails only at shutdown, so the error is ignored.
         let _ = applied.wait_for(|at| *at >= index).await;
     }
 
@@ -237,7 +243,8 @@ impl Cluster {
         self.0.local.is_blocked()
     }
 
-    /// Runs `work`, which depends on this node applying the log. `None` if the node is or gets blocked.
+    /// Runs `work`, which can finish only while this node keeps applying the log. Returns `None`
+    /// instead of hanging if the log or state machine is stuck, or gets stuck meanwhile.
     pub(crate) async fn unless_blocked<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -292,8 +299,9 @@ impl Cluster {
         result.map_err(|e| e.to_string())
     }
 
-    /// Drains a node and waits until it owns no shards, or undrains it and returns immediately. A
-    /// drained node finishes its running attempts. The flag is cleared when the node restarts.
+    /// With `drain` set, moves all shards off `node` and waits until it owns none; it still
+    /// finishes its running attempts. Otherwise lets the node own shards again and returns
+    /// immediately. Restarting a node also ends its drain.
     ///
     /// # Errors
     /// Returns a message for the operator.
@@ -347,7 +355,8 @@ impl Cluster {
             let applied = metrics.last_applied.map_or(0, |id| id.index());
             (metrics.running_state.is_ok(), applied)
         };
-        // After a panic, the Raft core's last metrics still report it as running.
+        // Check the stop signal too, because after a panic the Raft core's last metrics still
+        // report it as running.
         if !running || self.0.replica.ctx.stop.is_cancelled() {
             return Err("Raft has stopped".into());
         }

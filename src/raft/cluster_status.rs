@@ -27,11 +27,13 @@ pub struct NodeView {
     /// `leader`, `follower` or `learner`.
     pub role: &'static str,
     pub alive: bool,
-    /// Executor utilisation, from 0 to 1.
+    /// The number of task attempts running on the node divided by its capacity, from 0 to 1.
     pub load: f64,
-    /// How overdue the oldest attempt queued for a target is.
+    /// How far past its due time the oldest task attempt is that is still waiting on this node for
+    /// delivery to its target.
     pub queue_age_ms: u64,
-    /// The node declines shards: it is drained, stopping or stalled, or its clock is skewed.
+    /// Whether the node refuses to own shards, because it is drained, stopping or stalled, or its
+    /// clock is skewed.
     pub draining: bool,
     pub last_applied: u64,
     pub checkpoint: u64,
@@ -69,7 +71,8 @@ pub struct ShardView {
     pub epoch: u64,
     /// Number of unfinished tasks.
     pub open: u64,
-    /// Every task submitted at or below this log index has finished.
+    /// The shard's progress: every task in it that was submitted at or below this log index has
+    /// finished.
     pub committed: u64,
 }
 
@@ -85,7 +88,8 @@ impl Cluster {
         Some(self.0.nodes.profile(node)?.stall?.to_string())
     }
 
-    /// A node's `raft.timing`, if it has reported it.
+    /// Returns the name of the timing profile (the `raft.timing` setting) that `node` uses, or
+    /// `None` if it has not reported one.
     pub(crate) fn timing_of(&self, node: NodeId) -> Option<&'static str> {
         Some(self.0.nodes.profile(node)?.timing?.name())
     }
@@ -124,14 +128,14 @@ impl Cluster {
         self.0.replica.ctx.boot
     }
 
-    /// Returns whether the background integrity scan (scrub) has found corruption, even before a
-    /// restart, with no clean pass since.
+    /// Returns whether the background integrity scan has found corruption on this node and has not
+    /// completed a clean pass since. The flag survives restarts.
     pub fn is_damaged(&self) -> bool {
         self.0.disk.is_corrupt()
     }
 
-    /// Returns the bytes in free pages of this node's files that new tasks can reuse. Counted only
-    /// while disk space is low.
+    /// Returns how many bytes inside this node's database files are free and can be reused for new
+    /// tasks. They are counted only while disk space is low.
     pub fn disk_reusable(&self) -> u64 {
         self.0.disk.reusable()
     }
@@ -143,7 +147,9 @@ impl Cluster {
         let term = replica.term();
         let mut members = replica.members();
         if self.0.nodes.is_removed() {
-            // A removed node may never receive the membership entry that removes it.
+            // This node has been removed from the cluster, so leave it out. Its own membership may
+            // still list it, because a removed node may never receive the log entry that removes
+            // it.
             members.remove(&self.node());
         }
         let requests = members
@@ -247,8 +253,8 @@ impl Cluster {
         self.0.proposer.commit_latency()
     }
 
-    /// Returns the histogram of the time that committed entries waited to be applied, behind
-    /// readers, prefetching or a checkpoint.
+    /// Returns a histogram of how long committed log entries waited before they were applied.
+    /// Readers of the state, task prefetching and checkpoints can all cause such waits.
     pub fn fold_waits(&self) -> Histogram {
         self.0.replica.apply_ctx.wait_latency.clone()
     }

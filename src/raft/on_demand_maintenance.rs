@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::cluster_handle::{Cluster, Components};
 use super::common::maintenance_jobs::{JobCounts, MaintenanceJob};
-use super::common::retry::{LEADER_TIMEOUT, RetryTimer};
+use super::common::retry_until_deadline::{LEADER_TIMEOUT, RetryTimer};
 use super::peer_rpc::rpc_kind;
 use super::proposal::result::{Busy, from_wire};
 use crate::bugs::{self, Bug};

@@ -69,12 +69,12 @@ fn encode_response(response: &impl Encode) -> RpcResult {
     Ok(encode(response))
 }
 
-/// Encodes a result whose error is part of the response. Errors cross the wire as text.
+/// Encodes a handler's result as a successful RPC response. A handler error travels inside that
+/// response, as text, instead of failing the RPC.
 fn encode_result(result: Result<impl Encode, impl std::error::Error>) -> RpcResult {
     encode_response(&result.map_err(to_message))
 }
 
-/// Request routing.
 impl RpcService {
     async fn route(&self, hello: &Hello, kind: u8, body: &[u8]) -> RpcResult {
         let Components { nodes, members, .. } = &*self.cluster.0;
@@ -206,8 +206,8 @@ impl RpcService {
                 let counts = leader.watchdog.scan_local().await;
                 encode_response(&to_wire(counts.map(|h| (h.examined, h.processed))))
             }
-            // Peers, including older releases, match the end of this text; see
-            // `node_monitoring/timing_and_stalls.rs`.
+            // Do not change the end of this message: peers, including older releases, match it to
+            // detect that a request is not supported (see `node_monitoring/peer_timing_and_stalls.rs`).
             _ => Err(format!("request kind {kind} is unknown here")),
         }
     }
@@ -240,7 +240,7 @@ pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     let _ = decode::<proposal::result::ProposalResult>(bytes);
     let _ = decode::<forwarding::withdraw_attempt::WithdrawRequest>(bytes);
     let _ = decode::<forwarding::remote_attempt::RemoteAttemptRequest>(bytes);
-    let _ = decode::<node_monitoring::timing_and_stalls::NodeProfile>(bytes);
+    let _ = decode::<node_monitoring::peer_timing_and_stalls::NodeProfile>(bytes);
     let _ = decode::<ShardRelease>(bytes);
     let _ = decode::<forwarding::change_feed_reads::FeedResponse>(bytes);
     let _ = decode::<membership::bootstrap::JoinRequest>(bytes);

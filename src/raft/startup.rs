@@ -15,15 +15,15 @@ use super::common::checkpoint_settings::Cadence;
 use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
-use super::common::store_dir::StoreDir;
+use super::common::store_directory_trait::StoreDir;
 use super::common::timing_profiles::Timing;
 use super::consensus::data_dir_consistency;
+use super::consensus::local_replica_handle::Replica;
 use super::consensus::log_storage::LogStorage;
-use super::consensus::network::NetworkFactory;
+use super::consensus::openraft_network_adapter::NetworkFactory;
 use super::consensus::openraft_types::{CheckpointMetadata, Raft};
-use super::consensus::replica::Replica;
 use super::consensus::snapshot_receiver::SnapshotReceiver;
-use super::consensus::snapshot_store::SnapshotStore;
+use super::consensus::stage_and_install_snapshots::SnapshotStore;
 use super::consensus::state_machine::{ApplyContext, StateMachine};
 use super::disk::DiskManager;
 use super::disk::corruption_scrub::ScrubPace;
@@ -32,7 +32,7 @@ use super::forwarding::Forwarder;
 use super::leader::Leader;
 use super::leader::leadership_transfer::LeadershipTransfer;
 use super::leader::lost_attempt_watchdog::{Watch, Watchdog};
-use super::leader::retention::{Purger, Retention};
+use super::leader::purge_finished_tasks::{Purger, Retention};
 use super::membership::MembershipManager;
 use super::membership::bootstrap::{BootstrapResult, Origin};
 use super::membership::error::BootstrapError;
@@ -53,7 +53,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Configuration and dependencies of the replication layer.
 pub struct RaftOptions {
     pub dir: PathBuf,
-    /// The data directory's identity. Its boot counter already includes this start.
+    /// The ids of the cluster, the node and its data directory, and the number of process starts on
+    /// that directory, including the current one.
     pub identity: Identity,
     pub log: LogStore,
     /// The peer address advertised to other nodes.
@@ -69,7 +70,8 @@ pub struct RaftOptions {
     pub timing: Timing,
     /// Node labels, matched by task placement rules.
     pub labels: BTreeMap<String, String>,
-    /// Names of the handlers registered by the embedding program.
+    /// Names of the in-process task handlers on this node, registered by the program that embeds
+    /// horolog as a library.
     pub handlers: HandlerNames,
     pub retention: Retention,
     pub cadence: Cadence,
@@ -185,8 +187,9 @@ pub async fn start(
                 cluster
             }
             BootstrapResult::Joined { cluster } => {
-                // The node has joined this cluster before, so even a directory without log entries
-                // may be a stale copy and must be checked.
+                // This node has joined the cluster before, so its data directory may have been
+                // rolled back to an older copy, even if it holds no log entries. Require the peers
+                // to confirm that it was not.
                 if cluster == members.me().cluster {
                     nodes.require_stale_check();
                 }

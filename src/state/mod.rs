@@ -22,8 +22,8 @@
 //!
 //! Records change only through `task_table::Table`, which keeps the queues, the counts and the
 //! state hash consistent with them. Changes since the last checkpoint are in memory
-//! (`records/change_layer.rs`). Everything else is in the store, which a background checkpoint
-//! updates. `task_table/prefetch.rs` loads the records that an entry needs.
+//! (`records/changes_between_checkpoints.rs`). Everything else is in the store, which a background checkpoint
+//! updates. `task_table/record_prefetch_and_eviction.rs` loads the records that an entry needs.
 
 mod apply;
 mod checkpoints;
@@ -34,11 +34,11 @@ mod store;
 mod task_table;
 
 #[cfg(test)]
-mod invariants;
-#[cfg(test)]
 pub(crate) mod proptests;
 #[cfg(test)]
 mod snapshot_format_tests;
+#[cfg(test)]
+mod test_only_invariant_checks;
 #[cfg(test)]
 mod tests;
 
@@ -57,7 +57,7 @@ pub use queries::task_history::{TaskHistory, archive_cutoff, for_each_history};
 pub use queries::tasks_by_time::{TimelinePage, TimelinePosition, TimelineScan};
 pub use queries::{Dispatch, ListScan, TaskFilter, TaskListPage};
 pub use records::archived_task::{ArchiveSize, ArchivedTask};
-pub use records::change_layer::{IndexEntry, Layer, TaskDelta};
+pub use records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 pub use records::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteStats};
 pub use records::label_index::LabelHash;
 pub use records::shard_commit_position::CommittedPosition;
@@ -69,5 +69,5 @@ pub use store::{
     CheckpointMeta, CheckpointWriter, MemoryStore, RedbStore, Store, StoreFault, StoreImage,
     StoreScrub, VerifyReport, verify_store,
 };
-pub use task_table::prefetch::PrefetchProgress;
+pub use task_table::record_prefetch_and_eviction::PrefetchProgress;
 pub use task_table::worker_queue_index::{FairnessGroup, QueueIndex, QueueLease, ReadyTask};

@@ -1,18 +1,18 @@
 //! Property tests over random logs: replicas agree, snapshots lose nothing, and no task is early,
 //! lost, duplicated or revived.
 //!
-//! [`log_builder::LogBuilder`] turns a random script into a log. Like the executor, it reads
-//! sequence numbers and fencing tokens from its own state. [`invariant_checker::InvariantChecker`]
+//! [`script_to_log::LogBuilder`] turns a random script into a log. Like the executor, it reads
+//! sequence numbers and fencing tokens from its own state. [`black_box_checker::InvariantChecker`]
 //! checks every entry as it is applied. The log is then replayed in other ways, which must give the
 //! same result.
 
+mod black_box_checker;
 mod disk_faults;
 mod generator_coverage;
 mod generators;
-mod invariant_checker;
 mod list_queries;
-mod log_builder;
 mod schedules;
+mod script_to_log;
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -20,7 +20,7 @@ use proptest::strategy::ValueTree;
 use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash};
 use crate::model::{Batch, Change, Outcome, Time};
 use generators::ScriptStep;
-use log_builder::LogBuilder;
+use script_to_log::LogBuilder;
 
 /// The observable output of the state machine, one element per log entry.
 #[derive(Default, PartialEq, Debug)]
@@ -81,8 +81,9 @@ fn pseudo_random(seed: u64, a: u64, b: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(&(a ^ b.rotate_left(32)).to_le_bytes(), seed)
 }
 
-/// Loads a random amount of upcoming tasks into the timer queue, by prefetching or by checking for
-/// due tasks as a leader does.
+/// Loads a random number of upcoming tasks into the in-memory timer queue, which must not affect
+/// the results. Does so either by explicit prefetching or by checking for due tasks, as a leader
+/// does.
 fn advance_horizon(state: &mut State, seed: u64, index: u64) {
     const REACH_MS: u64 = 300_000;
     let until = Time(
@@ -133,8 +134,8 @@ fn steps() -> impl Strategy<Value = Vec<ScriptStep>> {
 proptest! {
     #![proptest_config(crate::test_config::cases(72))]
 
-    /// Runs the invariant checker, which also verifies the task counts, after every entry of a
-    /// random log (invariants I-7, I-10, I-13, I-14, I-15, I-18 and I-19).
+    /// Checks the state machine's invariants and task counts after every entry of a random log
+    /// (invariants I-7, I-10, I-13, I-14, I-15, I-18 and I-19).
     #[test]
     fn invariants_hold_after_every_entry(steps in steps()) {
         let mut writer = LogBuilder::new();
@@ -142,10 +143,11 @@ proptest! {
         writer.commit_entry();
     }
 
-    /// I-27: the result depends only on the log, not on which records are in memory.
+    /// The state depends only on the log, not on which records happen to be in memory (invariant
+    /// I-27).
     #[test]
     fn replicas_agree_despite_different_evictions(steps in steps(), seeds in any::<[u64; 2]>()) {
-        let log = log_builder::log(&steps);
+        let log = script_to_log::log(&steps);
         let mut reference = empty();
         let expected = replay(&mut reference, &log, |_, _| {});
         for seed in seeds {
@@ -156,10 +158,11 @@ proptest! {
         }
     }
 
-    /// I-5, I-27: a snapshot plus the rest of the log gives the same hashes as a full replay.
+    /// Restoring a snapshot and applying the rest of the log gives the same state hashes as
+    /// replaying the whole log (invariants I-5 and I-27).
     #[test]
     fn snapshot_plus_log_tail_equals_replay(steps in steps(), cut in any::<prop::sample::Index>(), seed: u64) {
-        let log = log_builder::log(&steps);
+        let log = script_to_log::log(&steps);
         let cut = cut.index(log.len() + 1);
         let mut reference = empty();
         replay(&mut reference, &log[..cut], |_, _| {});
@@ -170,8 +173,8 @@ proptest! {
 
         let mut late = restored(&bytes);
         prop_assert_eq!(late.hash(), reference.hash());
-        // Compare archived histories directly. The state hash does not cover them, and comparing
-        // two snapshots would not notice if both omitted one.
+        // Compare the archived histories of purged tasks key by key. The state hash does not cover
+        // them, and comparing two snapshots would miss a history that both omit.
         for key in generators::keys() {
             let (actual, expected) = (late.histories(&key), reference.histories(&key));
             prop_assert_eq!(actual.unwrap(), expected.unwrap(), "I-5: the history of {}", key);
@@ -186,15 +189,15 @@ proptest! {
 proptest! {
     #![proptest_config(crate::test_config::cases(12))]
 
-    /// I-5, I-9, I-27: a store that is closed at any point and reopened gives the same result as a
-    /// full replay.
+    /// Closing and reopening the store at any point, then applying the rest of the log, gives the
+    /// same result as replaying the whole log (invariants I-5, I-9 and I-27).
     #[test]
     fn reopened_store_plus_log_tail_equals_replay(
         steps in steps(),
         cuts in any::<[prop::sample::Index; 3]>(),
         seed: u64,
     ) {
-        let log = log_builder::log(&steps);
+        let log = script_to_log::log(&steps);
         let mut reference = empty();
         let expected = replay(&mut reference, &log, |_, _| {});
         let dir = tempfile::tempdir().unwrap();
@@ -205,7 +208,8 @@ proptest! {
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(log.len() + 1)).collect();
         cuts.sort_unstable();
         for cut in cuts {
-            // Entries applied after the last checkpoint are lost with the process.
+            // Simulate a restart: reopen the store, which loses every log entry applied after the
+            // last checkpoint.
             let mut state = open();
             state.audit();
             let end = cut.max(state.applied() as usize);
@@ -220,7 +224,8 @@ proptest! {
     }
 }
 
-/// The property tests prove nothing unless the random scripts reach every case.
+/// Checks that the randomly generated inputs reach every task stage, event kind and outcome.
+/// Otherwise the property tests could pass without testing anything.
 #[test]
 fn scripts_cover_all_stages_events_and_outcomes() {
     use proptest::strategy::ValueTree;
@@ -241,6 +246,6 @@ fn scripts_cover_all_stages_events_and_outcomes() {
 pub(crate) fn sample_log() -> Vec<Vec<u8>> {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let trees = (0..8).map(|_| steps().new_tree(&mut runner).unwrap());
-    let logs = trees.map(|tree| log_builder::log(&tree.current()));
+    let logs = trees.map(|tree| script_to_log::log(&tree.current()));
     logs.max_by_key(Vec::len).unwrap()
 }

@@ -156,8 +156,8 @@ fn rejects_snapshot_with_missing_records() {
     let [header, intact, marks, past, end] = frames(&bytes)[..] else {
         panic!("five frames")
     };
-    // This snapshot has no frame for completions of unsubmitted tasks, because the only one was
-    // purged.
+    // This snapshot has one frame fewer. It lacks the frame for completions that arrived before
+    // their task, because its only such completion was purged.
     let [_, records, more, _] = frames(&other)[..] else {
         panic!("four frames")
     };

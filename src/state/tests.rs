@@ -13,7 +13,7 @@ mod checkpoint_helpers;
 mod clock_rewind;
 mod complete_task;
 mod consistency_check;
-mod consumer_partitions;
+mod consumer_shard_sets;
 mod limits_and_extremes;
 mod metadata_entries;
 mod post_restore_pause;
@@ -27,7 +27,7 @@ mod shard_ownership;
 mod submit;
 mod task_groups;
 mod tasks_by_time;
-mod trigger;
+mod trigger_due_tasks;
 mod update_task;
 mod withdraw_pending_runs;
 mod worker_leases;
@@ -45,7 +45,7 @@ pub(super) struct Fixture {
     pub(super) state: State,
     pub(super) now: u64,
     pub(super) index: u64,
-    /// The effects of the last applied entry.
+    /// The notifications for the executor that the most recently applied log entry produced.
     pub(super) changes: Vec<Change>,
 }
 
@@ -88,7 +88,8 @@ impl Fixture {
         expect_task(self.apply(submit(id, When::At(Time(due)), &spec())))
     }
 
-    /// Submits a task with `attempts` attempts, one second apart and without jitter.
+    /// Submits a task whose retry policy allows `attempts` attempts, with a fixed one-second
+    /// back-off and no jitter.
     pub(super) fn submit_with_attempts(&mut self, id: &str, due: u64, attempts: u32) -> Task {
         let spec = with_retry(Retry {
             attempts: Some(attempts),
@@ -129,8 +130,8 @@ impl Fixture {
         self.rows(id).iter().map(|row| row.kind.name()).collect()
     }
 
-    /// Submits a task with three attempts and drives it to `stage`. In a new fixture the task is
-    /// due at 2,000.
+    /// Submits a task that allows three attempts, and applies the events that bring it to `stage`.
+    /// In a new fixture the task is due at 2,000 ms.
     pub(super) fn create_in_stage(&mut self, id: &str, stage: Stage) -> Task {
         let waits = matches!(stage, Stage::Scheduled | Stage::Cancelled);
         let due = if waits { self.now + 1_000 } else { 2_000 };
@@ -272,7 +273,7 @@ pub(super) fn started(task: &Task) -> Started {
     }
 }
 
-/// Builds the result of an attempt that got an immediate response.
+/// Builds the result of an attempt that got the HTTP `status` as soon as it was due.
 pub(super) fn end(task: &Task, status: u16) -> AttemptEnd {
     AttemptEnd {
         started: task.at,

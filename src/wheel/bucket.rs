@@ -35,8 +35,9 @@ impl ChunkPool {
     }
 }
 
-/// An unordered, chunked collection of entries. `tail` grows by doubling up to one chunk, so a
-/// single entry costs only 64 bytes.
+/// One bucket of the timing wheel: an unordered collection of entries, stored in fixed-size chunks.
+/// The last chunk, `tail`, starts small and doubles until it is full, so a bucket with a single
+/// entry allocates only 64 bytes.
 pub(super) struct WheelBucket {
     min_due: u64,
     tail: Vec<Slot>,
@@ -88,8 +89,9 @@ impl WheelBucket {
             .chain([self.tail.as_slice()])
     }
 
-    /// Empties the bucket chunk by chunk, returning each to `pool` after `visit` has seen it.
-    /// Moving the entries to other buckets therefore does not double the memory use.
+    /// Empties the bucket, passing each chunk of entries to `visit` and then returning it to
+    /// `pool`. `visit` can reuse pooled chunks, so moving the entries to other buckets does not
+    /// double the memory use.
     pub fn drain(&mut self, pool: &mut ChunkPool, mut visit: impl FnMut(&[Slot], &mut ChunkPool)) {
         for chunk in std::mem::take(&mut self.full) {
             visit(&chunk, pool);

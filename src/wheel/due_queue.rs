@@ -1,33 +1,36 @@
-//! The queue of due entries, which have left the levels or were inserted overdue. They are kept in
-//! sorted runs.
+//! The timing wheel's queue of entries that are due but have not been returned yet. They are kept
+//! in sorted sequences, called runs.
 //!
-//! A burst that is too large for one call becomes a run, which is drained through a cursor and
-//! frees its chunks as they empty. Sorting a million entries at once would block for 40 ms, so a
-//! run can be *lazily sorted*: its chunks are in order relative to each other, but each is only
-//! sorted when it reaches the front, after being split by key range if it is long.
+//! When more entries become due than one call can return, they become a run, which is drained
+//! through a cursor and frees its chunks as they empty. Sorting a million entries at once would
+//! block for 40 ms, so a run can be *lazily sorted*: its chunks are in order relative to each
+//! other, but each is only sorted when it reaches the front, after being split by key range if it
+//! is long.
 //!
-//! Overdue inserts are collected unsorted until the next expiry, and then become a run of their
-//! own. As in an LSM tree, a run is merged into the previous one once it is at least half as long.
-//! This keeps the number of runs small, and each entry is merged only a few times.
+//! Entries that are already overdue when inserted are collected unsorted until the next expiry, and
+//! then become a run of their own. As in an LSM tree, a run is merged into the previous one once it
+//! is at least half as long. This keeps the number of runs small, and each entry is merged only a
+//! few times.
 use std::collections::VecDeque;
 
 use super::Slot;
 use super::bucket::{ChunkPool, WheelBucket};
 
-/// Maximum number of entries (64 KiB) to preallocate for overdue inserts. The allocation is sized
-/// like the previous batch.
+/// The buffer for entries that are already due when inserted is preallocated to the size of the
+/// previous such batch, but to at most this many entries (64 KiB).
 const MAX_OVERDUE_PREALLOC: usize = 4096;
 
 /// Maximum length of a chunk that is sorted in one step, which takes a fraction of a millisecond.
 /// Small in tests, so that small inputs cover every path.
 pub(super) const SORT_MAX: usize = if cfg!(test) { 16 } else { 8192 };
 
-/// Maximum number of key ranges into which a longer chunk is split.
+/// A chunk of entries that is too long to sort in one step is split by key into at most this many
+/// parts.
 const MAX_SPLIT_PARTS: usize = if cfg!(test) { 4 } else { 256 };
 
 struct SortedRun {
-    /// Chunks in ascending order. The first is always sorted; the others are too, unless
-    /// `lazily_sorted` is set.
+    /// The entries, in chunks. All entries of a chunk come before those of the next. The first
+    /// chunk is always sorted; the others are too, unless `lazily_sorted` is set.
     chunks: VecDeque<Vec<Slot>>,
     lazily_sorted: bool,
     /// The number of entries already consumed from the first chunk.
@@ -157,8 +160,8 @@ impl DueQueue {
         Some(runs.map_or(self.overdue_min, |due| due.min(self.overdue_min)))
     }
 
-    /// Adds a burst of due entries that is too large to return in one call. Entries usually arrive
-    /// in key order, so it pays to check for that first and reuse the chunks as they are.
+    /// Queues a batch of due entries that is too large to return in one call. Entries usually
+    /// arrive already sorted, so this checks for that first and then reuses their storage as it is.
     pub fn push_burst(&mut self, burst: &mut WheelBucket) {
         if burst.is_empty() {
             return;
@@ -166,8 +169,8 @@ impl DueQueue {
         if burst.chunks().flatten().is_sorted() {
             self.push(SortedRun::new(burst.take_chunks(), false));
         } else if burst.len() > SORT_MAX {
-            // The wheel passes on a bucket this large only if all its entries have the same tick,
-            // so splitting by key alone keeps them in order.
+            // A batch this large always consists of entries with the same due tick, so splitting it
+            // by key alone keeps the entries in `(due, key)` order.
             self.push(SortedRun::new(
                 split_by_key_range(&burst.take_chunks()),
                 true,
@@ -177,7 +180,8 @@ impl DueQueue {
         }
     }
 
-    /// Sorts the overdue inserts into a run. Must be called before [`DueQueue::pop_due`].
+    /// Sorts the entries that were already due when they were inserted, and adds them to the
+    /// queue's sorted sequences. Must be called before [`DueQueue::pop_due`].
     pub fn sort_overdue(&mut self) {
         if self.overdue.is_empty() {
             return;
@@ -269,8 +273,9 @@ impl DueQueue {
     }
 }
 
-/// Partitions entries of one tick by the highest bits in which their keys differ, in linear time.
-/// The smallest and largest key always land in different parts, so repeated splitting terminates.
+/// Splits entries that have the same due tick into ascending key ranges, in linear time, using the
+/// highest bits in which their keys differ. The smallest and largest key always land in different
+/// parts, so repeated splitting terminates.
 fn split_by_key_range(chunks: &[Vec<Slot>]) -> Vec<Vec<Slot>> {
     let keys = || chunks.iter().flatten().map(|slot| slot.key);
     debug_assert!(

@@ -14,14 +14,16 @@ use super::Slot;
 use super::bucket::{ChunkPool, WheelBucket};
 use super::due_queue::SORT_MAX;
 
-/// Bits per level. With 64 buckets per level, one word holds the occupancy bitmap. 256 buckets
-/// measured within 10% on average, but doubled the memory of an idle wheel.
+/// Each level of the wheel covers this many bits of the due tick, which gives 64 buckets per level,
+/// so one `u64` records which are occupied. With 256 buckets, speed was within 10% on average, but
+/// an idle wheel used twice the memory.
 const BITS_PER_LEVEL: u32 = 6;
 const BUCKETS_PER_LEVEL: usize = 1 << BITS_PER_LEVEL;
 const LEVELS: usize = u64::BITS.div_ceil(BITS_PER_LEVEL) as usize;
 
-/// Maximum size of a fully due bucket that is sorted in one piece. Larger ones are first
-/// redistributed to lower levels, so that no single step sorts millions of entries.
+/// A bucket whose entries are all due is sorted in one piece if it has at most this many entries. A
+/// larger one is first redistributed to finer levels of the wheel, so that no single step sorts
+/// millions of entries.
 const MAX_UNCASCADED_LEN: usize = SORT_MAX / 2;
 
 #[derive(Clone, Copy)]
@@ -61,8 +63,8 @@ pub(super) struct Levels {
     edge: u64,
     occupied_levels: u16,
     occupied: [u64; LEVELS],
-    /// Allocated on the first insert, so that an empty wheel is cheap to create and uses almost no
-    /// memory.
+    /// The buckets of all levels. Allocated on the first insert, so that an empty wheel is cheap to
+    /// create and uses almost no memory.
     buckets: Box<[WheelBucket]>,
     pool: ChunkPool,
 }
@@ -124,7 +126,8 @@ impl Levels {
         let mut bucket = std::mem::replace(bucket, WheelBucket::new());
         self.clear_occupied(id);
         if take_whole {
-            // Swap, so that the emptied bucket's allocation is reused.
+            // Swap the due bucket with the empty `newly_due`, so that the latter's allocation is
+            // reused.
             self.buckets[id.index()] = std::mem::replace(newly_due, bucket);
             return true;
         }

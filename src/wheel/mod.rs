@@ -49,7 +49,8 @@ use bucket::WheelBucket;
 use due_queue::DueQueue;
 use levels::Levels;
 
-/// Minimum number of cancelled entries for a sweep to be worthwhile. They occupy 64 KiB.
+/// Cancelled entries stay in the wheel until a sweep removes them. A sweep is not worthwhile for
+/// fewer than this many, which occupy 64 KiB.
 const SWEEP_MIN: usize = 4096;
 
 /// A wheel entry: its due tick and the caller's key. Ordered by `(due, key)`.
@@ -102,15 +103,16 @@ impl Wheel {
         }
     }
 
-    /// Records that `n` entries were cancelled. They still expire normally, and the caller must
-    /// drop them.
+    /// Records that the caller has cancelled `n` entries. This only counts them: [`Wheel::expire`]
+    /// still returns them, and the caller must ignore them.
     pub fn cancelled(&mut self, n: usize) {
         self.cancelled_count = self.cancelled_count.saturating_add(n).min(self.len);
     }
 
-    /// Returns whether more than half of the entries were reported as cancelled, and enough to
-    /// justify a sweep. Cancelled entries that have expired still count until the next sweep, so a
-    /// sweep may come early. Its amortised cost per cancelled entry is constant.
+    /// Returns whether the caller should call [`Wheel::sweep`] to remove cancelled entries: more
+    /// than half of all entries were reported as cancelled, and at least a minimum number.
+    /// Cancelled entries that have since expired still count, so a sweep may come early. The
+    /// amortised cost of sweeping is constant per cancelled entry.
     pub fn wants_sweep(&self) -> bool {
         self.cancelled_count > SWEEP_MIN && self.cancelled_count > self.len / 2
     }
@@ -125,7 +127,8 @@ impl Wheel {
     /// Returns the exact earliest due tick, which is before the current tick if that entry was
     /// inserted overdue. Cheap regardless of the number of entries.
     pub fn next_due(&self) -> Option<u64> {
-        // Every entry in the due queue is earlier than every entry in the levels.
+        // Check the queue of due entries first: all of them are earlier than every entry still in
+        // the wheel's buckets.
         self.due_queue.min_due().or_else(|| self.levels.min_due())
     }
 
@@ -173,9 +176,10 @@ impl Wheel {
             + self.newly_due.memory()
     }
 
-    /// Emits the entries that just became due. They sort after everything already returned and
-    /// before everything that remains, and the due queue has nothing due, so they go straight into
-    /// `out` if they fit.
+    /// Appends the entries that just became due to `out`, sorted, or queues them if there are more
+    /// than `remaining`. Bypassing the queue preserves the order, because it holds nothing due at
+    /// this point, and these entries sort after everything already returned and before everything
+    /// still in the wheel.
     fn emit_newly_due(&mut self, remaining: usize, out: &mut Vec<Slot>) {
         if self.newly_due.len() > remaining {
             return self.due_queue.push_burst(&mut self.newly_due);

@@ -28,7 +28,8 @@ enum WheelOp {
     },
 }
 
-/// Generates distances of every magnitude, so that far levels are exercised as often as near ones.
+/// Generates offsets from the current tick of every order of magnitude, so that the wheel's coarse
+/// levels are exercised as often as its fine ones.
 fn distance() -> impl Strategy<Value = i64> {
     (0u32..40, any::<u64>()).prop_map(|(bits, raw)| (raw & ((1 << bits) - 1)) as i64)
 }

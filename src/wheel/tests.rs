@@ -174,8 +174,8 @@ fn sweep_removes_cancelled_entries_everywhere() {
     assert!(out.is_sorted() && out.iter().all(|&(due, key)| key % 2 == 0 && due != 100_100));
     assert_eq!(wheel.len(), 0);
     assert_eq!(out[0], (3, 0));
-    // Ten keys of the first tick expired earlier, five of them even, and one surviving entry was
-    // added.
+    // Expect the entries that the sweep keeps, minus the five with even keys that had already
+    // expired, plus the one even key that was inserted overdue.
     let survivors = (0..count)
         .filter(|key| key % 2 == 0 && key % 3 != 1)
         .count();

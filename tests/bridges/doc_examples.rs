@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::external_servers;
 use super::kafka::create_topics;
 use super::sql::Database;
-use crate::support::node::binary;
+use crate::support::node_process::binary;
 
 #[test]
 fn documented_examples_work() {

@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::external_servers::{self, Server};
 use super::status_helpers::{bridge, count};
 use crate::support::cluster::Cluster;
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::ports::closed_url;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::APP;
+use crate::support::task_helpers::APP;
 use crate::support::{deadline, now_ms, seconds, wait_for, wait_for_count};
 
 /// Number of partitions of each test topic.
@@ -172,7 +172,7 @@ fn records_become_tasks_and_outcomes_are_published() {
         "in order"
     );
 
-    // A paused source keeps its offset.
+    // A paused Kafka source keeps its offset, so that it resumes where it stopped.
     let paused = client.post("/v1/bridges/orders/pause", &json!({ "reason": "sale" }));
     assert_eq!(paused.unwrap().status, 200);
     let late = order(7, now_ms(), &receiver.url).to_string();

@@ -21,7 +21,7 @@ use super::kafka::{Producer, config, consume, create_topics, produce};
 use super::redis::connect;
 use super::status_helpers::bridge;
 use crate::support::cluster::Cluster;
-use crate::support::receiver::Receiver;
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::{now_ms, sleep_for, wait_for};
 
 const TRIGGER: &str = "course_mooncake_trigger";
@@ -42,7 +42,8 @@ struct LegacyPlatform {
 }
 
 impl LegacyPlatform {
-    /// Calls `each` with every record of a topic, and with `None` after an empty poll.
+    /// Consumes a Kafka topic. Calls `each` with every message, and with `None` whenever a poll
+    /// returns no message.
     fn serve(&self, topic: &str, mut each: impl FnMut(Option<(String, Value)>)) {
         let consumer: BaseConsumer = self
             .kafka
@@ -69,7 +70,8 @@ impl LegacyPlatform {
         self.kafka.create().unwrap()
     }
 
-    /// Forwards each record once it is due within `ahead_ms`.
+    /// Reads task messages from the Kafka topic `from`, and passes each to `send` once the task is
+    /// due within `ahead_ms`.
     fn hold(&self, from: &str, ahead_ms: u64, send: impl Fn(&Producer, &str, &str)) {
         let (producer, mut held) = (self.producer(), BTreeMap::new());
         self.serve(from, |record| {
@@ -104,8 +106,9 @@ impl LegacyPlatform {
         self.serve(EXECUTOR, |record| {
             let Some((key, record)) = record else { return };
             let stage = format!("task:{}:{key}", record["appId"].as_str().unwrap());
-            // horolog's Redis sink may lag, so wait for the task's stage code. A positive code
-            // tells the legacy consumer not to deliver the task.
+            // horolog writes each task's stage to Redis as a number, possibly with a delay, so wait
+            // for it. A positive number means that horolog has claimed the task and this legacy
+            // consumer must not deliver it.
             let known = wait_for(&stage, || redis.get::<_, Option<i64>>(&stage).unwrap());
             self.consumed.lock().unwrap().insert(key.clone());
             if known > 0 {
@@ -114,7 +117,7 @@ impl LegacyPlatform {
             let _: () = redis.set(&stage, 1).unwrap();
             let url = record["url"].as_str().unwrap();
             let address = url.trim_start_matches("http://").trim_end_matches('/');
-            let mut client = crate::support::http::Client::new(address.parse().unwrap());
+            let mut client = crate::support::http_client::Client::new(address.parse().unwrap());
             client.get(&format!("/by-the-old-one/{key}")).unwrap();
             let _: () = redis.set(&stage, 2).unwrap();
         });
@@ -199,7 +202,8 @@ fn run_side_by_side(tasks: u64) {
         let stats = client.get("/v1/stats").ok()?.json();
         (stats["tasks"]["done"].as_u64()? >= sent.len() as u64).then_some(stats)
     });
-    // The legacy consumer may still be about to deliver.
+    // Wait for the legacy consumer to process the tasks, because it could still deliver a
+    // duplicate.
     wait_for("the old consumer", || {
         legacy
             .consumed
@@ -225,8 +229,9 @@ fn run_side_by_side(tasks: u64) {
         sent.len(),
         "each task is delivered by only one system"
     );
-    // Records must not loop: each task is written once where it was submitted, and once more by the
-    // system that stores it.
+    // The two systems must not keep republishing each other's Kafka messages. Each task is written
+    // to Kafka once by the system that it was submitted to, and once more by the system that stores
+    // it.
     for topic in [PERSISTENT, TRIGGER, TRIGGERED] {
         let records = consume(&kafka, topic).len();
         assert!(
@@ -237,8 +242,8 @@ fn run_side_by_side(tasks: u64) {
     }
 }
 
-/// Starts a cluster that reads the legacy topics, writes legacy stages to Redis and publishes its
-/// own submits.
+/// Starts a cluster that reads tasks from the legacy platform's Kafka topics, writes task stages to
+/// Redis in that platform's format, and publishes the tasks submitted to it to Kafka.
 fn bridged_cluster(kafka: &Server, redis: &Server) -> Cluster {
     let brokers = format!("brokers = [\"127.0.0.1:{}\"]", kafka.port);
     let source = format!(

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::external_servers::{self, Server};
 use super::status_helpers::{bridge, count, wait_healthy};
 use crate::support::cluster::Cluster;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::{APP, task};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::task_helpers::{APP, task};
 use crate::support::{now_ms, wait_for};
 
 pub fn connect(server: &Server) -> Connection {
@@ -45,7 +45,8 @@ fn cluster_at(servers: &[&Server]) -> Cluster {
         )
 }
 
-/// Returns a task's legacy stage code from Redis.
+/// Reads a task's stage from Redis, where it is stored as the number that the legacy scheduling
+/// platform uses.
 fn stage(redis: &mut Connection, id: &str) -> Option<i64> {
     redis.get(format!("task:{APP}:{id}")).unwrap()
 }
@@ -88,7 +89,8 @@ fn messages_become_tasks_and_stages_are_published() {
         (events >= 2 * EACH).then_some(())
     });
 
-    // Replaying a stream is idempotent and creates no new tasks. A list cannot be replayed.
+    // Reading a Redis stream again from an earlier position creates no duplicate tasks. A Redis
+    // list cannot be read again.
     let mut from = |name: &str, from: &str| {
         let path = format!("/v1/bridges/{name}/from");
         client.post(&path, &json!({ "from": from })).unwrap().status
@@ -168,8 +170,8 @@ fn exchanges_messages_with_legacy_cron_nodes() {
         (rejected == ["nonsense", "shop.unknown"]).then_some(())
     });
 
-    // horolog can also send to Redis: at the due time, the task pushes a message onto a legacy
-    // node's list.
+    // A task can also have Redis as its target. When this one is due, horolog pushes a message onto
+    // the Redis list that a node of the legacy platform reads.
     let mut task = task("handed", now_ms() + 500, "");
     let message = json!({ "taskId": "shop.report", "targetNode": "node-2" });
     task["target"] = json!({ "invoke": "node_2.send", "params": message });
@@ -182,7 +184,9 @@ fn exchanges_messages_with_legacy_cron_nodes() {
     assert_eq!(serde_json::from_str::<Value>(&sent[0]).unwrap(), message);
 }
 
-/// Nodes pinned to an older feature level could not read the events that bridges write to the log.
+/// Bridges (connectors to external systems such as Redis) must not start until the cluster's
+/// feature level supports them, because older nodes could not read the events that they write to
+/// the Raft log.
 #[test]
 fn bridges_wait_for_feature_level() {
     const LEVEL: &str = "HOROLOG_CLUSTER_FEATURE_LEVEL";
@@ -222,8 +226,8 @@ fn bridges_wait_for_feature_level() {
     });
 }
 
-/// Tests the list, stream and task-stage bridges on Redis Cluster, where keys are spread over
-/// servers.
+/// Tests reading tasks from Redis lists and streams, and writing task stages to Redis, on Redis
+/// Cluster, where the Redis keys are spread over several servers.
 #[test]
 fn works_with_redis_cluster() {
     const EACH: u64 = 50;

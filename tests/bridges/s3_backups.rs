@@ -8,9 +8,9 @@ use std::process::{Command, Output, Stdio};
 use super::external_servers::{self, Server};
 use crate::support::child_process::SpawnGuarded;
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::{Node, binary};
-use crate::support::tasks::{metric, read, submit_until_acked, task};
+use crate::support::http_client::Client;
+use crate::support::node_process::{Node, binary};
+use crate::support::task_helpers::{metric, read, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
 
 /// A size in bytes that needs more than one part of a multipart upload.
@@ -143,7 +143,8 @@ fn interrupted_upload_keeps_previous_backup() {
         let list = objects.get("/backups?uploads").unwrap().text();
         list.matches("<UploadId>").count()
     };
-    // First the connection to the server breaks. In the second round, the CLI is killed.
+    // Interrupt a backup twice: first by breaking the connection to the server, then by killing the
+    // CLI.
     for killed in [false, true] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
@@ -182,7 +183,8 @@ fn retention_in_a_shared_bucket_deletes_only_its_own_backups() {
         return;
     };
     let mut nodes = [Node::single(&[]), Node::single(&[])];
-    // These backups have the file names of earlier versions, which did not include the cluster.
+    // These backups have file names in the older format, which gives only the time and does not
+    // identify the cluster.
     let legacy = [1, 2].map(|day| format!("2020-01-0{day}T00-00-00.000Z.backup"));
     for (node, name) in nodes.iter().zip(&legacy) {
         let target = format!("s3://backups/shared/{name}");

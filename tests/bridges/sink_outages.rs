@@ -1,5 +1,5 @@
-//! Freezes and kills the servers behind three sinks, one after another, while tasks are being
-//! delivered.
+//! Tests that three sinks, which export task events to external servers, catch up after outages.
+//! Each server in turn is frozen and killed while tasks are being delivered.
 
 use rdkafka::Message as _;
 use redis::Commands as _;
@@ -11,12 +11,12 @@ use super::kafka::{consume, create_topics};
 use super::sql::{Database, digits};
 use super::status_helpers::wait_healthy;
 use crate::support::cluster::Cluster;
-use crate::support::node::binary;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::{APP, list, submit_all, task};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::binary;
+use crate::support::task_helpers::{APP, list, submit_all, task};
 use crate::support::{now_ms, wait_for};
 
-/// Every n-th task is due long after the test ends.
+/// One task in this many is given a due time long after the end of the test.
 const FAR_FUTURE_EVERY: u64 = 50;
 
 /// Soak test with 50,000 task outcomes. Run it with `just bridges "-- --ignored --nocapture
@@ -32,7 +32,8 @@ fn sinks_catch_up_after_outages() {
     outage(350, 7);
 }
 
-/// Runs `tasks` in seven phases, whose due times span `within` seconds in total.
+/// Runs the outage test with `tasks` tasks, split into seven phases. Their due times span `within`
+/// seconds in total.
 fn outage(tasks: u64, within: u64) {
     let servers = external_servers::kafka()
         .zip(external_servers::redis())

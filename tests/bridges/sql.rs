@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use super::external_servers;
 use super::status_helpers::{count, wait_healthy};
 use crate::support::cluster::Cluster;
-use crate::support::node::binary;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::binary;
 use crate::support::ports::closed_url;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::{APP, list, task};
+use crate::support::task_helpers::{APP, list, task};
 use crate::support::{now_ms, wait_for};
 
 /// The test's own blocking database connection.
@@ -196,7 +196,8 @@ fn outbox_and_table_on_mariadb() {
     check_outbox_and_table(&format!("mysql://root@127.0.0.1:{}/test", server.port));
 }
 
-/// Fixtures of legacy schedulers: Quartz with its job table, XXL-JOB, and a plain task table.
+/// SQL that creates sample tables of other schedulers for the import tests: Quartz with its job
+/// table, XXL-JOB, and a plain task table.
 const LEGACY_TABLES: &[&str] = &[
     "CREATE TABLE QRTZ_JOB_DETAILS (sched_name VARCHAR(120), job_name VARCHAR(200), \
      job_group VARCHAR(200), job_class_name VARCHAR(250), is_nonconcurrent BOOLEAN)",
@@ -278,7 +279,7 @@ fn check_imports(url: &str) {
             .is_empty()
     );
     for _ in 0..2 {
-        // The import is idempotent, and reports the skipped entries each time.
+        // Importing a second time changes nothing, and again reports what could not be imported.
         let (ok, printed) = import(&quartz);
         assert!(
             !ok && printed.contains("2 schedules imported, 1 rejected"),

@@ -1,8 +1,9 @@
-//! Test helpers that read bridge status and task counts from the API.
+//! Test helpers that query the API for task counts and for the status of bridges (connectors to
+//! Kafka, Redis or SQL).
 
 use serde_json::Value;
 
-use crate::support::http::Client;
+use crate::support::http_client::Client;
 use crate::support::wait_for;
 
 /// Returns a bridge's status from the API.

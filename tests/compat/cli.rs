@@ -7,13 +7,15 @@
 use clap::builder::PossibleValue;
 use clap::{Arg, ArgAction, Command};
 
-use crate::breaking_changes::{Item, REQUIRED, assert_compatible, breaking_changes};
-use crate::support::node::binary;
+use crate::interface_compatibility_rules::{Item, REQUIRED, assert_compatible, breaking_changes};
+use crate::support::node_process::binary;
 
-/// Appends `-h` to the arguments, and returns the help or the usage error.
+/// A function that runs the CLI with the given arguments plus `-h`, and returns the help text or
+/// the usage error.
 type Help<'a> = &'a dyn Fn(&[&str]) -> Result<String, String>;
 
-/// Describes the command at `path`, or returns `None` if there is none.
+/// Builds the tree of flags, arguments and subcommands of the CLI command `path` from its help
+/// text. Returns `None` if there is no such command.
 fn describe(help: Help<'_>, path: &[&str], released: &Item) -> Option<Item> {
     let (mut command, mut subcommands) = parse_help(&help(path).ok()?);
     let flags = command.children.clone();
@@ -42,7 +44,8 @@ fn describe(help: Help<'_>, path: &[&str], released: &Item) -> Option<Item> {
     Some(command)
 }
 
-/// Adds a released flag or value to `command` if the parser still accepts it.
+/// Tries out a flag or value that the previous release had, and adds it to `command` if the CLI
+/// still accepts it.
 fn probe_argument(help: Help<'_>, path: &[&str], (name, old): (&str, &Item), command: &mut Item) {
     let probe = |argument: &str| help(&[path, &[argument]].concat());
     let is_flag = name.starts_with('-');

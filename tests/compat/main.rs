@@ -3,8 +3,8 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod breaking_changes;
 mod cli;
+mod interface_compatibility_rules;
 mod metrics;
 mod openapi;
 mod rust_api;
@@ -12,7 +12,7 @@ mod settings;
 
 use std::path::Path;
 
-use support::node::Node;
+use support::node_process::Node;
 
 /// Starts a single node with a settings file, which is written to `dir`.
 fn start_node(dir: &Path, config: &str) -> Node {

@@ -3,12 +3,12 @@
 use serde_json::json;
 use std::net::TcpListener;
 
-use crate::breaking_changes::{Item, assert_compatible, breaking_changes, is_built};
-use crate::support::node::binary;
+use crate::interface_compatibility_rules::{Item, assert_compatible, breaking_changes, is_built};
+use crate::support::node_process::binary;
 
 const SPANS: &str = "horolog_spans";
-/// This metric has a sample only for the maintenance jobs that have run, so its label values depend
-/// on timing.
+/// A metric whose label values are left out of the compatibility check. It has a sample only for
+/// the maintenance jobs that have already run, so its label values depend on timing.
 const JOB_AGE: &str = "horolog_lifecycle_last_age_seconds";
 
 fn describe(exposition: &str) -> Item {

@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use crate::breaking_changes::{Item, REQUIRED, assert_compatible, assert_none, breaking_changes};
+use crate::interface_compatibility_rules::{
+    Item, REQUIRED, assert_compatible, assert_none, breaking_changes,
+};
 
 const CONSTRAINTS: [&str; 10] = [
     "minimum",
@@ -162,8 +164,9 @@ impl Schemas<'_> {
             .iter()
             .chain(elements(&schema["anyOf"]))
         {
-            // Record each tagged variant as a separate item, so that the required fields of a new
-            // variant do not count as new requirements on old requests.
+            // Record each variant of a tagged enum as a separate item. Otherwise the required
+            // fields of a newly added variant would be reported as new requirements on existing
+            // requests.
             match elements(&variant["required"]).first() {
                 Some(tag) => self.describe(variant, item.child(&format!("variant {}", text(tag)))),
                 None => self.describe(variant, item),
@@ -184,8 +187,9 @@ fn document_is_compatible() {
     assert_compatible("openapi", |_| describe(&document));
 }
 
-/// The due time and target of a task patch were documented in release 7edfc26 but are missing from
-/// the main baseline, so they have a baseline file of their own.
+/// Checks that the OpenAPI document still describes the due time and target fields of a task PATCH
+/// request. They are compared with a separate snapshot from release 7edfc26, because the main
+/// snapshot lacks them.
 #[test]
 fn task_patch_documents_due_time_and_target() {
     let expected = Item::parse(include_str!("baseline/openapi-patch.txt"));

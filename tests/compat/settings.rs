@@ -8,7 +8,7 @@ use horolog::node::settings::keys::KEYS;
 use horolog::node::settings::load::Sources;
 use serde_json::Value;
 
-use crate::breaking_changes::{Item, assert_compatible, breaking_changes, is_built};
+use crate::interface_compatibility_rules::{Item, assert_compatible, breaking_changes, is_built};
 
 fn load_file(text: &str) -> Option<Settings> {
     let file = Some(("test.toml".to_owned(), text.to_owned()));
@@ -53,8 +53,9 @@ fn describe(released: &Item) -> Item {
     root
 }
 
-/// Adds the released settings that have become aliases: they are no longer listed, but both the
-/// file and the environment still accept them, and setting their released default changes nothing.
+/// Adds to `root` those settings of the previous release that are no longer listed but still work
+/// as aliases. A setting qualifies if both the configuration file and the environment accept it,
+/// and setting it to its old default changes nothing.
 fn add_aliases(root: &mut Item, released: &Item) {
     for (path, old) in &released.children {
         if root.children.contains_key(path) {
@@ -78,8 +79,8 @@ fn add_aliases(root: &mut Item, released: &Item) {
     }
 }
 
-/// Records the fields of each kind of bridge, by loading a sample configuration with its defaults
-/// filled in.
+/// Adds to `root` the settings of each kind of bridge (a connector to an external system). They are
+/// found by loading a sample configuration, which fills in the defaults.
 fn describe_bridges(root: &mut Item) {
     for line in include_str!("bridges.toml")
         .lines()

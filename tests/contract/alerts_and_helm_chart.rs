@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::node::shared;
+use crate::support::node_process::shared;
 use crate::support::skip;
 
 const ALERTS: &str = include_str!("../../deploy/alerts.yaml");

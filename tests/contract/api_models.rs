@@ -6,13 +6,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::support::http::{self, HttpResponse};
-use crate::support::node::Node;
+use crate::support::http_client::{self, HttpResponse};
+use crate::support::node_process::Node;
 use crate::support::ports::closed_url;
 use crate::support::wait_for;
 
 const UNKNOWN: &str = "added_later";
-/// Fields whose keys are data rather than field names.
+/// Names of the JSON fields that hold maps, whose keys are arbitrary data rather than struct field
+/// names.
 const MAPS: [&str; 12] = [
     "histogram",
     "labels",
@@ -48,7 +49,8 @@ fn add_unknown(json: &mut Value) {
     }
 }
 
-/// Removes the unknown fields that raw JSON has preserved.
+/// Removes the fields inserted by `add_unknown`. They survive deserialization wherever a response
+/// type keeps raw JSON.
 fn remove_unknown(json: &mut Value) {
     match json {
         Value::Array(items) => items.iter_mut().for_each(remove_unknown),
@@ -139,7 +141,7 @@ fn task_and_queue_responses_round_trip() {
 
     let lines = b"{\"app\":\"shop\",\"target\":{\"queue\":\"mail\"}}\n{}\n";
     let ndjson = [("content-type", "application/x-ndjson")];
-    let batch = http::send(node.http, "POST", "/v1/tasks/batch", &ndjson, lines).text();
+    let batch = http_client::send(node.http, "POST", "/v1/tasks/batch", &ndjson, lines).text();
     let results: Vec<BatchResult> = batch.lines().map(check_text).collect();
     assert!(matches!(
         results[..],
@@ -199,7 +201,13 @@ fn admin_responses_round_trip() {
     let bearer = [("authorization", "Bearer 0123456789abcdef0123456789abcdef")];
     let token = json!({ "name": "ci", "role": "read" });
     check::<CreatedToken>(node.send("POST", "/v1/tokens", &bearer, &token));
-    check::<Tokens>(http::send(node.http, "GET", "/v1/tokens", &bearer, b""));
+    check::<Tokens>(http_client::send(
+        node.http,
+        "GET",
+        "/v1/tokens",
+        &bearer,
+        b"",
+    ));
 }
 
 #[test]
@@ -210,7 +218,7 @@ fn user_json_stays_raw() {
     let post = |path, fields| {
         let body = format!("{{{fields},{target}}}");
         let headers = [("content-type", "application/json")];
-        http::send(node.http, "POST", path, &headers, body.as_bytes())
+        http_client::send(node.http, "POST", path, &headers, body.as_bytes())
             .expect(201)
             .text()
     };

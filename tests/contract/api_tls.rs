@@ -11,8 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::task_helpers::{task, with};
-use crate::support::http::{connect, read};
-use crate::support::node::{Node, cli, shared};
+use crate::support::http_client::{connect, read};
+use crate::support::node_process::{Node, cli, shared};
 use crate::support::ports::free_address;
 use crate::support::wait_for;
 
@@ -58,8 +58,8 @@ fn serves_https_and_reloads_certificate() {
         ("HOROLOG_API_TLS_KEY", &key),
         ("HOROLOG_CA", &ca),
         ("HOROLOG_CALLBACKS_CA_FILE", &ca),
-        // Variables that Kubernetes sets for a service named horolog, and a proxy meant for other
-        // tools.
+        // These environment variables must not break the node: those that Kubernetes sets for a
+        // service named horolog, and a proxy meant for other tools.
         ("HOROLOG_PORT", "tcp://10.0.0.7:7400"),
         ("HOROLOG_SERVICE_HOST", "10.0.0.7"),
         ("HTTPS_PROXY", &format!("http://{}", free_address())),
@@ -79,7 +79,7 @@ fn serves_https_and_reloads_certificate() {
     };
     let first = server_cert(&node);
 
-    // The CLI with the CA, without it, and with the wrong scheme.
+    // Run the CLI three ways: with the CA certificate, without it, and with the wrong URL scheme.
     let stats = node.cli(&["task", "list", "--json"]);
     assert_eq!(stats.code, Some(0), "{stats:?}");
     let url = node.url();
@@ -149,7 +149,8 @@ fn system_store_follows_ssl_cert_variables() {
     ]);
     let url = node.url();
 
-    // The node delivers to itself, with no `callbacks.ca_file`.
+    // Use the node's own HTTPS port as the webhook target, without configuring its CA in
+    // `callbacks.ca_file`.
     let own = format!("{url}/livez");
     let submit = [
         "task", "submit", "--app", "c-tls", "--id", "own", "--method", "GET",
@@ -166,7 +167,8 @@ fn system_store_follows_ssl_cert_variables() {
     for output in [
         status(&bundle, &missing, &[]),
         status(&missing, &store, &[]),
-        // A missing or unreadable system store does not affect the other roots.
+        // A CA given with `--ca` is still trusted if the system's certificate store is missing or
+        // unreadable.
         status(&missing, &missing, &["--ca", &ca]),
         status(&store, &bundle, &["--ca", &ca]),
     ] {

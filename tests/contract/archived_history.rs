@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{path, task, with};
-use crate::support::node::{Node, cli};
-use crate::support::receiver::receiver;
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::{Node, cli};
 use crate::support::wait_for;
 
 /// Waits until the task has been purged.
@@ -69,7 +69,8 @@ fn history_survives_purge_and_crash() {
     node.get(&path("past", "a")).problem(404);
     assert_eq!(events(&node, "past", "a"), history);
 
-    // When the id is reused, the new task is at the top level and the old one is under `past`.
+    // After the id is reused, the response describes the new task, and shows the purged one in its
+    // `past` field.
     node.submit(&with(task("past", "a", &url), json!({ "delay": "1h" })));
     let both = events(&node, "past", "a");
     assert_eq!(kinds(&both), ["submitted"]);
@@ -150,7 +151,8 @@ fn history_over_limit_evicts_oldest() {
     wait_for("the oldest history to be pruned", || {
         (!has_history(&ids[0])).then_some(())
     });
-    // Read newest first, so that pruning between two reads cannot look like a gap.
+    // Check the tasks newest first. The oldest histories are pruned first, so pruning during this
+    // loop cannot make a newer history appear missing while an older one is present.
     let mut retained: Vec<bool> = ids.iter().rev().map(has_history).collect();
     retained.reverse();
     assert!(

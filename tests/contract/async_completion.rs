@@ -4,12 +4,12 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{path, task, with};
-use crate::support::http;
-use crate::support::node::shared;
+use crate::support::http_client;
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Reply, receiver};
 
-fn done(app: &str, id: &str, body: &Value) -> http::HttpResponse {
+fn done(app: &str, id: &str, body: &Value) -> http_client::HttpResponse {
     shared().post(&(path(app, id) + "/done"), body)
 }
 
@@ -64,7 +64,7 @@ fn empty_body_means_success() {
     ] {
         accepted("d-empty", id, json!({}));
         let task_path = path("d-empty", id) + "/done";
-        let response = http::send(node.http, "POST", &task_path, headers, b"").expect(200);
+        let response = http_client::send(node.http, "POST", &task_path, headers, b"").expect(200);
         assert_eq!(response.json()["stage"], "done");
     }
 }
@@ -133,7 +133,7 @@ fn completed_task_is_not_delivered() {
 #[test]
 fn reported_failure_depends_on_stage() {
     let node = shared();
-    // Reporting a failure makes a scheduled task dead immediately.
+    // Reporting a failure for a task that is not yet due moves it straight to the `dead` stage.
     node.submit(&with(
         task("d-fail", "early", closed_url()),
         json!({ "delay": "1h" }),
@@ -161,7 +161,8 @@ fn reported_failure_depends_on_stage() {
         (&retried["stage"], &retried["error"]),
         (&json!("retrying"), &json!("broke"))
     );
-    // Reporting a failure makes a retrying task dead.
+    // Reporting a failure for a task that is waiting for a retry moves it to the `dead` stage, with
+    // no further attempts.
     let dead = done("d-fail", "later", &json!({ "ok": false }))
         .expect(200)
         .json();

@@ -4,9 +4,9 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{path, task, with};
-use crate::support::node::{Node, shared};
+use crate::support::mock_webhook_receiver::{Receiver, Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Receiver, Reply, receiver};
 use crate::support::{now_ms, wait_for};
 
 #[test]
@@ -124,7 +124,8 @@ fn open_breaker_holds_tasks_without_failing_them() {
         explanation.contains("circuit breaker of http://"),
         "{explanation}"
     );
-    // `explain --at` reports the same cause, in the time zone of the query.
+    // `task explain --at` also reports the open circuit breaker, and prints times with the UTC
+    // offset given in `--at`.
     let explanation = node.cli(&["task", "explain", "--at", &format_utc_plus_one(now_ms())]);
     for part in [
         "at UTC+01:00",
@@ -202,7 +203,8 @@ fn rate_limit_returns_429_with_retry_after() {
     assert!(seconds >= 1);
     node.post("/v1/tasks", &later("calm", 1)).expect(201);
 
-    // In a mixed batch, each application has its own limit.
+    // When a batch has tasks of several applications, each task counts only against its own
+    // application's rate limit.
     let results = wait_for("the rate limit to apply again", || {
         let both = [later("fast", 100), later("calm", 2), later("fast", 101)];
         let results = batch(&node, &both);
@@ -221,7 +223,8 @@ fn batch(node: &Node, tasks: &[Value]) -> Vec<Value> {
     let lines: String = tasks.iter().map(|task| format!("{task}\n")).collect();
     let head = [("content-type", "application/x-ndjson")];
     let path = "/v1/tasks/batch";
-    let response = crate::support::http::send(node.http, "POST", path, &head, lines.as_bytes());
+    let response =
+        crate::support::http_client::send(node.http, "POST", path, &head, lines.as_bytes());
     let lines = response.expect(200).text();
     let read = |line: &str| serde_json::from_str(line).unwrap();
     lines.lines().map(read).collect()
@@ -256,11 +259,11 @@ fn applications_share_target_fairly() {
     waiting(hot.len() - SLOTS + CALM);
     slow.open("/turns");
     let seen = slow.wait("/turns", hot.len() + CALM);
-    let calm_position = |(n, arrival): (usize, &crate::support::receiver::Arrival)| {
+    let calm_position = |(n, arrival): (usize, &crate::support::mock_webhook_receiver::Arrival)| {
         (arrival.header("horolog-app") == "calm").then_some(n)
     };
     let positions: Vec<usize> = seen.iter().enumerate().filter_map(calm_position).collect();
-    // The applications alternate.
+    // Deliveries should alternate between the two applications.
     assert_eq!(positions.len(), CALM);
     let last = positions[CALM - 1];
     assert!(last <= SLOTS + 2 * CALM + SLOTS, "{positions:?}");
@@ -268,7 +271,8 @@ fn applications_share_target_fairly() {
 
 #[test]
 fn full_disk_rejects_only_submits() {
-    // No disk is 100% free, so the threshold always applies.
+    // Reject submits when less than 100% of the disk is free. That is always the case, so the node
+    // treats its disk as full.
     let node = Node::single(&[("HOROLOG_DISK_REFUSE_BELOW", "100%")]);
     let warned = wait_for("the warning", || {
         node.get("/readyz").expect(200).json()["warning"]
@@ -283,7 +287,8 @@ fn full_disk_rejects_only_submits() {
     let detail = rejected.problem(503);
     assert!(detail.contains("disk.refuse_below"), "{detail}");
     assert_eq!(rejected.header("retry-after"), Some("30"));
-    // Other writes still go through the log.
+    // Writes other than submits are still processed: this cancel gets the normal 404 for an unknown
+    // task.
     node.delete(&path("full", "nobody")).problem(404);
     let done = json!({ "appId": "full", "uuid": "early" });
     node.post("/api/task/done", &done).expect(200);

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 
 use super::task_helpers::{task, with};
-use crate::support::http::{self, HttpResponse, connect};
-use crate::support::node::shared;
+use crate::support::http_client::{self, HttpResponse, connect};
+use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
 use crate::support::wait_for;
 
@@ -16,7 +16,7 @@ fn delayed(app: &str, id: &str) -> Value {
 }
 
 fn batch(body: &[u8]) -> HttpResponse {
-    http::send(shared().http, "POST", "/v1/tasks/batch", NDJSON, body)
+    http_client::send(shared().http, "POST", "/v1/tasks/batch", NDJSON, body)
 }
 
 fn results(response: &HttpResponse) -> Vec<Value> {
@@ -112,7 +112,7 @@ fn streams_results_before_body_ends() {
         assert_eq!(result["id"], format!("t{n}"));
     }
     writer.write_all(b"0\r\n\r\n").unwrap();
-    // Only the terminating chunk remains.
+    // All that remains of the response is the final, empty chunk of HTTP chunked encoding.
     let mut rest = [0; 7];
     reader.read_exact(&mut rest).unwrap();
     assert_eq!(&rest, b"\r\n0\r\n\r\n");
@@ -139,7 +139,7 @@ fn enforces_line_and_body_size_limits() {
 
 #[test]
 fn requires_ndjson_content_type() {
-    http::send(
+    http_client::send(
         shared().http,
         "POST",
         "/v1/tasks/batch",
@@ -161,8 +161,9 @@ fn truncated_body_keeps_complete_lines() {
     );
     stream.write_all(sent.as_bytes()).unwrap();
     stream.shutdown(std::net::Shutdown::Write).unwrap();
-    // The client may get no response, but complete lines are committed and the node keeps running.
-    let _ = http::read(&mut stream);
+    // The client may get no response. Even so, the tasks on the complete lines of the batch must be
+    // committed, and the node must keep running.
+    let _ = http_client::read(&mut stream);
     wait_for("the first line", || {
         (node.get("/v1/tasks/b-broken/a").status == 200).then_some(())
     });

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
-use crate::support::node::shared;
+use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
 
 fn add(app: &str, id: &str, group: &str) {
@@ -83,7 +83,7 @@ fn resumes_from_cursor() {
     }
     let ndjson = &[("content-type", "application/x-ndjson")];
     let http = shared().http;
-    crate::support::http::send(http, "POST", "/v1/tasks/batch", ndjson, lines.as_bytes())
+    crate::support::http_client::send(http, "POST", "/v1/tasks/batch", ndjson, lines.as_bytes())
         .expect(200);
     let mut body = json!({ "filter": { "app": "k-long" }, "action": "cancel" });
     let (mut changed, mut requests) = (0, 0);

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::support::node::shared;
-use crate::support::receiver::receiver;
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::shared;
 use crate::support::{now_ms, wait_for};
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn put(name: &str, calendar: &Value) -> crate::support::http::HttpResponse {
+fn put(name: &str, calendar: &Value) -> crate::support::http_client::HttpResponse {
     shared().send("PUT", &format!("/v1/calendars/{name}"), &[], calendar)
 }
 
@@ -85,7 +85,7 @@ fn calendar_is_versioned_and_undeletable_while_in_use() {
         .expect(200);
     node.delete("/v1/calendars/c-life").expect(200);
     node.get("/v1/calendars/c-life").problem(404);
-    // Version 1 refers to the deleted calendar, so it cannot be restored.
+    // Version 1 of the schedule refers to the deleted calendar, so reverting to it must fail.
     let reverted = node.post("/v1/schedules/c.life/revert", &json!({ "version": 1 }));
     assert!(reverted.problem(422).contains("c-life"));
 }
@@ -157,7 +157,8 @@ fn preview_shows_excluded_and_moved_occurrences() {
     );
     let rejected = on("c.often", "*/5 * * * *", "next_day").problem(422);
     assert!(rejected.contains("at most 24 times a day"), "{rejected}");
-    // A dry run compares the occurrences that remain after calendar exclusions.
+    // A dry run of a schedule update compares the old and new run times, leaving out those that
+    // calendars exclude.
     let path =
         "/v1/schedules/c.daily?dry_run=true&from=2027-03-25T12:00:00Z&to=2027-04-01T00:00:00Z";
     let plain = json!({ "crons": ["0 9 * * *"], "zone": "Europe/Berlin" });
@@ -203,7 +204,7 @@ fn cli_creates_shows_and_removes_calendars() {
         rejected.stderr.contains("calendars exclude"),
         "{rejected:?}"
     );
-    // An unrelated update keeps the calendars.
+    // Updating another field of the schedule must not remove its calendars.
     let update = ["schedule", "update", "c.cli", "--overlap", "skip", "--json"];
     assert_eq!(
         node.cli(&update).json()["calendars"]["except"],

@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use super::task_helpers::{millis, path, task, with};
-use crate::support::node::{Node, shared};
+use crate::support::mock_webhook_receiver::{Receiver, Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::now_ms;
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Receiver, Reply, receiver};
 
 #[test]
 fn cancelled_task_is_not_delivered() {
@@ -25,7 +25,8 @@ fn cancelled_task_is_not_delivered() {
     node.patch(&task_path, &json!({ "delay": "1h" }))
         .problem(409);
     node.delete(&path("k-sched", "nobody")).problem(404);
-    // A task that is already due, and only held back by a pause, does not fire either.
+    // Cancelling also prevents the delivery of a task that is already due but whose application is
+    // paused.
     node.post("/v1/apps/k-sched/pause", &json!({})).expect(200);
     node.submit(&task("k-sched", "due", &url));
     node.delete(&path("k-sched", "due")).expect(200);
@@ -149,7 +150,8 @@ fn withdraws_queued_attempt() {
         .expect(200)
         .json();
     assert_eq!(changed["stage"], "scheduled");
-    // An update that keeps the due time triggers the task again.
+    // Change only a label. The waiting attempt is withdrawn, but the task is still due, so it must
+    // be triggered again and delivered once.
     let label = json!({ "labels": { "k": "v" } });
     node.patch(&path("k-withdraw", "c"), &label).expect(200);
     slow.open("/slow");
@@ -168,8 +170,8 @@ fn cannot_cancel_started_attempt() {
     let url = receiver().on("/began", |_| Reply::Gate);
     node.submit(&task("k-began", "a", &url));
     receiver().wait("/began", 1);
-    // An attempt in flight for under a second is not yet logged as running, but can no longer be
-    // cancelled.
+    // An attempt is recorded as running only after a second in flight. Cancelling must fail even
+    // before that, because the delivery has begun.
     node.delete(&path("k-began", "a")).problem(409);
     receiver().open("/began");
     node.wait_stage("k-began", "a", "done");

@@ -1,10 +1,11 @@
-//! Follow-up tasks (`on_success`, `on_failure`) and groups (`waits_for`, `part_of`).
+//! Tests of follow-up tasks, which are created when a task finishes (`on_success`, `on_failure`),
+//! and of task groups, in which one task waits for others (`waits_for`, `part_of`).
 
 use serde_json::{Value, json};
 
 use super::task_helpers::{path, task, with};
-use crate::support::node::shared;
-use crate::support::receiver::{Reply, receiver};
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::shared;
 
 const APP: &str = "c-chain";
 
@@ -12,7 +13,8 @@ fn follow_up(url: &str, extra: Value) -> Value {
     with(json!({ "target": { "http": { "url": url } } }), extra)
 }
 
-/// Returns the follow-up task and the error, if any, of each of the task's `followed` events.
+/// Reads the `followed` events in the history of task `id`, which record the creation of follow-up
+/// tasks. Returns each event's follow-up task and error, if any.
 fn followed(id: &str) -> Vec<(Value, Value)> {
     let events = shared().subresource(APP, id, "events");
     let events = events.as_array().unwrap().clone();

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
-use crate::support::node::{Node, cli, shared};
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::{Node, cli, shared};
 use crate::support::ports::{closed_url, free_address};
-use crate::support::receiver::{Reply, receiver};
 
 #[track_caller]
 fn json(node: &Node, args: &[&str]) -> Value {

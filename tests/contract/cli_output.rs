@@ -8,10 +8,10 @@ use std::process::Stdio;
 
 use super::task_helpers::{task, with};
 use crate::support::child_process::SpawnGuarded;
-use crate::support::http::{Client, send};
-use crate::support::node::{binary, shared};
+use crate::support::http_client::{Client, send};
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::{binary, shared};
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Reply, receiver};
 use crate::support::wait_for;
 
 #[test]

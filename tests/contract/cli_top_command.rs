@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use super::task_helpers::task;
 use crate::support::child_process::{Process, SpawnGuarded};
-use crate::support::node::{Node, shared};
-use crate::support::receiver::receiver;
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::{Node, shared};
 use crate::support::{skip, wait_for};
 
 #[test]

@@ -11,8 +11,8 @@ use tempfile::NamedTempFile;
 
 use super::task_helpers::{task, with};
 use crate::support::child_process::{Process, SpawnGuarded};
-use crate::support::http::{HttpResponse, send};
-use crate::support::node::{binary, cli};
+use crate::support::http_client::{HttpResponse, send};
+use crate::support::node_process::{binary, cli};
 use crate::support::ports::{closed_url, free_ports};
 use crate::support::{deadline, wait_for};
 
@@ -20,9 +20,9 @@ pub struct DevCluster {
     /// The `dev` process. Its nodes exit with it, because their standard input closes.
     child: Process,
     port: u16,
-    /// Stdout lines after `ready`.
+    /// The lines that `horolog dev` prints to stdout after its `ready` line.
     pub lines: Receiver<String>,
-    /// Stdout lines before `ready`.
+    /// The lines that `horolog dev` printed to stdout before its `ready` line.
     startup_lines: Vec<String>,
     /// Captured stderr.
     log: NamedTempFile,
@@ -233,7 +233,8 @@ fn nodes_exit_when_dev_is_killed() {
 fn reports_port_in_use() {
     let port = port();
     let _one = DevCluster::start(port, &["--nodes", "1"]);
-    // The first cluster responds on this port, which must not make the second report `ready`.
+    // Start a second cluster on the port of the first. It must not mistake the first cluster's
+    // responses for its own and print `ready`.
     let output = cli(&["dev", "--nodes", "1", "--port", &port.to_string()], &[]);
     assert_eq!(output.code, Some(1));
     assert!(output.stdout.is_empty(), "{output:?}");

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
 use super::dev_cluster::DevCluster;
-use crate::support::http::{HttpResponse, send};
-use crate::support::node::program;
+use crate::support::http_client::{HttpResponse, send};
+use crate::support::node_process::program;
 use crate::support::{deadline, skip, wait_for};
 
-/// A code block after a comment with this prefix is skipped. The rest of the comment gives the
-/// reason.
+/// A Markdown code block is not run if it follows an HTML comment with this prefix. The rest of
+/// that comment gives the reason.
 const SKIP_MARKER: &str = "<!-- not run: ";
 
 /// Shell prelude: a failing command is printed and ends the script, and background jobs are killed
@@ -74,7 +74,8 @@ fn run_pending_tasks(post: &dyn Fn(&str, &Value) -> HttpResponse, tasks: &Value)
         if is_webhook && !["done", "cancelled"].contains(&stage) {
             let (app, id) = (task["app"].as_str().unwrap(), task["id"].as_str().unwrap());
             let path = format!("/v1/tasks/{app}/{id}/run?wait=30s");
-            // A task with a short delay may be running by now, which is a conflict.
+            // A task with a short delay may already be running. The request to run it then fails
+            // with a conflict, so retry.
             let response = wait_for(&path, || {
                 Some(post(&path, &json!({ "again": true }))).filter(|run| run.status != 409)
             });
@@ -116,7 +117,8 @@ fn documented_examples_work() {
     run_pending_tasks(&post, &tasks.json());
     let stats = send(one, "GET", "/v1/stats", &[], b"").expect(200).json();
     assert_eq!(stats["tasks"]["dead"], 0, "{stats}");
-    // The `dev` receiver printed the README's first delivery.
+    // The webhook receiver built into `horolog dev` must have printed the delivery from the
+    // README's first example.
     let is_first_delivery = |line: &String| line.contains("POST /hook  shop/order-17  attempt 1  ");
     let next_line = |()| dev.lines.recv_timeout(deadline()).expect("the call");
     assert!(

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
-use crate::support::node::shared;
+use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
 
 fn tasks(n: usize) -> String {
@@ -72,7 +72,8 @@ fn second_run_retries_only_rejected_lines() {
     assert!(stderr.contains("tuesday has different lines"), "{stderr}");
     shared().get("/v1/tasks/i-tuesday/t-0").problem(404);
 
-    // A state file in the older format, which holds only a line count. It lags, as after a crash.
+    // Write the import's progress file in the older format, which holds only the number of lines
+    // imported. The number is too low, as it would be after a crash.
     std::fs::write(&state, "1000\n").unwrap();
     assert_eq!(dir.import("tasks", 1).0, counts(1_000, 0, 102, 2));
     assert_eq!(dir.import("tasks", 1).0, counts(1_102, 0, 0, 2));

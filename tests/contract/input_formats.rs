@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{path, task, with};
-use crate::support::http;
-use crate::support::node::shared;
+use crate::support::http_client;
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
-use crate::support::receiver::receiver;
 
 /// 2030-01-01T00:00:00Z.
 const SECONDS: u64 = 1_893_456_000;
@@ -45,7 +45,7 @@ fn rejects_epoch_seconds_everywhere() {
     }
     let line = sent(json!({ "due_at": SECONDS })).to_string();
     let kind = [("content-type", "application/x-ndjson")];
-    let batch = http::send(node.http, "POST", "/v1/tasks/batch", &kind, line.as_bytes());
+    let batch = http_client::send(node.http, "POST", "/v1/tasks/batch", &kind, line.as_bytes());
     assert!(
         batch.text().contains("looks like seconds"),
         "{}",
@@ -129,7 +129,7 @@ fn if_match_accepts_list_of_versions() {
     node.post("/v1/schedules", &schedule).expect(201);
     let delete = |tags: &str| {
         let tags = [("if-match", tags)];
-        http::send(node.http, "DELETE", "/v1/schedules/v.tags", &tags, b"")
+        http_client::send(node.http, "DELETE", "/v1/schedules/v.tags", &tags, b"")
     };
     delete("\"7\", W/\"1\"").problem(412);
     delete("\"7\", \"1\"").expect(200);
@@ -141,7 +141,7 @@ fn accepts_bom_and_crlf_but_not_utf16_or_gzip() {
     let line =
         |id: &str| with(task("v-text", id, closed_url()), json!({ "delay": "1h" })).to_string();
     let send = |path: &str, headers: &[(&str, &str)], body: &[u8]| {
-        http::send(node.http, "POST", path, headers, body)
+        http_client::send(node.http, "POST", path, headers, body)
     };
     let with_bom = format!("\u{feff}{}", line("a"));
     send("/v1/tasks", &[], with_bom.as_bytes()).expect(201);

@@ -4,11 +4,11 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{millis, task, with};
-use crate::support::http::{self, HttpResponse};
-use crate::support::node::{Node, shared};
+use crate::support::http_client::{self, HttpResponse};
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::now_ms;
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Reply, receiver};
 
 /// Asserts that the response is a success envelope and returns its `data`.
 #[track_caller]
@@ -107,9 +107,12 @@ fn errors_use_envelope() {
         ),
         422,
     );
-    failure(&http::send(node.http, "POST", "/submit", &[], b"{"), 400);
     failure(
-        &http::send(
+        &http_client::send(node.http, "POST", "/submit", &[], b"{"),
+        400,
+    );
+    failure(
+        &http_client::send(
             node.http,
             "POST",
             "/submit",
@@ -119,7 +122,7 @@ fn errors_use_envelope() {
         415,
     );
     failure(
-        &http::send(node.http, "POST", "/submit", &[], &vec![b' '; 2 << 20]),
+        &http_client::send(node.http, "POST", "/submit", &[], &vec![b' '; 2 << 20]),
         413,
     );
     failure(&node.get("/submit"), 405);
@@ -146,8 +149,8 @@ fn done_before_submit_creates_completed_task() {
             (&json!("done"), &json!(0))
         );
     }
-    // A completion that arrives first also applies to a task from the legacy `/submit`. A task
-    // without such a completion is still delivered.
+    // If a task is reported as done before it is submitted through the legacy `/submit`, it is
+    // completed without a delivery. Other tasks are still delivered.
     data(&node.post("/api/task/done", &json!({ "appId": "o-born", "uuid": "c" })));
     data(&node.post(
         "/submit",
@@ -236,7 +239,8 @@ fn compat_settings_change_fields_and_statuses() {
             "{path} {body}"
         );
     }
-    // These settings affect only the legacy routes.
+    // The settings for response field names and statuses affect only the legacy routes, so `/v1`
+    // responds as usual.
     node.get("/v1/tasks/o-names/nobody").problem(404);
     node.get("/nowhere").problem(404);
 }

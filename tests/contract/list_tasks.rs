@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use super::task_helpers::{task, with};
-use crate::support::node::{Node, shared};
+use crate::support::node_process::{Node, shared};
 use crate::support::ports::closed_url;
 use crate::support::{now_ms, wait_for};
 
@@ -143,8 +143,8 @@ fn label_index_covers_memory_and_disk() {
     check(&node, &["l-far/far", "l-far/near"]);
     node.crash_and_restart();
     check(&node, &["l-far/far", "l-far/near"]);
-    // A repeated submit is recognised for a task on disk, and changing its labels updates the
-    // index.
+    // For a task that is stored only on disk, resubmitting must still be recognised as a duplicate,
+    // and changing its labels must update the label index.
     let again = with(
         task("l-far", "far", closed_url()),
         json!({ "delay": "30d", "labels": { "order": "17", "all": "yes" } }),
@@ -181,7 +181,8 @@ fn label_index_covers_memory_and_disk() {
     assert_eq!(seen.len(), 42, "{seen:?}");
     assert!(seen.is_sorted_by(|a, b| a < b), "{seen:?}");
     let dir = node.crash();
-    let verified = crate::support::node::cli(&["log", "verify", dir.to_str().unwrap()], &[]);
+    let verified =
+        crate::support::node_process::cli(&["log", "verify", dir.to_str().unwrap()], &[]);
     assert_eq!(verified.code, Some(0), "{verified:?}");
 }
 
@@ -232,7 +233,7 @@ fn validates_limit_and_query_parameters() {
         })
         .collect();
     let kind = [("content-type", "application/x-ndjson")];
-    crate::support::http::send(
+    crate::support::http_client::send(
         node.http,
         "POST",
         "/v1/tasks/batch",

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
-use crate::support::node::{Node, shared};
+use crate::support::node_process::{Node, shared};
 use crate::support::ports::closed_url;
-use crate::support::{http, wait_for};
+use crate::support::{http_client, wait_for};
 
 const JOBS: [&str; 4] = ["load", "watchdog", "retire", "checkpoint"];
 
@@ -47,7 +47,7 @@ fn rejects_unknown_job() {
     let wrong = node.post("/v1/lifecycle/sleep", &json!({}));
     wrong.problem(404);
     assert!(wrong.text().contains("load, watchdog, retire, checkpoint"));
-    http::send(node.http, "GET", "/v1/lifecycle/load", &[], b"").problem(405);
+    http_client::send(node.http, "GET", "/v1/lifecycle/load", &[], b"").problem(405);
     node.post("/v1/lifecycle/load?fast=1", &json!({}))
         .problem(422);
     assert_eq!(node.cli(&["cluster", "run", "sleep"]).code, Some(2));

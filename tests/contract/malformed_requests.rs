@@ -8,8 +8,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
 use super::task_helpers::{task, with};
-use crate::support::http::{self, HttpResponse, connect};
-use crate::support::node::Node;
+use crate::support::http_client::{self, HttpResponse, connect};
+use crate::support::node_process::Node;
 use crate::support::ports::closed_url;
 use crate::support::{now_ms, wait_for};
 
@@ -17,7 +17,8 @@ use crate::support::{now_ms, wait_for};
 /// been mutated, so that fuzzing cannot produce the name of another host.
 const TARGET: &str = "@target";
 const THREADS: u64 = 8;
-/// Allowed growth of resident memory, for accepted tasks and memory that the allocator retains.
+/// How many bytes the node's resident memory may grow during fuzzing. This allows for accepted
+/// tasks and for memory that the allocator retains.
 const GROWTH_MAX: u64 = 160 << 20;
 
 /// An xorshift64* RNG. The seed determines all generated requests.
@@ -214,7 +215,8 @@ fn path(rng: &mut FuzzRng) -> Vec<u8> {
     path
 }
 
-/// Returns a random raw request, and whether its body may be shorter than declared.
+/// Generates a random raw HTTP request. Also returns whether its body may be shorter than its
+/// headers declare.
 fn request(rng: &mut FuzzRng, number: u64) -> (Vec<u8>, bool) {
     let mut body = body(rng, number);
     while let Some(at) = memchr::memmem::find(&body, TARGET.as_bytes()) {
@@ -304,7 +306,7 @@ fn exchange(to: SocketAddr, bytes: &[u8], truncated: bool) -> Option<HttpRespons
     if truncated {
         let _ = stream.shutdown(std::net::Shutdown::Write);
     }
-    http::read(&mut stream)
+    http_client::read(&mut stream)
 }
 
 /// Asserts that the response is a success or a well-formed 4xx.
@@ -413,7 +415,8 @@ fn times_out_slow_and_silent_clients() {
         ("HOROLOG_LIMITS_CONNECTIONS", "64"),
     ];
     let node = Node::single(&limits);
-    // Send one byte at a time: the timeout covers the whole request head.
+    // Send the headers slowly, one byte at a time. The node must still time out, because its
+    // timeout applies to the whole request head and not to each read.
     let mut slow = connect(node.http);
     wait_for("the slow connection to be closed", || {
         slow.write_all(b"G").err()
@@ -439,8 +442,9 @@ fn times_out_slow_and_silent_clients() {
         b"POST /v1/tasks HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 9\r\n\r\n{",
     )
     .unwrap();
-    http::read(&mut stream).unwrap().problem(408);
-    // Silent clients fill the connection limit. They time out, and the next client is served.
+    http_client::read(&mut stream).unwrap().problem(408);
+    // Use up the connection limit with clients that send nothing. The node must time them out and
+    // then serve the next client.
     let silent: Vec<TcpStream> = (0..200).map(|_| connect(node.http)).collect();
     node.get("/uuid").expect(200);
     drop(silent);
@@ -449,7 +453,8 @@ fn times_out_slow_and_silent_clients() {
 #[test]
 fn idle_connections_do_not_block_requests() {
     raise_open_files();
-    // No connection times out, so a request that waited for one would never be served.
+    // Use a one-hour timeout, so that idle connections stay open. A request that had to wait for
+    // one of them to close would then hang and fail the test.
     let node = Node::single(&[("HOROLOG_LIMITS_HEAD_TIMEOUT", "1h")]);
     let idle: Vec<TcpStream> = (0..1_000).map(|_| connect(node.http)).collect();
     let keep_alive: Vec<TcpStream> = (0..100)
@@ -484,7 +489,7 @@ fn raise_open_files() {
 
 #[test]
 fn responds_to_pipelined_requests_in_order() {
-    let node = crate::support::node::shared();
+    let node = crate::support::node_process::shared();
     let mut stream = connect(node.http);
     let mut bytes = Vec::new();
     for n in 0..100 {
@@ -503,12 +508,13 @@ fn responds_to_pipelined_requests_in_order() {
 
 #[test]
 fn handles_deep_json_and_huge_numbers() {
-    let node = crate::support::node::shared();
+    let node = crate::support::node_process::shared();
     let url = closed_url();
-    let send = |body: &str| http::send(node.http, "POST", "/v1/tasks", &[], body.as_bytes());
+    let send = |body: &str| http_client::send(node.http, "POST", "/v1/tasks", &[], body.as_bytes());
     let deep = "[".repeat(100_000);
     send(&deep).problem(400);
-    // Also invalid JSON, but the unknown field is detected first.
+    // This body is also invalid JSON, but the node notices the unknown field `a` first and responds
+    // with 422.
     send(&"{\"a\":".repeat(100_000)).problem(422);
     for number in ["1e400", "1e308", "18446744073709551616", "-1", "NaN"] {
         let body =
@@ -524,7 +530,8 @@ fn handles_deep_json_and_huge_numbers() {
     ] {
         send(list).problem(422);
     }
-    // A task's body is stored verbatim, whatever its depth and numbers.
+    // A task's JSON body is stored verbatim, even if it is deeply nested or has numbers too large
+    // for a float.
     let body = format!("[1e400,{deep}{}]", "]".repeat(100_000));
     let submission = format!(
         r#"{{"app":"deep","id":"a","delay":"1h","target":{{"http":{{"url":"{url}","body":{body}}}}}}}"#
@@ -539,7 +546,7 @@ fn handles_deep_json_and_huge_numbers() {
             .text()
             .contains(&body)
     );
-    // The CLI can print it too.
+    // The CLI must also be able to print the task with the deeply nested body.
     let output = node.cli(&["task", "get", "deep", "a", "--json"]);
     assert!(output.code == Some(0) && output.stdout.contains(&body));
     let output = node.cli(&["task", "get", "deep", "a"]);

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 use super::task_helpers::{task, with};
-use crate::support::node::Node;
-use crate::support::receiver::{Receiver, Reply, receiver};
+use crate::support::mock_webhook_receiver::{Receiver, Reply, receiver};
+use crate::support::node_process::Node;
 use crate::support::wait_for;
 
 const TRACES: &str = "/v1/traces";
@@ -121,7 +121,7 @@ fn stuck_collector_does_not_delay_deliveries() {
         })
         .collect();
     let headers = [("content-type", "application/x-ndjson")];
-    crate::support::http::send(
+    crate::support::http_client::send(
         node.http,
         "POST",
         "/v1/tasks/batch",

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::support::http::HttpResponse;
-use crate::support::node::{Node, shared};
+use crate::support::http_client::HttpResponse;
+use crate::support::node_process::{Node, shared};
 use crate::support::now_ms;
 
 fn submit(queue: &str, id: &str, extra: &Value) {
@@ -89,7 +89,8 @@ fn worker_leases_extends_and_settles_task() {
         settled["lost"].is_null() && settled["stage"] != "done",
         "{settled}"
     );
-    // The next attempt may already have started.
+    // Extending the old worker lease must report it as lost, whether or not the task's next attempt
+    // has started.
     let lost = extend(&first["lease"], Value::Null)["lost"].clone();
     assert!(
         lost == "this attempt has ended" || lost == "another attempt began",

@@ -3,19 +3,20 @@
 
 use serde_json::{Value, json};
 
-use crate::support::http::{self, HttpResponse};
-use crate::support::node::shared;
-use crate::support::receiver::receiver;
+use crate::support::http_client::{self, HttpResponse};
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::shared;
 use crate::support::wait_for;
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 fn send(method: &str, path: &str, body: &str) -> HttpResponse {
-    http::send(shared().http, method, path, &JSON, body.as_bytes())
+    http_client::send(shared().http, method, path, &JSON, body.as_bytes())
 }
 
-/// Covers valid JSON that most parsers reject (a lone surrogate, deep nesting), numbers that do not
-/// fit a float, and field order.
+/// JSON in a schedule's payload must be preserved exactly. This includes valid JSON that most
+/// parsers reject (a lone surrogate, deep nesting), numbers that do not fit a float, and the order
+/// of fields.
 #[test]
 fn unusual_json_round_trips_verbatim() {
     let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));

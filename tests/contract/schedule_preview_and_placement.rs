@@ -2,11 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::support::node::{Node, cli};
-use crate::support::receiver::Receiver;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, cli};
 use crate::support::{now_ms, wait_for};
 
-/// Arguments that span the spring DST transition in Berlin.
+/// Arguments for `horolog schedule next` that select a period containing Berlin's spring change to
+/// daylight saving time.
 const SPRING: [&str; 6] = [
     "schedule",
     "next",

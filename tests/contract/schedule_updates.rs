@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 
-use crate::support::node::shared;
-use crate::support::receiver::{Arrival, receiver};
+use crate::support::mock_webhook_receiver::{Arrival, receiver};
+use crate::support::node_process::shared;
 use crate::support::wait_for;
 
 const SECRET: &str = "Bearer one-two-three";
@@ -30,7 +30,8 @@ fn read(id: &str) -> Value {
         .json()
 }
 
-/// Runs the schedule manually and returns the latest request to `path` once there are `count`.
+/// Runs the schedule manually, waits until the webhook receiver has had `count` requests to `path`,
+/// and returns the last one.
 fn run(id: &str, path: &str, count: usize) -> Arrival {
     // With `overlap: skip` the response is 409 until the previous run's outcome is committed.
     wait_for("the previous run to finish", || {
@@ -50,7 +51,7 @@ fn assert_sent(arrival: &Arrival, body: &Value) {
     );
 }
 
-/// Returns the fields that the latest version changed.
+/// Returns the fields of schedule `id` that its most recent update changed.
 fn changed(id: &str) -> Value {
     let history = shared()
         .get(&format!("/v1/schedules/{id}/history"))

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{path, task, with};
-use crate::support::node::shared;
-use crate::support::receiver::receiver;
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::shared;
 
 const SECRET: &str = "Bearer one-two-three";
 

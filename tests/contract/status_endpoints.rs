@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 use super::task_helpers::{task, with};
-use crate::support::node::{Node, shared};
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Reply, receiver};
 
 #[test]
 fn serves_health_checks_and_routing_errors() {
@@ -14,7 +14,7 @@ fn serves_health_checks_and_routing_errors() {
         shared().get(path).expect(200);
     }
     shared().get("/nowhere").problem(404);
-    let wrong = crate::support::http::send(shared().http, "DELETE", "/v1/tasks", &[], b"");
+    let wrong = crate::support::http_client::send(shared().http, "DELETE", "/v1/tasks", &[], b"");
     wrong.problem(405);
     let allow = wrong.header("allow").unwrap();
     assert!(allow.contains("GET") && allow.contains("POST"), "{allow}");
@@ -75,8 +75,13 @@ fn openapi_lists_every_route() {
         let path = path.replace("{app}", "v-doc").replace("{id}", "nobody");
         let path = path.replace("{duty}", "load");
         for method in methods.as_object().unwrap().keys() {
-            let response =
-                crate::support::http::send(shared().http, &method.to_uppercase(), &path, &[], b"");
+            let response = crate::support::http_client::send(
+                shared().http,
+                &method.to_uppercase(),
+                &path,
+                &[],
+                b"",
+            );
             let text = response.text();
             assert!(
                 response.status != 405 && !text.contains("no-such-path"),
@@ -140,7 +145,8 @@ fn cluster_status_shows_single_node() {
     }
 }
 
-/// In `/v1/cluster`, a shard's `committed` position does not advance past an unfinished task.
+/// `/v1/cluster` reports for each shard a `committed` log index: all tasks submitted up to that
+/// index have finished. An unfinished task must stop that index from advancing.
 #[test]
 fn unfinished_task_holds_back_committed_position() {
     let node = Node::single(&[]);

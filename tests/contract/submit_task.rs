@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{millis, path, task, with};
-use crate::support::node::shared;
+use crate::support::mock_webhook_receiver::{Reply, receiver};
+use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Reply, receiver};
-use crate::support::{http, now_ms};
+use crate::support::{http_client, now_ms};
 
 #[test]
 fn new_is_201_repeat_is_200_conflict_is_409() {
@@ -31,12 +31,13 @@ fn new_is_201_repeat_is_200_conflict_is_409() {
     assert_eq!(again.json(), created, "the first due time is kept");
     assert_eq!(again.header("etag"), first.header("etag"));
 
-    // The same delay in another notation is the same task.
+    // Resubmitting the task with the same delay in another notation counts as a duplicate, not as a
+    // conflict.
     for delay in [json!(3_600_000), json!("60m"), json!("3600s")] {
         let same = with(sent.clone(), json!({ "delay": delay }));
         node.post("/v1/tasks", &same).expect(200);
     }
-    // Spelling out default values also gives the same task.
+    // Resubmitting the task with default values written out also counts as a duplicate.
     for spelled in [
         json!({ "retry": { "attempts": 10, "jitter": 0.1 } }),
         json!({ "accept_timeout": "1h", "labels": {}, "expires_at": null }),
@@ -123,7 +124,7 @@ fn replace_final_reuses_id_of_finished_task() {
     );
     let ndjson = [("content-type", "application/x-ndjson")];
     let path = "/v1/tasks/batch";
-    let response = http::send(node.http, "POST", path, &ndjson, body.as_bytes()).expect(200);
+    let response = http_client::send(node.http, "POST", path, &ndjson, body.as_bytes()).expect(200);
     let lines = response.text();
     let statuses = lines.lines().map(|line| {
         let line: Value = serde_json::from_str(line).unwrap();
@@ -274,7 +275,7 @@ fn due_at_or_delay_sets_due_time() {
         json!({ "delay": 1, "due_at": 0 }),
     );
     node.post("/v1/tasks", &both).problem(422);
-    // With neither field, the task is due now.
+    // A task submitted with neither a due time nor a delay is due immediately.
     let created = node.submit(&task("s-when", "neither", closed_url()));
     assert_eq!(created["due_at"], created["created_at"]);
 }
@@ -429,7 +430,7 @@ fn validation_error_names_field() {
     }
     node.get("/v1/tasks/s-bad/a").problem(404);
     let raw = |body: &[u8], kind: &str| {
-        http::send(
+        http_client::send(
             node.http,
             "POST",
             "/v1/tasks",
@@ -452,7 +453,7 @@ fn oversized_task_gets_413() {
         let fill = vec![b'x'; size - head.len() - 4];
         [&head[..], &fill, b"\"}}}"].concat()
     };
-    let send = |bytes: &[u8]| http::send(node.http, "POST", "/v1/tasks", &[], bytes);
+    let send = |bytes: &[u8]| http_client::send(node.http, "POST", "/v1/tasks", &[], bytes);
     send(&body(1 << 20)).expect(201);
     for size in [(1 << 20) + 1, 8 << 20, 16 << 20] {
         send(&body(size)).problem(413);
@@ -483,7 +484,8 @@ fn if_match_guards_changes() {
     let now = node.get(&path).header("etag").unwrap().to_owned();
     guarded(&format!("{tag}, W/{now}")).problem(412);
     guarded(&format!("{tag}, {now}")).expect(200);
-    let cancel = |tag: &str| http::send(node.http, "DELETE", &path, &[("if-match", tag)], b"");
+    let cancel =
+        |tag: &str| http_client::send(node.http, "DELETE", &path, &[("if-match", tag)], b"");
     cancel(tag).problem(412);
     let current = node.get(&path);
     cancel(current.header("etag").unwrap()).expect(200);

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::child_process::{Process, SpawnGuarded};
-use crate::support::http::{HttpResponse, connect, read};
-use crate::support::node::{cli, program};
+use crate::support::http_client::{HttpResponse, connect, read};
+use crate::support::node_process::{cli, program};
 use crate::support::ports::free_address;
 use crate::support::wait_for;
 
@@ -18,8 +18,8 @@ const UNIT: &str = include_str!("../../deploy/horolog.service");
 /// The uid and gid of `nobody`, used in place of the unit's user and group.
 const NOBODY: u32 = 65_534;
 
-/// Returns the values of `key`, parsed as systemd does: a backslash joins lines and comments are
-/// ignored.
+/// Returns the values of the directive `key` in the systemd unit file. As in systemd, a backslash
+/// joins lines and comments are ignored.
 fn values(key: &str) -> Vec<String> {
     let joined = UNIT.replace("\\\n", " ");
     let lines = joined.lines().filter(|line| !line.starts_with('#'));
@@ -54,7 +54,8 @@ struct Installation {
 }
 
 impl Installation {
-    /// `addresses` maps this node's addresses in the example to the ones to use in the test.
+    /// Installs the systemd unit's example configuration in a temporary root directory. `addresses`
+    /// pairs each network address in the example with the one to use instead.
     fn new(addresses: &[(&str, String)]) -> Installation {
         let root = tempfile::tempdir().unwrap();
         let mut environment: BTreeMap<String, String> = values("Environment")
@@ -80,8 +81,9 @@ impl Installation {
         }
         let open = Permissions::from_mode(0o755);
         fs::set_permissions(install.root.path(), open).unwrap();
-        // Copy in a child process. A process spawned by another test would inherit a descriptor
-        // opened here for writing, and executing the file would then fail with ETXTBSY.
+        // Use a child process to copy the binary. If this process opened the copy for writing, a
+        // process spawned by another test could inherit the descriptor, and executing the copy
+        // would fail with ETXTBSY.
         let installed = Command::new("install")
             .arg(program())
             .arg(install.local_path("/usr/local/bin/horolog"))

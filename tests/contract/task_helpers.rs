@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::node::Node;
+use crate::support::node_process::Node;
 use crate::support::wait_for;
 
 /// Builds a webhook task with only the required fields.
@@ -65,7 +65,8 @@ impl Node {
         events.as_array().unwrap().iter().map(kind).collect()
     }
 
-    /// Returns the task's explanation, one sentence per line.
+    /// Returns the text from the task's `explain` route, which describes what happened to the task
+    /// and why, one sentence per line.
     #[track_caller]
     pub fn explanation(&self, app: &str, id: &str) -> String {
         let sentences = self.subresource(app, id, "explain");

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{millis, path, task, with};
-use crate::support::node::{Node, shared};
+use crate::support::mock_webhook_receiver::{Receiver, Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::now_ms;
-use crate::support::receiver::{Receiver, Reply, receiver};
 
 #[test]
 fn records_on_time_delivery() {
@@ -76,7 +76,8 @@ fn explains_retry_delay() {
     let url = receiver().on("/h-retry", |n| {
         Reply::Status(if n == 0 { 503 } else { 200 })
     });
-    let retry = json!({ "retry": { "backoff": { "fixed": "300ms" }, "jitter": 0 },
+    // The retry is triggered up to 250 ms early, which must be well after the time asked for below.
+    let retry = json!({ "retry": { "backoff": { "fixed": "1s" }, "jitter": 0 },
         "labels": { "order": "h-31" } });
     node.submit(&with(task("h-retry", "a", &url), retry));
     node.wait_stage("h-retry", "a", "done");
@@ -109,7 +110,7 @@ fn explains_retry_delay() {
     for part in [
         "HTTP 503",
         "It will be retried no earlier than",
-        "300ms later",
+        "1s later",
         "Attempt 2 ended",
     ] {
         assert!(explained.contains(part), "{part} in\n{explained}");
@@ -123,7 +124,8 @@ fn explains_waiting_and_late_submit() {
     node.submit(&with(task("h-wait", "a", &url), json!({ "delay": "1h" })));
     let explained = node.explanation("h-wait", "a");
     assert!(explained.contains("It is not due yet"), "{explained}");
-    // A task submitted after its due time: the lateness is attributed to the client.
+    // If a task is submitted after its due time, the `explain` route must give the late submission
+    // as the cause of the delay.
     node.submit(&with(
         task("h-wait", "b", &url),
         json!({ "due_at": now_ms() - 3_600_000 }),
@@ -180,7 +182,8 @@ fn redispatches_attempt_interrupted_by_crash() {
             Reply::Status(200)
         }
     });
-    // A single attempt is enough: one that a crash interrupts does not count against the limit.
+    // Allow only one attempt. The task is still delivered again after the crash, because an attempt
+    // that a crash interrupts does not count against the limit.
     let once = json!({ "retry": { "attempts": 1 } });
     node.submit(&with(task("h-crash", "open", &url), once));
     let finished = receiver().url("/h-crash-finished");
@@ -199,7 +202,8 @@ fn redispatches_attempt_interrupted_by_crash() {
     assert!(seen[0].number("horolog-fence") < seen[1].number("horolog-fence"));
     assert_eq!(seen[0].header("webhook-id"), seen[1].header("webhook-id"));
     let mut kinds = node.event_kinds("h-crash", "open");
-    // `started` is recorded only if the attempt was in flight for a while before the crash.
+    // Ignore the `started` event: it is recorded only if the attempt was in flight for a while
+    // before the crash.
     kinds.retain(|kind| kind != "started");
     assert_eq!(kinds, ["submitted", "triggered", "redispatched", "done"]);
     let attempts = node.subresource("h-crash", "open", "attempts");

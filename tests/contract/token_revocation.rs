@@ -7,15 +7,16 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use super::token_client::{Caller, SETTINGS, queue_task};
+use super::bearer_token_client_helper::{Caller, SETTINGS, queue_task};
 use crate::support::cluster::Cluster;
-use crate::support::fake_clock::{faketime, set_fake_clock};
-use crate::support::http::read;
-use crate::support::node::Node;
+use crate::support::http_client::read;
+use crate::support::libfaketime::{faketime, set_fake_clock};
+use crate::support::node_process::Node;
 use crate::support::{deadline, wait_for};
 
 const FEED: &str = "GET /v1/feed?payload=true";
-/// The id of a task that is submitted after the revocation.
+/// The id of a task that is submitted after an API token is revoked. It must never appear in a
+/// response to the revoked token.
 const SECRET: &str = "after-revocation";
 
 /// Reads until `marker` has arrived or the connection is closed.
@@ -71,7 +72,8 @@ fn start(mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// Returns the same credential for another node, after it has replicated there.
+/// Returns a client that sends `caller`'s API token to `node`, after waiting for the token to be
+/// replicated there.
 fn on_node(caller: &Caller, node: &Node) -> Caller {
     let caller = Caller::new(node, &caller.token);
     wait_for("the token to replicate", || {
@@ -86,8 +88,8 @@ fn removing_a_token_ends_its_streams_and_polls_on_every_node() {
     let admin = Caller::admin(&cluster.nodes[0]);
     let token = admin.create_token("ci", "manage", &[]);
     let session = token.create_session();
-    // Use long leases, so that a task wrongly leased to the revoked poll stays leased until the
-    // test ends.
+    // Use long worker leases. If the long poll with the revoked token wrongly receives a task, the
+    // task then stays leased until the test ends.
     admin
         .send("PUT /v1/queues/mail", &json!({ "lease": "10m" }))
         .expect(200);
@@ -180,7 +182,8 @@ fn removing_a_token_aborts_its_backup_download() {
     let node = Node::single(&SETTINGS);
     let admin = Caller::admin(&node);
     let token = admin.create_token("backup", "operate", &[]);
-    // Store more incompressible data than the socket buffers hold.
+    // Store more incompressible data than the socket buffers hold, so that the backup download is
+    // still in progress when its token is deleted.
     let hashes = (0..14_000_u32).map(|n| blake3::hash(&n.to_le_bytes()).to_string());
     let payload: String = hashes.collect();
     for id in 0..16 {
@@ -193,7 +196,8 @@ fn removing_a_token_aborts_its_backup_download() {
     download.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 200");
 
-    // A token that removes itself still gets its response.
+    // A request that deletes the very token it was authenticated with still gets a successful
+    // response.
     token.call("DELETE /v1/tokens/backup").expect(200);
 
     let mut rest = Vec::new();

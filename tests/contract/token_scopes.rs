@@ -3,24 +3,26 @@
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
+use super::bearer_token_client_helper::{Caller, SETTINGS, queue_task};
 use super::task_helpers::with;
-use super::token_client::{Caller, SETTINGS, queue_task};
-use crate::support::node::Node;
+use crate::support::node_process::Node;
 use crate::support::wait_for;
 
 /// How a route responds when a `manage` token that is scoped to the application `shop` addresses
 /// objects of the application `bank`.
 enum Decision {
-    /// Allowed: scopes do not restrict reads.
+    /// The request is allowed, because a token's application scope does not restrict reads.
     Read,
     /// 401: the route is for nodes only, and rejects all API tokens.
     Internal,
-    /// 403: needs the role `operate`, which cannot be scoped.
+    /// 403: the route needs the role `operate`, which a token that is restricted to some
+    /// applications cannot have.
     Operator,
-    /// 403 for this body: the object belongs to another application, or to none.
+    /// A request with this body gets 403, because the object that it addresses belongs to another
+    /// application, or to none.
     Denied(Value),
-    /// 200 for this request body, with other applications' objects left out. The response must
-    /// contain this text.
+    /// A request with this JSON body gets 200, but skips the objects of other applications. The
+    /// string is text that the response must contain.
     Filtered(Value, &'static str),
 }
 
@@ -74,8 +76,8 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("POST /v1/tasks", Denied(own(chain.clone()))),
         ("POST /v1/tasks", Denied(own(nested.clone()))),
         ("POST /v1/tasks/batch", Filtered(own(nested.clone()), r#""status":403"#)),
-        // `part_of` is resolved in the task's own application, so it cannot name a task group of
-        // `bank`.
+        // `part_of` names a task group within the submitted task's own application, so `bank.x`
+        // cannot reach a group of the application `bank`.
         ("POST /v1/tasks/batch", Filtered(own(json!({ "part_of": "bank.x" })), "is waiting for group members")),
         ("DELETE /v1/tasks/{app}/{id}", none()),
         ("PATCH /v1/tasks/{app}/{id}", Denied(json!({ "delay": "2h" }))),
@@ -123,7 +125,8 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
     table
 }
 
-/// Fills in path parameters with the objects of [`create_objects`].
+/// Replaces the placeholders in a route's path with the ids of the objects that [`create_objects`]
+/// creates.
 fn instantiate(route: &str) -> String {
     let segments = route.split('/').map(|segment| match segment {
         "{app}" => "bank",
@@ -134,7 +137,8 @@ fn instantiate(route: &str) -> String {
     segments.collect::<Vec<_>>().join("/")
 }
 
-/// Creates one object of each kind, and returns a lease on a task of `bank`.
+/// Creates one API object of each kind for the tests to address. Returns a worker lease on a task
+/// of the application `bank`.
 fn create_objects(admin: &Caller) -> Value {
     let group = with(
         queue_task("bank", "bank.x", "x"),
@@ -162,7 +166,9 @@ fn create_objects(admin: &Caller) -> Value {
 
 #[test]
 fn every_route_has_a_scope_decision() {
-    let document = crate::support::node::shared().get("/openapi.json").json();
+    let document = crate::support::node_process::shared()
+        .get("/openapi.json")
+        .json();
     let mut routes = BTreeSet::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         let methods = methods.as_object().unwrap().keys();
@@ -286,7 +292,8 @@ fn application_with_dots_owns_its_schedules() {
         .problem(403);
     acme.send("POST /v1/schedules", &schedule("com.acmeinc.x"))
         .problem(403);
-    // For other tokens, the schedule's group is still the part of its id before the first dot.
+    // A token scoped to `com`, or an admin token, can still create schedules named `com.acme.…`,
+    // and their ids stay unchanged: the part before the first dot, `com`, is the schedule's group.
     for (caller, id) in [(&com, "com.acme.nightly"), (&admin, "com.acme.weekly")] {
         assert_eq!(
             caller

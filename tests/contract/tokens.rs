@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
-use crate::support::http::{HttpResponse, send};
-use crate::support::node::Node;
+use crate::support::http_client::{HttpResponse, send};
+use crate::support::node_process::Node;
 use crate::support::ports::closed_url;
 
 const OPERATOR: &str = "t0ken";

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
-use crate::support::http::send;
-use crate::support::node::{Node, shared};
-use crate::support::receiver::receiver;
+use crate::support::http_client::send;
+use crate::support::mock_webhook_receiver::receiver;
+use crate::support::node_process::{Node, shared};
 
 /// Example values from the W3C Trace Context specification.
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::task_helpers::{task, with};
-use crate::support::http::{HttpResponse, send};
-use crate::support::node::Node;
+use crate::support::http_client::{HttpResponse, send};
+use crate::support::node_process::Node;
 use crate::support::ports::{closed_url, free_address};
 
 fn get_page(node: &Node, path: &str, cookie: &str) -> HttpResponse {
@@ -149,8 +149,8 @@ fn session_is_limited_by_token_role() {
     let token = format!("horolog_{}", token.split('<').next().unwrap());
     let reader = cookie(sign_in(&token));
     let page = get_page(&node, "/ui/cluster", &reader).expect(200).text();
-    // The cookie does not contain the token. The referrer policy must let forms send their origin
-    // to this node.
+    // The session cookie must not contain the API token. The referrer policy must let the browser
+    // send the `Origin` header when it posts a form to this node.
     assert!(!reader.contains(&token));
     let policy = get_page(&node, "/ui/cluster", &reader).expect(200);
     assert_eq!(policy.header("referrer-policy"), Some("same-origin"));

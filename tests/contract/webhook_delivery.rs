@@ -4,9 +4,9 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{millis, path, task, with};
-use crate::support::node::{Node, shared};
+use crate::support::mock_webhook_receiver::{Arrival, Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::ports::free_address;
-use crate::support::receiver::{Arrival, Reply, receiver};
 use crate::support::{now_ms, sleep_until, wait_for};
 
 /// Returns a retry policy with a 10 ms back-off, to keep tests fast.
@@ -36,7 +36,8 @@ fn sends_documented_headers_and_exact_body() {
     let raw = sent
         .to_string()
         .replace("\"method\"", "\"body\":{ \"n\": 1.0 },\"method\"");
-    crate::support::http::send(node.http, "POST", "/v1/tasks", &[], raw.as_bytes()).expect(201);
+    crate::support::http_client::send(node.http, "POST", "/v1/tasks", &[], raw.as_bytes())
+        .expect(201);
     let seen = receiver().wait("/headers", 2);
     for (n, arrival) in seen.iter().enumerate() {
         assert_eq!(arrival.method, "PUT");
@@ -217,7 +218,8 @@ fn retry_after_is_per_task_minimum() {
         assert!(gap >= 2_000, "{gap}");
         node.wait_stage("c-later", id, "done");
     }
-    // `Retry-After` is a minimum, so a longer back-off wins. It is ignored on a 500.
+    // `Retry-After` sets only a minimum delay, so the task's own back-off applies if it is longer.
+    // The header is ignored in a 500 response.
     let url = receiver().on("/later-less", |n| match n {
         0 => Reply::WithHeader(429, "retry-after", "0".into()),
         1 => Reply::WithHeader(500, "retry-after", "3600".into()),
@@ -468,10 +470,10 @@ fn rejects_changes_to_running_task() {
 
 #[test]
 fn slow_target_does_not_block_others() {
-    // With a limit of two per target, the slow target's third task waits and the fast target's task
-    // does not.
+    // Allow two concurrent deliveries per target. The slow target's third task must then wait,
+    // while the fast target's task must not.
     let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", "2")]);
-    let slow = crate::support::receiver::Receiver::start();
+    let slow = crate::support::mock_webhook_receiver::Receiver::start();
     let url = slow.on("/slow", |_| Reply::Gate);
     for id in ["a", "b", "c"] {
         node.submit(&task("c-slow", id, &url));
@@ -479,8 +481,8 @@ fn slow_target_does_not_block_others() {
     slow.wait("/slow", 2);
     node.submit(&task("c-slow", "fast", &receiver().url("/fast")));
     node.wait_stage("c-slow", "fast", "done");
-    // The `explain` route names a cause of delay only for an attempt that began more than 20 ms
-    // late.
+    // Let the waiting task become 100 ms late, because the `explain` route names a cause of delay
+    // only for an attempt that began more than 20 ms late.
     sleep_until(now_ms() + 100);
     assert_eq!(slow.seen("/slow").len(), 2);
     slow.open("/slow");

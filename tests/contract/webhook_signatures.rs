@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 
 use super::task_helpers::task;
-use crate::support::node::{Node, cli, shared};
-use crate::support::receiver::{Arrival, Reply, receiver};
+use crate::support::mock_webhook_receiver::{Arrival, Reply, receiver};
+use crate::support::node_process::{Node, cli, shared};
 use crate::support::wait_for;
 
 /// Returns whether one of the request's signatures was made with `secret`. Implemented from the
@@ -100,7 +100,8 @@ fn rotates_signing_key() {
     let both = deliver(node, app, "both", json!(1));
     assert!(is_signed_by(&both, &old_secret) && is_signed_by(&both, &new_secret));
 
-    // Posting the secret of a key that is being phased out reactivates that key.
+    // Adding the secret of a signing key that is being phased out makes that signing key active
+    // again.
     let again = json!({ "secret": old_secret, "retire": "1h" });
     let again = node.post("/v1/apps/g-turn/keys", &again).expect(200).json();
     assert_eq!(
@@ -112,7 +113,7 @@ fn rotates_signing_key() {
     let one = deliver(node, app, "one", json!(1));
     assert!(is_signed_by(&one, &old_secret) && signatures(&one).len() == 1);
 
-    // Delete the key with a grace period and wait for it to pass.
+    // Delete the old signing key with a one-second grace period, and wait for that period to pass.
     let path = format!("/v1/apps/g-turn/keys/{old}?after=1s");
     let ending = node.delete(&path).expect(200).json();
     assert_eq!(ending["state"], "retiring");
@@ -203,7 +204,8 @@ fn master_key_encrypts_secrets_at_rest() {
     };
     assert_eq!(encrypted(&node), true);
 
-    // A node with the wrong master key sends nothing unsigned and uses up no attempt.
+    // With the wrong master key, the node cannot decrypt its signing keys. It must then hold the
+    // webhook back, neither sending it unsigned nor counting a failed attempt.
     fs::write(&file, &new).unwrap();
     node.crash_and_restart();
     node.submit(&task("shop", "a", &receiver().url("/g-master")));
@@ -219,7 +221,8 @@ fn master_key_encrypts_secrets_at_rest() {
     assert!(is_signed_by(&seen[0], &secret));
     assert_eq!(seen[0].number("horolog-attempt"), 1);
 
-    // The next write re-encrypts the keys with the new master key.
+    // The stored signing keys are re-encrypted with the new master key the next time they are
+    // written.
     assert_eq!(encrypted(&node), false);
     create_key(&node, "shop", json!({}));
     assert_eq!(encrypted(&node), true);

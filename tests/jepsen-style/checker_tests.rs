@@ -3,9 +3,9 @@
 
 use crate::check;
 use crate::support::cluster::Cluster;
-use crate::support::http::{Client, HttpResponse};
-use crate::support::receiver::{Receiver, Reply};
-use crate::support::tasks::{self, APP, list};
+use crate::support::http_client::{Client, HttpResponse};
+use crate::support::mock_webhook_receiver::{Receiver, Reply};
+use crate::support::task_helpers::{self, APP, list};
 use crate::support::{now_ms, now_us, sleep_for, wait_for};
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -125,7 +125,8 @@ impl RecordingClient<'_> {
 fn replies(id: &str) -> &'static [u16] {
     let (client, n) = id[1..].split_once('-').unwrap();
     let [client, n] = [client, n].map(|part| part.parse::<usize>().unwrap());
-    // All tasks of client 4 succeed on the first attempt.
+    // Choose the sequence of HTTP statuses for this task. Client 4's tasks always get the first
+    // sequence, which succeeds immediately.
     let script = if client == 4 { 0 } else { client + n };
     SCRIPTS[script % SCRIPTS.len()]
 }
@@ -220,7 +221,7 @@ fn real_run_passes_and_mutations_are_detected() {
     };
     for n in 50..80 {
         let id = format!("t4-{n}");
-        let task = tasks::task(&id, now_ms() + 300 + 20 * n as u64, &receiver.url);
+        let task = task_helpers::task(&id, now_ms() + 300 + 20 * n as u64, &receiver.url);
         caller.execute("submit", &id, task);
     }
     faults.push(fault("begin"));
@@ -253,7 +254,7 @@ fn real_run_passes_and_mutations_are_detected() {
     }
     for node in &mut cluster.nodes {
         node.kill();
-        let ran = crate::support::node::binary()
+        let ran = crate::support::node_process::binary()
             .args(["log", "export", "--with-payloads"])
             .arg(&node.dir)
             .output()
@@ -301,7 +302,8 @@ type Mutation = (
     &'static [&'static str],
 );
 
-/// Recordings that a buggy product would produce. An edit that returns `false` deletes the line.
+/// Edits that make a valid recorded test run look as if the product had a bug. The checkers must
+/// detect each one. An edit function that returns `false` deletes the line.
 const MUTATIONS: [Mutation; 7] = [
     (
         "sink.ndjson",

@@ -13,8 +13,9 @@ use crate::rng::Rng;
 /// Percentage of faults that overlap with a second fault. Overlaps begin only after every kind of
 /// fault has occurred once.
 const OVERLAP_PERCENT: u64 = 35;
-/// Fault families that may overlap with one of `SECONDARY_FAMILIES`. The two do not interfere with
-/// each other, and the primary fault lasts longer.
+/// While a fault of one of these families is active, a second fault from `SECONDARY_FAMILIES` may
+/// be injected. These families are chosen because they last longer than the second fault and do not
+/// interfere with it.
 const PRIMARY_FAMILIES: [&str; 7] = [
     "partition",
     fault::NETNS,
@@ -25,7 +26,8 @@ const PRIMARY_FAMILIES: [&str; 7] = [
     "overload",
 ];
 const SECONDARY_FAMILIES: [&str; 2] = ["kill", "pause"];
-/// Only runs at least this long use slow faults or the `steady` (default) Raft timing.
+/// A test run must last at least this long to include long-lasting faults, or to use the default
+/// Raft timeouts (`steady`) instead of shortened ones.
 const LONG_RUN_MIN_SECONDS: u64 = 60;
 
 /// Range of the pause before each fault, in milliseconds.
@@ -68,7 +70,8 @@ impl Plan {
         let has = |family: &str| nemeses.iter().any(|name| name == family);
         let purges = has("snapshot");
         let mut settings = settings(&mut rng, purges, options.seconds >= LONG_RUN_MIN_SECONDS);
-        // A build without seeded bugs refuses to start if this variable is set.
+        // Set the environment variable for a seeded bug only if one was requested, because a binary
+        // built without seeded bugs refuses to start when it is set.
         let bug = options.bug.clone();
         settings.extend(bug.map(|bug| (horolog::bugs::VARIABLE.to_owned(), bug)));
         let is_long = options.seconds >= LONG_RUN_MIN_SECONDS;
@@ -108,7 +111,8 @@ impl Plan {
     }
 }
 
-/// Chooses small thresholds, so that events that are rare in production occur often.
+/// Chooses the nodes' settings. Thresholds are small, so that events that are rare in production
+/// occur often in a test.
 fn settings(rng: &mut Rng, purges: bool, is_long: bool) -> Vec<(String, String)> {
     let timing = match is_long && rng.percent(20) {
         true => "steady",
@@ -118,7 +122,8 @@ fn settings(rng: &mut Rng, purges: bool, is_long: bool) -> Vec<(String, String)>
     let kept_entries = if purges { "20" } else { "100000000" };
     let window = *rng.pick(&["2s", "5s", "2m"]);
     let age = *rng.pick(&["1s", "4s"]);
-    // Only the greedy application, or a burst of tasks during overload, reaches this rate limit.
+    // Either disable the submit rate limit, or set it high enough that only the faults that
+    // deliberately flood the cluster reach it.
     let rate = *rng.pick(&["0", "400"]);
     let settings = [
         // Receiver faults are short, so an open circuit breaker must not delay tasks for long.
@@ -178,9 +183,9 @@ fn steps(
     steps
 }
 
-/// Chooses each fault family independently, most with a high probability. `snapshot` and `netns`
-/// are less likely, because the first purges the start of the log and the second bypasses the
-/// proxies.
+/// Randomly chooses the families of faults to inject; most have a high probability. `snapshot` is
+/// less likely because it purges the start of the Raft log, which the checkers use, and `netns`
+/// because it bypasses the fault-injecting proxies.
 fn random_families(rng: &mut Rng) -> Vec<String> {
     const DEFAULT_PERCENT: u64 = 75;
     const PURGES_PERCENT: u64 = 30;

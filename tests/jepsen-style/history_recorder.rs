@@ -13,7 +13,8 @@ use crate::support::now_us;
 /// Environment variable that overrides the `jepsen-runs` directory.
 const RUNS_DIR_VAR: &str = "JEPSEN_RUNS";
 
-/// Returns the directory that holds all runs, and `ledger.ndjson` with a summary of each.
+/// Returns the directory that holds the output of all test runs. It also holds `ledger.ndjson`,
+/// which has a one-line summary of each run.
 pub fn runs_dir() -> PathBuf {
     match std::env::var_os(RUNS_DIR_VAR) {
         Some(path) => path.into(),
@@ -80,7 +81,7 @@ impl OpInfo {
     }
 }
 
-/// Completion type of an operation, as in Jepsen. `workload::client` maps responses to these types.
+/// Completion type of an operation, as in Jepsen. `workload::recording_http_client` maps responses to these types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completion {
     Ok,

@@ -49,7 +49,7 @@ impl LoopDisk {
             mounted: false,
         };
         disk.mount().map_err(unavailable)?;
-        // A node accepts only an empty directory or its own data directory.
+        // Remove `lost+found`, because a new node refuses to start in a non-empty directory.
         fs::remove_dir(dir.join("lost+found")).map_err(failed)?;
         Ok(disk)
     }

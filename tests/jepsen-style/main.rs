@@ -8,7 +8,7 @@
 //!                    heal ─► logs, status ─► checkers ─► verdicts.json, report.html
 //! ```
 //!
-//! A run writes all its artefacts to `jepsen-runs/<seed>`. `workload/client.rs` defines when an
+//! A run writes all its artefacts to `jepsen-runs/<seed>`. `workload/recording_http_client.rs` defines when an
 //! operation counts as ok, failed or unknown. `runner.rs` also fails a run that tested too little:
 //! a fault could not be injected, or a fault or a kind of operation never occurred.
 //!
@@ -23,24 +23,24 @@ mod support;
 
 mod check;
 mod checker_tests;
-mod client_driver;
 mod clients;
 mod fault;
 mod fault_plan;
 mod history_recorder;
 mod host_stall_monitor;
+mod ledger_of_runs;
 mod loop_device_disk;
 mod network_namespaces;
 mod options;
 mod recovery_check;
 mod report;
 mod rng;
-mod run_totals;
 mod runner;
 mod seeded_bug_trials;
+mod stateful_client_driver;
 mod tcp_proxy;
 mod test_cluster;
-mod verdict;
+mod verdict_builder;
 mod webhook_sink;
 mod workload;
 
@@ -71,12 +71,12 @@ fn run_seed(options: Options) -> Result<(), String> {
     let plan = Plan::new(options);
     println!(
         "--- {}: just jepsen {}",
-        run_totals::tested_build(),
+        ledger_of_runs::tested_build(),
         plan.options.to_args()
     );
     let run = || runner::run(&plan);
     let outcome = catch_unwind(AssertUnwindSafe(run)).map_err(|_| {
-        run_totals::append_aborted(&plan);
+        ledger_of_runs::append_aborted(&plan);
         format!("seed {} aborted", plan.options.seed)
     })?;
     for verdict in &outcome.verdicts {
@@ -127,7 +127,7 @@ fn survives_storage_and_clock_faults() {
     ));
 }
 
-/// Injects one fault of every family that the other two fixed runs do not cover.
+/// Injects one fault of each family that the other two fixed-seed tests in this file do not cover.
 #[test]
 fn survives_network_load_and_membership_faults() {
     let is_covered_elsewhere =
@@ -154,7 +154,7 @@ fn survives_snapshots_and_packet_loss() {
 fn sums() {
     print!(
         "{}",
-        run_totals::LedgerTotals::from_rows(&run_totals::rows()).to_markdown()
+        ledger_of_runs::LedgerTotals::from_rows(&ledger_of_runs::rows()).to_markdown()
     );
 }
 

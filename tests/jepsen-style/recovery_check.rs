@@ -5,12 +5,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 use crate::fault::reported_hashes;
-use crate::support::http::Client;
+use crate::support::http_client::Client;
 use crate::support::{deadline, now_ms};
 use crate::test_cluster::TestCluster;
-use crate::verdict::Verdict;
+use crate::verdict_builder::Verdict;
 
-/// Application of the probe tasks that show that the cluster serves writes.
+/// The application that owns the tasks submitted after the last fault, to show that the cluster
+/// accepts writes again.
 pub const APP: &str = "fresh";
 
 /// Removes all faults and checks that the cluster recovers. `quiesce` stops the sources of new work
@@ -66,8 +67,8 @@ pub fn heal(
     verdicts
 }
 
-/// Waits until the tasks `ids`, one submitted through each node, are done. The caller has already
-/// recorded the submits.
+/// Waits until the tasks `ids` are done, which shows that the cluster works again after the faults.
+/// The caller has submitted one of them through each node.
 pub fn check_serves(cluster: &mut TestCluster, ids: &[String]) -> Verdict {
     let started = now_ms();
     let served = cluster.wait(|cluster| {
@@ -118,8 +119,9 @@ fn is_drained(cluster: &TestCluster) -> bool {
     })
 }
 
-/// Compares the nodes' state hashes and returns how many indexes all nodes report. Returns `None`
-/// until they share an index and agree on the latest one.
+/// Compares the state machine hashes that the nodes report for each log index. Returns the number
+/// of indexes for which every node has a hash, or `None` while there is no such index or the nodes
+/// do not yet agree on the latest one.
 fn compare_state_hashes(cluster: &TestCluster) -> Result<Option<u64>, String> {
     let mut by_index: BTreeMap<u64, BTreeMap<u64, String>> = BTreeMap::new();
     let ids = cluster.ids();

@@ -7,7 +7,7 @@ use std::fs;
 
 use crate::fault_plan::Plan;
 use crate::history_recorder;
-use crate::run_totals;
+use crate::ledger_of_runs;
 use crate::runner::RunOutcome;
 
 const WIDTH: f64 = 1_200.0;
@@ -118,9 +118,9 @@ fn append_to_ledger(
     let failed = outcome.verdicts.iter().filter(|v| !v.ok);
     let violations: Vec<&str> = failed.map(|v| v.name).collect();
     let skipped: Vec<&String> = skipped.keys().collect();
-    run_totals::append(&json!({
+    ledger_of_runs::append(&json!({
         "seed": plan.options.seed, "options": plan.options.to_args(), "ok": outcome.is_ok(),
-        "commit": run_totals::tested_build(), "checkout": run_totals::checkout(), "began_us": t(history.first()),
+        "commit": ledger_of_runs::tested_build(), "checkout": ledger_of_runs::checkout(), "began_us": t(history.first()),
         "seconds": (t(history.last()) - t(history.first())) / 1_000_000,
         "checked": checked, "undecided": undecided, "violations": violations,
         "faults": outcome.fault_counts, "skipped": skipped, "operations": count_operations(history),

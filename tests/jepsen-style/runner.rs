@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::check;
-use crate::client_driver::ClientDriver;
 use crate::clients::Phase;
 use crate::fault::{ActiveFault, FaultError, FaultKind, NETNS};
 use crate::fault_plan::Plan;
@@ -23,15 +22,17 @@ use crate::options::Options;
 use crate::recovery_check;
 use crate::report;
 use crate::rng::Rng;
-use crate::support::node::binary;
+use crate::stateful_client_driver::ClientDriver;
+use crate::support::node_process::binary;
 use crate::support::{now_ms, now_us, schedule_workload, skip};
 use crate::tcp_proxy::Proxies;
 use crate::test_cluster::TestCluster;
-use crate::verdict::Verdict;
+use crate::verdict_builder::Verdict;
 use crate::webhook_sink::Sink;
 use crate::workload::{self, Workload, WorkloadClient};
 
-/// Minimum number of successful operations of each kind for a run to be conclusive.
+/// A test run fails as inconclusive unless every kind of client operation succeeded at least this
+/// many times.
 const MIN_SUCCESSES: u64 = 3;
 const OPERATIONS: [&str; 12] = [
     "submit", "cancel", "change", "run", "complete", "read", "list", "bulk", "schedule", "pause",
@@ -225,7 +226,8 @@ fn start_fault(
     results: &mut FaultResults,
 ) -> Option<ActiveFault> {
     let name = kind.name();
-    // Injection may take seconds, and can affect the cluster from its start.
+    // Take the fault's start time before injecting it, because injection may take seconds and can
+    // affect the cluster from the beginning.
     let from_us = now_us();
     match (kind.inject)(cluster, rng) {
         Ok(active) => {
@@ -294,8 +296,8 @@ fn record_fault(
     faults.record((kind.family, nodes), phase, &detail);
 }
 
-/// Resumes every application and pauses every schedule, recording these operations in the history.
-/// Returns true if none was left to change.
+/// Lets outstanding work finish, by resuming every paused application and pausing every schedule.
+/// These requests are recorded in the history. Returns true if nothing needed changing.
 fn quiesce(cluster: &TestCluster, client: &mut WorkloadClient) -> bool {
     let Some(leader) = cluster.leader() else {
         return false;

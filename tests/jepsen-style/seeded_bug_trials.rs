@@ -86,8 +86,11 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CatchUpAll
         | Bug::PauseIgnored => &[Tests("state::tests::schedules"), SIMULATED],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
-        Bug::DeniedWithLease => &[Tests("raft::node_monitoring::dispatch_lease"), PARTITIONS],
-        Bug::MoreMoves => &[Tests("raft::shards::balance")],
+        Bug::DeniedWithLease => &[
+            Tests("raft::node_monitoring::shard_owner_leases"),
+            PARTITIONS,
+        ],
+        Bug::MoreMoves => &[Tests("raft::shards::plan_shard_moves")],
         Bug::PausedAppCalled => &[Tests("executor::locked_state"), SIMULATED],
         Bug::BreakerNeverOpens => &[Tests("executor::flow_control::circuit_breaker")],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
@@ -206,7 +209,8 @@ impl Finding {
         (digits > 0).then(|| &named[..2 + digits])
     }
 
-    /// Returns the checker and invariant, which identify a finding regardless of its details.
+    /// Returns the checker's name and the violated invariant. Two failures count as the same if
+    /// these match, even if their messages differ.
     fn kind(&self) -> (String, Option<String>) {
         (self.check.clone(), self.invariant().map(str::to_owned))
     }
@@ -219,12 +223,14 @@ struct DetectorOutput {
     after: String,
 }
 
-/// Runs detectors, caching the test binaries and the baseline results.
+/// Runs tests against seeded bugs. Caches the test binaries, and each test's results with no bug
+/// enabled.
 #[derive(Default)]
 struct TrialRunner {
     library: Option<PathBuf>,
     simulator: Option<PathBuf>,
-    /// Findings without any bug, by detector and seed. Empty unless the machine is overloaded.
+    /// The failures that each test reports with no seeded bug enabled, by test and seed. There
+    /// should be none unless the machine is overloaded.
     baselines: BTreeMap<(Detector, u64), Vec<Finding>>,
 }
 
@@ -249,8 +255,8 @@ impl TrialRunner {
         None
     }
 
-    /// Returns a finding that the baseline run does not report, preferring one that names an
-    /// invariant.
+    /// Returns a failure in `output` that the same test and seed do not produce without the seeded
+    /// bug. Prefers one that names an invariant.
     fn new_finding(
         &mut self,
         detector: Detector,

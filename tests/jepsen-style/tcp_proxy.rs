@@ -25,8 +25,8 @@ use crate::support::ports::free_address;
 /// Pseudo node id for all clients.
 pub const CLIENTS: u64 = 0;
 
-/// Offset of the source node id in the hello frame: after the frame header (length, checksum, call
-/// id, kind), the version and the cluster id.
+/// Byte offset of the sender's node id in the first frame of a peer connection. It follows the
+/// frame header (length, checksum, call id, kind), the protocol version and the cluster id.
 const HELLO_SOURCE_OFFSET: usize = 17 + 2 + 16;
 const HELLO_KIND: u8 = 250;
 /// Time allowed for a new peer connection to send its hello frame.
@@ -58,7 +58,7 @@ type Link = (u64, u64);
 
 struct ProxyState {
     modes: watch::Sender<BTreeMap<Link, LinkMode>>,
-    /// Number of chunks that a fault has affected.
+    /// Number of chunks of proxied data that the current fault has affected.
     hits: AtomicU64,
     /// Number of peer connections whose source could not be identified, and to which partitions
     /// therefore could not apply.
@@ -275,7 +275,8 @@ async fn read_chunks(
             LinkMode::Truncate(percent) => truncate(shared, &mut chunk, percent),
         }
         let last = chunk.last;
-        // Never return here: that would cancel the writer before it has delivered all chunks.
+        // When the reader is done, wait forever instead of returning. Returning would cancel the
+        // writer before it has forwarded the chunks still queued.
         if chunks.send(chunk).await.is_err() || last {
             return std::future::pending().await;
         }

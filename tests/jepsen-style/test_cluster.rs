@@ -13,8 +13,8 @@ use crate::fault_plan::Plan;
 use crate::loop_device_disk::LoopDisk;
 use crate::network_namespaces::NetnsNetwork;
 use crate::rng::Rng;
-use crate::support::http::{Client, HttpResponse, TOKEN};
-use crate::support::node::Node;
+use crate::support::http_client::{Client, HttpResponse, TOKEN};
+use crate::support::node_process::Node;
 use crate::support::{deadline, now_ms, seconds, sleep_for};
 use crate::tcp_proxy::{LinkMode, Proxies};
 use crate::webhook_sink::Sink;
@@ -29,10 +29,11 @@ const LOG_FILTER_VAR: &str = "JEPSEN_LOG";
 const DISK_MIB: (u64, u64) = (512, 64);
 /// Timeout of the harness's own requests to a node.
 const REQUEST_TIMEOUT: Duration = seconds(2);
-/// The Jepsen process id under which operations sent by a fault appear in the history.
+/// Some faults send client requests of their own. Those appear in the recorded history under this
+/// Jepsen process id.
 const FAULT_PROCESS: u64 = 901;
-/// Waits longer than this throttle the workload, so that the cluster can recover on an overloaded
-/// machine.
+/// If the harness has waited this long for the cluster, it slows the workload down, so that the
+/// cluster can recover on an overloaded machine.
 const THROTTLE_AFTER: Duration = seconds(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -48,7 +49,8 @@ pub struct TestCluster {
     pub root: PathBuf,
     /// Loop-device disks by node, if the plan needs them.
     pub disks: BTreeMap<u64, LoopDisk>,
-    /// The reason why `disks` is empty.
+    /// Why the nodes have no loop-device disks. Reported when a disk fault is requested and `disks`
+    /// is empty.
     pub disk_error: FaultError,
     disk_mib: Option<u64>,
     /// Path of libfaketime.
@@ -313,7 +315,8 @@ impl TestCluster {
             if expected.contains(&id) {
                 continue;
             }
-            // A node that hit a full disk may exit shortly after the space has been freed.
+            // Do not count the exit as a crash if the node's log blames a full disk. Such an exit
+            // may come shortly after the disk fault has ended.
             let has_disk = self.disks.contains_key(&id);
             let full = last_lines
                 .iter()

@@ -52,10 +52,12 @@ pub const RECEIVER_FAULTS: [ReceiverFault; 8] = [
     ReceiverFault::Mute,
 ];
 
-/// Maximum duration of a hang. Nodes time out earlier.
+/// How long the receiver keeps a request waiting when it simulates a hang. Nodes are expected to
+/// time out before this.
 const MAX_HANG: Duration = Duration::from_secs(30);
 
-/// Number of 64 KiB chunks in a huge response. Nodes give up earlier.
+/// Number of 64 KiB chunks in a deliberately oversized response. Nodes are expected to stop reading
+/// before the end.
 const HUGE_CHUNKS: u32 = 500;
 
 struct SinkState {
@@ -110,7 +112,8 @@ impl Sink {
         }
     }
 
-    /// Returns the target URL for a response script such as `fail/2`.
+    /// Returns a webhook URL on this receiver. `script` is the path that selects the response:
+    /// `fail/2`, for example, fails the first two attempts.
     pub fn url(&self, script: &str) -> String {
         format!("http://{}/{script}", self.shared.address)
     }

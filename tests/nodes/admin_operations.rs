@@ -5,11 +5,11 @@
 
 use crate::support::background_load::{Load, SMALL};
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, binary};
-use crate::support::receiver::{Receiver, Reply};
+use crate::support::mock_webhook_receiver::{Receiver, Reply};
+use crate::support::node_process::{Node, binary};
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{submit_all, submit_until_acked, task, wait_all_done};
+use crate::support::task_helpers::{submit_all, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -43,7 +43,8 @@ fn replaces_every_node_under_load() {
     }
     let load = Load::start(&cluster, &receiver, SMALL);
     for old in 1..=3 {
-        // The new node lists the members and itself, and waits to be added.
+        // Start a new node whose peer list has the current members and itself. It waits until it is
+        // added to the cluster.
         let new = old + 3;
         let list: Vec<String> = (old..=new)
             .map(|id| format!("{id}={}", cluster.node(id).peer))
@@ -208,7 +209,8 @@ fn recovers_from_failed_leadership_transfer() {
     let leader = cluster.wait_ready();
     let to = leader % 3 + 1;
     cluster.node(to).freeze();
-    // The paused node's last heartbeat is recent, so the leader still attempts the transfer to it.
+    // Request a transfer to the frozen node. Its last heartbeat is still recent, so the leader
+    // attempts the transfer.
     let through = cluster.nodes.iter().find(|n| n.id == leader).unwrap();
     let error = run_cluster_command(through, &["lead", &to.to_string()]).unwrap_err();
     println!("{error}");
@@ -228,8 +230,8 @@ fn recovers_from_single_survivor_and_regrows() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let url = &receiver.url;
-    // Half of the tasks complete before the quorum is lost. A pause holds the others until
-    // afterwards.
+    // Half of the tasks complete before the quorum is lost. The others belong to a paused
+    // application, so they are still pending at the recovery.
     let tasks: Vec<Value> = (0..TASKS)
         .map(|n| task(&format!("t-{n:03}"), now_ms(), url))
         .collect();

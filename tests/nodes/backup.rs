@@ -6,12 +6,12 @@ mod resume_after_restore;
 
 use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::{Node, binary};
-use crate::support::receiver::Receiver;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, binary};
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::schedule_helpers::{create, definition};
-use crate::support::tasks::{
+use crate::support::task_helpers::{
     APP, list, metric, read, stages_of, submit_spread, submit_until_acked, task,
 };
 use crate::support::{now_ms, wait_for};
@@ -30,7 +30,7 @@ const GOLDEN: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/src/state/fixtures/backup-1.bin"
 );
-/// The fencing tokens of a restored cluster start here.
+/// Lower bound of the fencing tokens that a cluster restored from a backup issues.
 const RESTORED_FENCES: u64 = 1 << 50;
 
 /// Runs `horolog backup` with `args`.

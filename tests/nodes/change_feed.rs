@@ -3,11 +3,13 @@
 
 use crate::support::cluster::Cluster;
 use crate::support::feed_client::{FeedStream, is_bookmark, sequence};
-use crate::support::http::Client;
-use crate::support::node::{Node, binary};
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, binary};
 use crate::support::ports::closed_url;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::{APP, is_purged, submit_all, submit_spread, task, wait_all_done};
+use crate::support::task_helpers::{
+    APP, is_purged, submit_all, submit_spread, task, wait_all_done,
+};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -191,8 +193,8 @@ fn new_node_fetches_old_events_and_eviction_is_reported() {
         (response.status == 410).then_some(())
     });
     let path = "/v1/feed?from=0";
-    // Flush pending feed writes on both nodes with a checkpoint, so that the feed's `oldest`
-    // position stops moving.
+    // Force a checkpoint on both nodes. That flushes pending change-feed writes, so the oldest
+    // retained feed position stops changing.
     for mut client in cluster.clients() {
         client.query("/v1/stats").expect(200);
         wait_for("a checkpoint", || {
@@ -208,7 +210,8 @@ fn new_node_fetches_old_events_and_eviction_is_reported() {
         let is_stable = std::mem::replace(&mut before, oldest.clone()) == oldest;
         (!read_feed(first, &oldest).is_empty() && is_stable).then_some(oldest)
     });
-    // A browser's EventSource cannot see a 410, so it gets a reset event instead.
+    // A browser's EventSource cannot read the 410 status that signals expired events, so the node
+    // sends it a `reset` event instead.
     let accept = "accept: text/event-stream\r\n";
     let mut events = FeedStream::open(first, path, accept).unwrap();
     assert_eq!(events.status, 200);
@@ -256,7 +259,8 @@ fn filters_and_resumes_feed() {
         receiver.url.as_str()
     );
 
-    // A list response gives the position from which to follow the feed.
+    // A task listing includes the change-feed position from which a client can follow later
+    // changes.
     let list = client.get("/v1/tasks").unwrap();
     assert!(read_feed(node, &list.headers["horolog-index"]).is_empty());
     for (from, status) in [("x", 422), ("99999999", 422), ("0/3", 410)] {

@@ -2,10 +2,10 @@
 //! under libfaketime, which leaves the monotonic clock unaffected.
 
 use crate::support::cluster::Cluster;
-use crate::support::fake_clock::{faketime, set_fake_clock};
-use crate::support::receiver::Receiver;
+use crate::support::libfaketime::{faketime, set_fake_clock};
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{self, APP, submit_spread, task};
+use crate::support::task_helpers::{self, APP, submit_spread, task};
 use crate::support::{now_ms, wait_for};
 use serde_json::{Value, json};
 use std::fs;
@@ -31,7 +31,7 @@ fn assert_delays(cluster: &Cluster, prefix: &str, url: &str) -> u64 {
         });
         let sent = now_ms();
         let mut client = cluster.client(id);
-        let response = tasks::submit_until_acked(&mut client, &body);
+        let response = task_helpers::submit_until_acked(&mut client, &body);
         let due = timestamp_ms(&response.json()["due_at"]);
         let (earliest, latest) = (sent + 1_000 - 600, now_ms() + 1_000 + 600);
         assert!(
@@ -53,7 +53,8 @@ fn node_an_hour_ahead_does_not_lead() {
     let Some(library) = faketime() else { return };
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3);
-    // Node 1 writes the initial membership, so it is the first to stand for election.
+    // Put node 1's clock an hour ahead. Node 1 bootstraps the cluster, so it is the first to stand
+    // for election.
     set_fake_clock(cluster.node(1), &library, &[("FAKETIME", "+3600s")]);
     let cluster = cluster.start();
     let leader = wait_for("a leader with a correct clock", || {
@@ -69,7 +70,7 @@ fn node_an_hour_ahead_does_not_lead() {
         .collect();
     submit_spread(cluster.clients(), &tasks);
     let far = task("far", now_ms() + 1_800_000, &receiver.url);
-    tasks::submit_until_acked(&mut cluster.client(1), &far);
+    task_helpers::submit_until_acked(&mut cluster.client(1), &far);
     let delayed = assert_delays(&cluster, "delayed", &receiver.url);
     receiver.wait_tasks(100 + delayed as usize);
     assert_eq!(receiver.delivery_counts().get("far"), None, "I-11");
@@ -115,7 +116,8 @@ fn single_node_schedules_resume_after_clock_correction() {
     });
     println!("it fired again within {} ms", now_ms() - corrected_at);
     assert!(receiver.delivery_counts().values().all(|times| *times == 1));
-    // Wait for the schedule audit to reach the corrected time; it excludes the last few seconds.
+    // Wait until the audit of schedule occurrences (`/v1/audit`) covers the corrected time. The
+    // audit always leaves out the last few seconds.
     let audit = wait_for("an audit at the corrected time", || {
         let audit = client.get("/v1/audit").unwrap().json();
         (audit["expected"].as_u64() >= Some(2)).then_some(audit)
@@ -151,7 +153,7 @@ fn leader_clock_jump(offset: &str) {
         .collect();
     submit_spread(cluster.clients(), &tasks);
     let far = task("far", now_ms() + 1_800_000, &receiver.url);
-    tasks::submit_until_acked(&mut cluster.client(old), &far);
+    task_helpers::submit_until_acked(&mut cluster.client(old), &far);
     receiver.wait_tasks(10);
     let jumped = now_ms();
     set(&file(&cluster, old), offset);
@@ -169,7 +171,7 @@ fn leader_clock_jump(offset: &str) {
          {gap} ms, second deliveries {}",
         receiver.count() - receiver.delivery_counts().len()
     );
-    // Once its clock is correct, the node participates again.
+    // Correct the old leader's clock, and wait until the new leader no longer reports it as skewed.
     set(&file(&cluster, old), "+0s");
     wait_for("a clock that agrees again", || {
         (skew_ms(&cluster, new, old).abs() < 500).then_some(())
@@ -190,7 +192,7 @@ fn leader_clock_jump(offset: &str) {
     let cancelled = cluster.client(old).delete(&format!("/v1/tasks/{APP}/far"));
     assert_eq!(cancelled.unwrap().status, 200);
     wait_for("all tasks to finish", || {
-        let stages = tasks::stages(&mut cluster.client(old));
+        let stages = task_helpers::stages(&mut cluster.client(old));
         (stages.get("done") == Some(&done)).then_some(())
     });
     assert_same_state(&cluster);

@@ -1,10 +1,10 @@
 //! Races between concurrent clients on all nodes: duplicate submits, and cancels at the due time.
 
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::receiver::Receiver;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
-use crate::support::tasks::{self, APP, event_kinds, task};
+use crate::support::task_helpers::{self, APP, event_kinds, task};
 use crate::support::{now_ms, sleep_until, wait_for};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ fn concurrent_duplicate_submits_create_one_task() {
             let (barrier, body) = (&barrier, &body);
             scope.spawn(move || {
                 barrier.wait();
-                tasks::submit_until_acked(&mut client, body).status
+                task_helpers::submit_until_acked(&mut client, body).status
             })
         });
         let submits: Vec<_> = submits.collect();
@@ -36,16 +36,17 @@ fn concurrent_duplicate_submits_create_one_task() {
     let events = event_kinds(&mut cluster.client(1), "same");
     assert_eq!(events.iter().filter(|kind| *kind == "submitted").count(), 1);
     receiver.wait_tasks(1);
-    tasks::wait_all_done(cluster.clients(), 1);
+    task_helpers::wait_all_done(cluster.clients(), 1);
     assert_redeliveries_explained(&cluster, &receiver).assert_graceful();
     receiver.assert_timely_and_ordered();
 }
 
-/// Submits a task and cancels it `ahead` ms before it is due. Adapts `ahead` to the result, so that
-/// both outcomes occur on any machine.
+/// Submits a task, cancels it `ahead` ms before it is due, and returns the cancel's HTTP status.
+/// Adjusts `ahead` for the next call, so that on any machine some cancels succeed and some are too
+/// late.
 fn race(client: &mut Client, url: &str, id: &str, ahead: &mut u64) -> u16 {
     let due = now_ms() + 100 + *ahead * 2;
-    tasks::submit_until_acked(client, &task(id, due, url));
+    task_helpers::submit_until_acked(client, &task(id, due, url));
     sleep_until(due.saturating_sub(*ahead));
     let status = cancel(client, id);
     *ahead = match status {
@@ -101,16 +102,16 @@ fn cancel_races(count: u64, threads: u64) {
     let mut client = cluster.client(1);
     // Also test one cancel that must succeed and one that must be too late, in case the races
     // produced only one of these outcomes.
-    tasks::submit_until_acked(
+    task_helpers::submit_until_acked(
         &mut client,
         &task("far", now_ms() + 3_600_000, &receiver.url),
     );
     assert_eq!(cancel(&mut client, "far"), 200);
-    tasks::submit_until_acked(&mut client, &task("due", now_ms(), &receiver.url));
+    task_helpers::submit_until_acked(&mut client, &task("due", now_ms(), &receiver.url));
     wait_for("a delivery", || receiver.delivery_counts().remove("due"));
     assert_eq!(cancel(&mut client, "due"), 409);
     wait_for("every task in a final stage", || {
-        let stages = tasks::stages(&mut client);
+        let stages = task_helpers::stages(&mut client);
         let is_final = |stage: &String| stage == "done" || stage == "cancelled";
         stages.keys().all(is_final).then_some(())
     });

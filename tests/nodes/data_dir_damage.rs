@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::support::cluster::Cluster;
-use crate::support::node::{CliOutput, Node, cli};
-use crate::support::tasks::{APP, submit_until_acked, task};
+use crate::support::node_process::{CliOutput, Node, cli};
+use crate::support::task_helpers::{APP, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
 use Damage::{Delete, Empty, Revert, Truncate};
 
@@ -155,7 +155,8 @@ impl Fixture {
         )
     }
 
-    /// Salvages the directory, and asserts that a node restored from the backup has exactly `tasks`.
+    /// Rescues what it can from the damaged data directory into a backup, and asserts that a node
+    /// restored from that backup has exactly `tasks`.
     fn salvage(&self, tasks: &[&str]) -> CliOutput {
         let saved = self.save_backup(&["--salvage", "--json"]);
         assert_eq!(saved.code, Some(0), "{saved:?}");
@@ -232,8 +233,9 @@ fn soak_every_subset_of_damaged_files_is_refused_or_harmless() {
         let all = [&log, WITNESS, HIGH_WATER, STORE, IDENTITY];
         for damage in [Delete, Empty, Truncate, Revert] {
             for subset in 1..32 {
-                // Skip deleting or reverting everything: that leaves a valid empty or older
-                // directory, which only peers could notice.
+                // Skip the cases that delete all files or revert all of them to older copies. Those
+                // leave a valid empty or older data directory, so only other nodes could notice the
+                // loss.
                 if matches!(
                     (damage, subset),
                     (Delete, 0b11111) | (Revert, 0b01111 | 0b11111)
@@ -275,7 +277,8 @@ fn node_without_its_log_does_not_vote_and_can_be_replaced() {
 
 #[test]
 fn interrupted_first_start_is_resumed() {
-    // Without its peer, a node creates all its files but joins no cluster.
+    // Start only one node of a two-node cluster. It creates all its files but cannot join a
+    // cluster.
     let mut cluster = Cluster::new(2).fast();
     let node = cluster.node(1);
     node.start();
@@ -449,8 +452,9 @@ fn lost_feed_events_are_logged_and_reported() {
     }
 }
 
-/// Rolls a follower's directory back by one acknowledged write, before any heartbeat has reported
-/// that write. Returns the ids of the leader and the stopped follower.
+/// Replaces a follower's data directory with an older copy that lacks one acknowledged write,
+/// before any heartbeat has reported that the follower had the write. Returns the ids of the leader
+/// and of the stopped follower.
 fn revert_follower(cluster: &mut Cluster) -> (u64, u64) {
     // With two nodes, every acknowledged write has reached the follower.
     let leader = cluster.wait_ready();
@@ -461,8 +465,8 @@ fn revert_follower(cluster: &mut Cluster) -> (u64, u64) {
     node.resume();
     submit(cluster.node(leader), "acknowledged");
     copy(&old, &cluster.node(follower).crash());
-    // Remove the high-water-mark files: a write that was in progress during the copy may have
-    // reached only them.
+    // Delete the copy's high-water-mark files, which record how far the log had got. A write in
+    // progress during the copy may have updated them but not the copied log.
     for name in [WITNESS, HIGH_WATER] {
         remove(&cluster.node(follower).dir.join(name));
     }
@@ -499,8 +503,8 @@ fn node_with_entries_that_the_cluster_lost_stops_with_advice() {
     assert_has(cluster.node(1), "lost-19");
     cluster.node(1).kill();
     copy(&snapshot, &cluster.node(3).crash());
-    // Remove the high-water-mark files: a write that was in progress during the copy may have
-    // reached only them.
+    // Delete the copy's high-water-mark files, which record how far the log had got. A write in
+    // progress during the copy may have updated them but not the copied log.
     for name in [WITNESS, HIGH_WATER] {
         remove(&cluster.node(3).dir.join(name));
     }
@@ -517,7 +521,8 @@ fn node_with_entries_that_the_cluster_lost_stops_with_advice() {
 
 #[test]
 fn leader_repairs_a_follower_whose_log_went_back_undetected() {
-    // At feature level 2, peers do not compare log positions, so the rollback goes unnoticed.
+    // Pin the cluster to feature level 2. At that level peers do not compare log positions, so they
+    // do not notice that a node's data directory was rolled back.
     let mut cluster = Cluster::new(2)
         .set("HOROLOG_CLUSTER_FEATURE_LEVEL", 2)
         .start();

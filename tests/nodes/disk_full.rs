@@ -4,10 +4,10 @@
 //! process may not mount it.
 
 use crate::support::cluster::Cluster;
-use crate::support::http::{Client, HttpResponse};
-use crate::support::node::{Node, binary};
+use crate::support::http_client::{Client, HttpResponse};
+use crate::support::node_process::{Node, binary};
 use crate::support::ports::closed_url;
-use crate::support::tasks::{APP, read, submit, submit_all, task};
+use crate::support::task_helpers::{APP, read, submit, submit_all, task};
 use crate::support::{now_ms, skip, wait_for};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -208,7 +208,8 @@ fn full_disk_recovers_after_cancel_and_purge() {
         run_job(&node, "checkpoint");
         try_submit(&mut client, "again")
     });
-    // The recovery lasts, also across a restart.
+    // Check that the node keeps accepting tasks now that space has been freed, also after a
+    // restart.
     for n in 0..100 {
         try_submit(&mut client, &format!("more-{n}")).unwrap();
     }

@@ -7,9 +7,9 @@
 #[path = "../../examples/embedded.rs"]
 mod program;
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::{Node, without_settings};
-use crate::support::tasks::submit_until_acked;
+use crate::support::http_client::Client;
+use crate::support::node_process::{Node, without_settings};
+use crate::support::task_helpers::submit_until_acked;
 use crate::support::wait_for;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -19,7 +19,8 @@ const PROGRAM: &str = "EMBEDDED_PROGRAM";
 /// Id of the embedded node, which is the only one with task handlers.
 const EMBEDDED: u64 = 3;
 
-/// Entry point of the host program. Does nothing unless `PROGRAM` is set.
+/// Not a real test: other tests rerun this binary to execute it as an application with an embedded
+/// node. Does nothing unless the environment variable named by `PROGRAM` is set.
 #[test]
 #[ignore = "entry point of a subprocess"]
 #[allow(clippy::disallowed_methods)] // The parent passes its settings through the environment.
@@ -94,7 +95,7 @@ fn handlers_run_on_embedded_node_or_wait_for_it() {
         (*embedded == names).then_some(())
     });
 
-    // Enough tasks to cover every shard owner.
+    // Submit enough tasks that every node owns some of them.
     let typed = r#"demoTask.demoMethod("a", 'b', true, 2L, 3D, 4)"#;
     let ids: Vec<String> = (0..12).map(|n| format!("typed-{n}")).collect();
     ids.iter().for_each(|id| submit(client, id, typed));
@@ -133,7 +134,8 @@ fn handlers_run_on_embedded_node_or_wait_for_it() {
     let path = "/v1/schedules/shop.tick/pause";
     assert!(client.post(path, &json!({})).unwrap().is_ok());
 
-    // While no node has the handler, the task waits and its explanation says why.
+    // Kill the only node that has the task's handler. The task must then wait, and the `explain`
+    // route must say why.
     cluster.node(EMBEDDED).kill();
     for id in [1, 2] {
         cluster.wait_seen_down(id, EMBEDDED);

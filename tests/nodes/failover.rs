@@ -5,11 +5,11 @@
 
 use crate::support::background_load::{FULL, Load, LoadSize, SMALL, StopOnDrop};
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::receiver::Receiver;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{self, repeated, submit_until_acked, task, wait_all_done};
+use crate::support::task_helpers::{self, repeated, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, seconds, sleep_for, wait_for, wait_for_count};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,7 +62,7 @@ fn submit_load(cluster: &Cluster, stop: &AtomicBool, url: &str) -> BTreeSet<Stri
                     }
                     let id = format!("w{worker}-{n}");
                     let due = now_ms() + n * 37 % 3_000;
-                    match tasks::submit(&mut client, &task(&id, due, url)) {
+                    match task_helpers::submit(&mut client, &task(&id, due, url)) {
                         Ok(response) if response.is_ok() => drop(acknowledged.insert(id)),
                         // Avoid a busy loop while the node is down.
                         _ => sleep_for(Duration::from_millis(20)),
@@ -82,7 +82,7 @@ fn submit_load(cluster: &Cluster, stop: &AtomicBool, url: &str) -> BTreeSet<Stri
 /// Asserts that every acknowledged task exists. Returns the total number of tasks.
 #[track_caller]
 fn assert_none_lost(client: &mut Client, acknowledged: &BTreeSet<String>) -> usize {
-    let found = tasks::list(client, "");
+    let found = task_helpers::list(client, "");
     let lost: Vec<_> = acknowledged
         .iter()
         .filter(|id| !found.contains_key(*id))
@@ -100,12 +100,12 @@ fn survives_kill_of_all_nodes_under_load() {
         let load = scope.spawn(|| submit_load(&cluster, &stop, &receiver.url));
         let guard = StopOnDrop(&stop);
         wait_for_count("completed tasks", 100, || {
-            tasks::stages(&mut cluster.client(1))
+            task_helpers::stages(&mut cluster.client(1))
                 .get("done")
                 .copied()
                 .unwrap_or(0)
         });
-        let done_before = tasks::list(&mut cluster.client(1), "&stage=done");
+        let done_before = task_helpers::list(&mut cluster.client(1), "&stage=done");
         for node in &cluster.nodes {
             node.signal(rustix::process::Signal::KILL);
         }
@@ -235,10 +235,10 @@ fn single_node_survives_kills_under_load() {
 /// as a release build, and twice that on a slow machine. A busy loop needs far more.
 const IDLE_SHARE_MAX: f64 = if cfg!(debug_assertions) { 0.15 } else { 0.02 };
 
-/// Waits for a `span` in which no node applies an entry.
+/// Waits until no node has applied a Raft log entry for the duration `span`.
 fn wait_idle(cluster: &Cluster, span: Duration) {
     let applied =
-        || [1, 2, 3].map(|id| tasks::metric(&mut cluster.client(id), "horolog_apply_index"));
+        || [1, 2, 3].map(|id| task_helpers::metric(&mut cluster.client(id), "horolog_apply_index"));
     wait_for("an idle cluster to stop writing", || {
         let before = applied();
         sleep_for(span);

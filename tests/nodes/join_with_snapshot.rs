@@ -6,12 +6,12 @@
 
 use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::Node;
-use crate::support::receiver::Receiver;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::Node;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{is_purged, submit_all, submit_until_acked, task, wait_stages};
+use crate::support::task_helpers::{is_purged, submit_all, submit_until_acked, task, wait_stages};
 use crate::support::{deadline, now_ms, sleep_until, wait_for};
 use horolog::model::Time;
 use serde_json::Value;
@@ -123,7 +123,8 @@ fn join_and_pause(cluster: &mut Cluster, id: u64, through: u64) {
     node.args = vec!["--join".into(), through];
     node.env = cluster.nodes[0].env.clone();
     node.start();
-    // A small snapshot can be installed between two polls of `wait_for`.
+    // Poll in a tight loop instead of using `wait_for`, which polls so rarely that it could miss
+    // the installation of a small snapshot.
     let deadline_ms = now_ms() + deadline().as_millis() as u64;
     while partial_snapshots(&node).is_empty() {
         assert!(now_ms() < deadline_ms, "no partial snapshot on node {id}");
@@ -138,8 +139,9 @@ fn assert_learner(client: &mut Client, id: u64) {
     assert_eq!(role(client, id).as_deref(), Some("learner"), "node {id}");
 }
 
-/// Waits for a node to install a snapshot under load, and then to vote. The load pauses in
-/// between: on a slow machine the short log is purged faster than a snapshot is installed.
+/// Waits until a joining node has installed a snapshot, and then until it is promoted to voter.
+/// Submits are held back between the two, because on a slow machine the log would be purged faster
+/// than the node can catch up.
 fn wait_promoted(client: &mut Client, node: &Node, gate: &Mutex<()>) {
     let id = node.id;
     wait_for("an installed snapshot", || {
@@ -187,8 +189,8 @@ fn grow_to_three(count: u64, rate: u64) {
         wait_for("a purged log", || is_purged(&mut first).then_some(()));
         let started = now_ms();
         join_and_pause(&mut cluster, 2, 1);
-        // Deliveries continue while the new node is stalled: wait for more than could have been
-        // pending already.
+        // Check that deliveries continue while the new node is stalled. Wait for more tasks than
+        // could have been submitted before the stall.
         receiver.wait_tasks(receiver.count() + 3 * rate as usize);
         assert_learner(&mut first, 2);
         // After a crash the snapshot transfer starts over.

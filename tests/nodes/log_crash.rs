@@ -79,7 +79,8 @@ fn child() {
         match rng.below(20) {
             0 => store.save_vote(vote(next), report("vote", next)),
             1 => {
-                // The truncated entries are later rewritten with the same bytes.
+                // Append three entries and then truncate them. Later appends write identical
+                // entries at those indexes.
                 let kept = next - 1;
                 store.append(
                     (next..next + 3).map(entry).collect(),
@@ -118,9 +119,9 @@ fn start(dir: &Path, engine: &str) -> Process {
         .unwrap()
 }
 
-/// Kills the child after `count` acknowledgements, or while it opens the log if `count` is 0. Then
-/// drains the pipe, because those writes were acknowledged too. The child keeps writing, so the
-/// kill hits an arbitrary point.
+/// Kills the child process after it has reported `count` acknowledged log writes, or while it is
+/// opening the log if `count` is 0. The child keeps writing meanwhile, so the kill hits an
+/// arbitrary point. Reports still in its output pipe are added to `acknowledged` too.
 fn kill_after(mut child: Process, count: u64, acknowledged: &mut Acknowledged) -> u64 {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut seen = 0;

@@ -2,12 +2,14 @@
 //! snapshot, address changes and rolling upgrades.
 
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, binary};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, binary};
 use crate::support::ports::{closed_url, free_address};
-use crate::support::receiver::Receiver;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{is_purged, submit_spread, submit_until_acked, task, wait_all_done};
+use crate::support::task_helpers::{
+    is_purged, submit_spread, submit_until_acked, task, wait_all_done,
+};
 use crate::support::{now_ms, wait_for};
 use horolog::model::Level;
 use serde_json::Value;
@@ -104,7 +106,8 @@ fn nodes_join_under_load() {
     });
     cluster.wait_ready();
 
-    // Node 5 lists the cluster and itself, so it waits for an operator to add it.
+    // Start node 5 with a peer list of the current members and itself. With such a list it waits
+    // for an operator to add it.
     let mut fifth = Node::new(cluster.root(), 5);
     let mut list: Vec<String> = cluster
         .nodes
@@ -158,7 +161,7 @@ fn lagging_node_catches_up_by_snapshot() {
     cluster.node(absent).kill();
     let mut client = cluster.client(leader);
     let mut count = 0;
-    let mut submit_more = |client: &mut crate::support::http::Client, tasks: usize| {
+    let mut submit_more = |client: &mut crate::support::http_client::Client, tasks: usize| {
         for _ in 0..tasks {
             // Half of the tasks fire while the node is down, half later.
             let due = now_ms() + if count % 2 == 0 { 100 } else { 3_000 };
@@ -185,7 +188,8 @@ fn lagging_node_catches_up_by_snapshot() {
     let logs = cluster.node(absent).logs();
     assert!(logs.contains("installed a snapshot"), "{view}: {logs}");
 
-    // Restarting from the snapshot and the log tail gives the same state and repeats no delivery.
+    // Restart every node. Rebuilding from the snapshot and the log entries after it must give the
+    // same state and repeat no delivery.
     for id in 1..=3 {
         cluster.node(id).kill();
     }
@@ -203,7 +207,8 @@ fn lagging_node_catches_up_by_snapshot() {
     receiver.assert_timely_and_ordered();
 }
 
-/// The log is purged according to the checkpoint and `raft.kept_entries`, even if a follower lags.
+/// A lagging follower must not stop the leader from purging its Raft log. What is purged depends
+/// only on the last checkpoint and on `raft.kept_entries`.
 #[test]
 fn paused_follower_does_not_block_log_purge() {
     const KEPT: u64 = 20;
@@ -216,7 +221,7 @@ fn paused_follower_does_not_block_log_purge() {
     let absent = leader % 3 + 1;
     cluster.node(absent).pause();
     let mut client = cluster.client(leader);
-    let entries = |client: &mut crate::support::http::Client| {
+    let entries = |client: &mut crate::support::http_client::Client| {
         let metrics = client.get("/metrics").ok()?.text();
         let line = metrics
             .lines()

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::http::{Client, HttpResponse};
-use crate::support::node::{Node, binary, without_settings};
+use crate::support::http_client::{Client, HttpResponse};
+use crate::support::mock_webhook_receiver::{Receiver, Reply};
+use crate::support::node_process::{Node, binary, without_settings};
 use crate::support::ports::closed_url;
-use crate::support::receiver::{Receiver, Reply};
-use crate::support::tasks::{submit_all, task};
+use crate::support::task_helpers::{submit_all, task};
 use crate::support::{now_ms, seconds, sleep_for, sleep_until, wait_for};
 
 /// Number of tasks per batch request.
@@ -167,7 +167,8 @@ fn fd_exhaustion_costs_no_attempt() {
     let cluster = cluster.start();
     let (receiver, node) = (Receiver::start(), &cluster.nodes[0]);
     let mut client = node.client();
-    // Without keep-alive every call needs a new descriptor.
+    // Make the receiver close each connection, so that the node needs a new file descriptor for
+    // every delivery.
     receiver.on("/", |_| {
         Reply::WithHeader(200, "connection", "close".into())
     });

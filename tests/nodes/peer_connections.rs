@@ -2,11 +2,11 @@
 //! mixed protocol versions.
 
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, without_settings};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, without_settings};
 use crate::support::ports::free_address;
-use crate::support::receiver::Receiver;
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{submit_spread, task, wait_all_done};
+use crate::support::task_helpers::{submit_spread, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use horolog::model::Level;
 use serde_json::json;
@@ -103,7 +103,8 @@ fn idle_connections_do_not_lock_out_peers() {
     });
 }
 
-/// Environment variable with the path of a feature level 2 binary, which does not sign peer frames.
+/// Environment variable with the path of an old horolog binary (feature level 2), which does not
+/// sign its messages to other nodes.
 const OLD_BINARY_VAR: &str = "OLD_BINARY";
 
 fn old_binary(node: &Node) -> Command {
@@ -157,7 +158,8 @@ fn unsigned_peers_work_until_all_are_upgraded() {
         });
     }
 
-    // After the upgrade, a node that does not sign can neither restart as a member nor join.
+    // Once the whole cluster is upgraded, an old binary that does not sign its peer messages can
+    // neither restart as a member nor join.
     cluster.node(3).terminate();
     cluster.node(3).embedded = Some(old_binary);
     cluster.node(3).start();

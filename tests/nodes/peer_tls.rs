@@ -2,10 +2,12 @@
 //! rotation of the cluster secret.
 
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, binary};
-use crate::support::receiver::Receiver;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, binary};
 use crate::support::replica_consistency::assert_same_state;
-use crate::support::tasks::{metric, submit_spread, submit_until_acked, task, wait_all_done};
+use crate::support::task_helpers::{
+    metric, submit_spread, submit_until_acked, task, wait_all_done,
+};
 use crate::support::{now_ms, wait_for};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};

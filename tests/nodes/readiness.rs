@@ -2,9 +2,9 @@
 //! stale or unexpectedly empty directory.
 
 use crate::support::cluster::Cluster;
-use crate::support::node::Node;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::{metric, submit_all, submit_until_acked, task, wait_all_done};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::Node;
+use crate::support::task_helpers::{metric, submit_all, submit_until_acked, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
 use std::fs;
 use std::path::Path;
@@ -131,7 +131,7 @@ fn rejects_stale_copy_of_directory() {
     cluster.node(id).kill();
     fs::rename(&dir, &newest).unwrap();
     copy(&old, &dir);
-    // A supervisor would restart the node repeatedly.
+    // Start the node several times, as a process supervisor would. It must refuse every time.
     for _ in 0..3 {
         assert_start_fails(cluster.node(id), "is an older copy");
     }
@@ -144,8 +144,8 @@ fn rejects_stale_copy_of_directory() {
     cluster.node(id).start();
     cluster.wait_ready();
 
-    // The log records how often each node has started, so the stale copy is detected even after all
-    // peers have restarted.
+    // The Raft log records how many times each node has started. A node started from an outdated
+    // copy of its data directory is therefore detected even after all its peers have restarted.
     for _ in 0..2 {
         cluster.node(id).kill();
         cluster.node(id).start();
@@ -181,7 +181,8 @@ fn empty_directory_bootstraps_only_when_intended() {
     assert!(logs.contains(&format!("--cluster 9={peer}")), "{logs}");
     assert!(!logs.contains("A NEW CLUSTER"), "{logs}");
 
-    // Follow the advice in the error. Once the directory has data, the flag is no longer needed.
+    // Start the node as the error message advises. The extra flag is needed only for the first
+    // start, while the data directory is empty.
     cluster.nodes[0].args = vec!["--cluster".into(), format!("9={peer}")];
     cluster.nodes[0].start();
     assert_eq!(cluster.wait_ready(), 9);

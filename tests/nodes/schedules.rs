@@ -4,10 +4,10 @@
 //! Each test prints its measurements: `cargo test --test nodes schedules:: -- --nocapture`.
 
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::binary;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::{ANY_TASK, Receiver, Reply};
+use crate::support::node_process::binary;
 use crate::support::ports::closed_url;
-use crate::support::receiver::{ANY_TASK, Receiver, Reply};
 use crate::support::schedule_helpers::planned_runs;
 use crate::support::schedule_helpers::{
     RunEntry, assert_repeats_explained, counts, create, definition, ok, wait_clean_audit,
@@ -82,7 +82,8 @@ fn schedule_lifecycle() {
             .then_some(())
     });
 
-    // An update must name the current version. Then revert it.
+    // Update the schedule, which requires giving its current version number, and then revert the
+    // update.
     let on = |version: u32, every: &str| {
         let extra = json!({ "version": version, "overlap": "skip" });
         definition("shop.tick", every, &receiver.url, extra).to_string()
@@ -305,8 +306,9 @@ fn no_occurrence_lost_or_duplicated_across_outages() {
         audit["expected"], audit["outcomes"]
     );
     let client = &mut cluster.client(2);
-    // Select the occurrences during the outage, except those planned before it or still within the
-    // misfire threshold.
+    // Select the occurrences that count as missed in the outage. Leave out those whose task was
+    // created before the outage began, and those recent enough to run late under the schedule's
+    // `misfire` threshold.
     let within = |line: &RunEntry| {
         let within = (down + 1_500..back - 2_000).contains(&line.planned_ms);
         within.then(|| line.outcome.clone())
@@ -327,7 +329,9 @@ fn no_occurrence_lost_or_duplicated_across_outages() {
             .all(|outcome| outcome == "skipped: catch_up"),
         "{by_policy:?}"
     );
-    // The newest missed occurrences run. They may fall between the restart and the first election.
+    // The `once` catch-up policy runs only the newest missed occurrence and merges the others into
+    // it. That occurrence may be outside the range examined here, between the restart and the first
+    // election.
     assert!(
         by_policy["once"]
             .0
@@ -351,7 +355,8 @@ fn no_occurrence_lost_or_duplicated_across_outages() {
         "{by_policy:?}"
     );
     assert_eq!(by_policy["all"].0.len(), by_policy["once"].0.len());
-    // The states can be compared only once the log stops growing.
+    // Delete the schedules, because the nodes' states can be compared only once the Raft log stops
+    // growing.
     for schedule in client.query("/v1/schedules").json()["schedules"]
         .as_array()
         .unwrap()
@@ -361,8 +366,8 @@ fn no_occurrence_lost_or_duplicated_across_outages() {
             client.delete(&path).ok().filter(|a| a.is_definite())
         });
     }
-    // Each occurrence is one task. A duplicate delivery has a higher fencing token and a reason in
-    // the log.
+    // Each occurrence creates exactly one task. If a task was delivered twice, the second delivery
+    // must have a higher fencing token, and the log must show why it was repeated.
     receiver.assert_timely_and_ordered();
     assert_repeats_explained(client, &receiver);
     crate::support::replica_consistency::assert_same_state(&cluster);

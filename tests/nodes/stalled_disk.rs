@@ -1,19 +1,20 @@
-//! A node whose disk is full or hangs drains itself, reports the stall, and takes work again after
-//! recovery.
+//! Tests that a node whose disk is full or hangs hands its work to other nodes, reports the
+//! problem, and takes work again once the disk recovers.
 
 use crate::disk_full::LoopDisk;
 use crate::support::child_process::SpawnGuarded as _;
 use crate::support::cluster::Cluster;
-use crate::support::node::binary;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::{APP, submit, submit_until_acked, task};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::binary;
+use crate::support::task_helpers::{APP, submit, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// The node on the small disk.
+/// Id of the node whose data is on a small disk that the tests fill or freeze.
 const VICTIM: u64 = 3;
-/// Enough tasks and queues that every node owns some.
+/// Number of tasks and of queues to create. It is large enough that every node is responsible for
+/// some.
 const COUNT: usize = 16;
 
 fn start(disk: &LoopDisk, engine: &str, leader: u64) -> Cluster {
@@ -95,7 +96,7 @@ fn full_disk(engine: &str, leader: u64) {
     };
     let mut cluster = start(&disk, engine, leader);
     let filler = disk.fill();
-    // Uses up the space that the log has preallocated.
+    // Keep writing until the space that the node has preallocated for its Raft log is used up.
     for n in 0..20 {
         let mut large = task(
             &format!("large-{n}"),
@@ -216,7 +217,8 @@ fn log_verify_does_not_wait_for_disk_space() {
     node.start();
     node.wait_ready();
     node.kill();
-    // An empty store has to be initialised, which takes space.
+    // Empty the state store's file. Opening the store must then initialise it, which needs disk
+    // space.
     std::fs::write(node.dir.join("state/state.redb"), "").unwrap();
     disk.fill();
     let mut command = binary();
@@ -242,7 +244,8 @@ fn single_node_reports_its_stall() {
     std::fs::remove_file(filler).unwrap();
     node.wait_ready();
 
-    // No node has this label, so the task stays due.
+    // Submit a task that requires a node label that no node has, so that it stays due and is never
+    // delivered.
     let receiver = Receiver::start();
     let mut due = task("due", now_ms(), &receiver.url);
     due["placement"] = json!({ "label": "gpu=yes" });

@@ -6,16 +6,16 @@
 
 use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::binary;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::binary;
 use crate::support::ports::closed_url;
-use crate::support::receiver::Receiver;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::schedule_helpers::{
     counts, create, definition, ok, planned_runs, wait_clean_audit,
 };
-use crate::support::tasks::{list, metric, submit, task, wait_all_done};
+use crate::support::task_helpers::{list, metric, submit, task, wait_all_done};
 use crate::support::{deadline, now_ms, seconds, sleep_for, sleep_until, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ use std::time::Duration;
 /// Environment variable that selects the earlier version: the path of a binary, or a revision to
 /// build.
 const FROM_VAR: &str = "UPGRADE_FROM";
-/// The released version.
+/// Git commit of the released version, from which the upgrade starts by default.
 const RELEASED: &str = "7edfc26";
 /// Submits per second, across all `WORKERS`.
 const RATE: u64 = 200;
@@ -223,8 +223,9 @@ fn assert_new_features_gated(cluster: &Cluster) {
     assert_eq!(response["type"], "/problems/feature-level", "{response}");
 }
 
-/// Asserts that old and new nodes serve each other's worker polls, and that cancelling a leased
-/// task frees its concurrency slot at once on all of them.
+/// Asserts that, in a cluster of mixed versions, worker leases behave as at feature level 7: a
+/// worker can poll any node, old or new, and cancelling a leased task immediately frees its
+/// concurrency slot.
 fn leases_follow_level_7(cluster: &Cluster) {
     for (n, node) in cluster.nodes.iter().cycle().take(12).enumerate() {
         let queue = format!("jobs-{n}");
@@ -254,7 +255,8 @@ fn upgrade(cluster: &mut Cluster) {
             stop_until_log_purged(cluster, id);
             cluster.node(id).binary = None;
             restart_from_snapshot(cluster, id);
-            // The old nodes apply the new leader's entries, and one installs its snapshot.
+            // Make the upgraded node the leader, so that the old nodes must apply its log entries
+            // and one of them must install its snapshot.
             cluster.operate(1, &["lead", "1"]);
             stop_until_log_purged(cluster, 3);
             restart_from_snapshot(cluster, 3);
@@ -389,7 +391,8 @@ fn soak_tzdata_upgrade_reports_moved_schedules() {
     assert_eq!(data, FAKE_TZ_VERSION);
     assert_eq!(moved, ["jobs.morning", "jobs.often"]);
 
-    // Nodes with different time-zone data work together under either leader.
+    // Check that nodes with different time-zone data can work together. First let the schedule fire
+    // under a leader with the old data, then make a node with the new data the leader.
     wait_for("occurrences under the old data", || {
         (!planned_runs(&mut cluster.client(1), "jobs.often").is_empty()).then_some(())
     });

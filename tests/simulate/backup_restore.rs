@@ -10,17 +10,18 @@ use horolog::rng::SplitMix64;
 use horolog::state::BackupReader;
 use serde_json::Value;
 
-use crate::client_driver::ClientDriver;
 use crate::clients::backup::{self, Backup};
 use crate::disk::Disks;
 use crate::machine::{EPOCH_US, Machine, SimContext};
 use crate::network::SimNetwork;
 use crate::simulation::TICK_US;
+use crate::stateful_client_driver::ClientDriver;
 
 const INSPECT_TIMEOUT_MS: u64 = 15_000;
 
-/// Restores `backup` into a new cluster, and returns a `restore` record of its contents for the
-/// checkers. The new cluster shares the clock and receivers of the original.
+/// Restores `backup` into a new simulated cluster, and returns a JSON description of that cluster's
+/// contents for the backup checker. The new cluster shares the clock and webhook receivers of the
+/// original.
 pub fn restore_and_inspect(original: &SimContext, backup: &Backup, rng: &mut SplitMix64) -> Value {
     let context = SimContext {
         nodes: 1,

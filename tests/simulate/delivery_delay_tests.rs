@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use horolog::raft::Timing;
 
-use crate::check::full_disk;
+use crate::check::delivery_despite_full_disk;
 use crate::disk::Termination;
 use crate::faults::{Fault, FaultScript};
 use crate::machine::EPOCH_US;
@@ -20,9 +20,9 @@ const FAULT_US: u64 = SETTLED_US + 500_000;
 const FOREVER_US: u64 = 60_000_000;
 
 struct Delays {
-    /// The longest time without the first delivery of any task.
+    /// The longest interval during which no task was delivered, not counting repeated deliveries.
     gap_ms: u64,
-    /// The largest lateness of a first delivery.
+    /// The longest time from any task's due time to its first delivery.
     late_ms: u64,
     outcome: RunOutcome,
 }
@@ -156,11 +156,11 @@ fn full_disk_on_a_follower_delays_no_task_beyond_ten_seconds() {
     let delays = measure(steady(12, |leader| {
         permanent(Fault::DiskFull(follower(leader)))
     }));
-    assert!(delays.late_ms * 1_000 <= full_disk::LATE_MAX_US);
+    assert!(delays.late_ms * 1_000 <= delivery_despite_full_disk::LATE_MAX_US);
 }
 
 #[test]
 fn full_disk_on_the_leader_delays_no_task_beyond_ten_seconds() {
     let delays = measure(steady(12, |leader| permanent(Fault::DiskFull(leader))));
-    assert!(delays.late_ms * 1_000 <= full_disk::LATE_MAX_US);
+    assert!(delays.late_ms * 1_000 <= delivery_despite_full_disk::LATE_MAX_US);
 }

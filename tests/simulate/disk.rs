@@ -71,8 +71,8 @@ impl Disks {
         log.into_iter().chain(self.folder.stores()).collect()
     }
 
-    /// Returns the disks as the next process will find them. The old process can no longer change
-    /// them.
+    /// Simulates a crash: returns a copy of the disks with the data that survives `termination`,
+    /// for the restarted process. The old process cannot write to the copy.
     pub fn after_crash(&self, termination: Termination, rng: &mut SplitMix64) -> Disks {
         let crashed = |disk: &SimDisk, rng: &mut SplitMix64| match termination {
             Termination::Killed => disk.after_process_crash(),
@@ -221,8 +221,8 @@ struct ArchiveState {
     entries: BTreeMap<u64, Entry>,
     /// The highest commit index that the log has stored.
     committed: u64,
-    /// Entries beyond `committed` when a snapshot replaced the whole log. They may never have been
-    /// committed.
+    /// Indexes of the entries that were not known to be committed when a snapshot replaced the
+    /// whole log. They may never have been committed.
     uncertain: BTreeSet<u64>,
 }
 
@@ -231,8 +231,8 @@ impl LogArchive {
         LogArchive(Mutex::new(lock(&self.0).clone()))
     }
 
-    /// Returns the recorded entries, omitting uncertain ones for which another node has a certain
-    /// entry.
+    /// Returns the Raft log entries that this node has stored. An entry that may never have been
+    /// committed is left out if one of `others` has an entry at that index that is not in doubt.
     pub fn entries(&self, others: &[&LogArchive]) -> Vec<Entry> {
         let (mut entries, uncertain) = {
             let state = lock(&self.0);
@@ -250,8 +250,8 @@ impl LogArchive {
         entries.into_values().collect()
     }
 
-    /// Updates the record from the log that a restart recovered, which may include unacknowledged
-    /// entries.
+    /// Updates the archive to match the Raft log that the node recovered at restart. That log may
+    /// include entries whose write was never acknowledged.
     pub fn record_recovered(&self, entries: Vec<Entry>, next: u64) {
         let mut state = lock(&self.0);
         state.entries.split_off(&next);
@@ -282,8 +282,8 @@ impl LogArchive {
     }
 }
 
-/// Returns whether removing the log records `rows` purges the start of the log, rather than
-/// truncating its end.
+/// Returns whether deleting the log positions `rows` removes old entries from the start of the Raft
+/// log (a purge), rather than entries from its end (a truncation).
 fn is_purge(rows: &Range<u64>, purged_until: u64) -> bool {
     rows.end <= purged_until
 }

@@ -73,7 +73,7 @@ impl Fault {
             Fault::Crash(..) => "power lost at a step",
             Fault::TransferLeadership(_) => "lead moved",
             Fault::Drain(_) => "drained",
-            Fault::DiskFull(_) => crate::check::full_disk::FAULT,
+            Fault::DiskFull(_) => crate::check::delivery_despite_full_disk::FAULT,
             Fault::LoseFiles(..) => "files lost",
             Fault::KillAfterLease => "kill after a lease",
         }
@@ -162,10 +162,11 @@ impl Fault {
         (fault, duration_us)
     }
 
-    /// Returns a script with this fault and any others that make it dangerous.
+    /// Expands this fault into a timed list of faults. Most faults stand alone, but a loss of files
+    /// comes with two others that put data at risk.
     ///
-    /// Before a node loses files, a second node misses some writes. The third node, which then has
-    /// the only other copy of those writes, stays down for `duration_us`.
+    /// First a second node misses some writes. The third node, which then has the only other copy
+    /// of those writes, stays down for `duration_us`.
     pub fn script(self, at_us: u64, duration_us: u64) -> FaultScript {
         let Fault::LoseFiles(node, _) = self else {
             return vec![(at_us, duration_us, self)];

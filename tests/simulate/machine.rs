@@ -68,8 +68,8 @@ pub struct SimContext {
     pub ignore_fsync: bool,
 }
 
-/// A point at which the power fails: after `operations` disk operations of `step`, which is a
-/// durable write such as an append or a checkpoint.
+/// Where to simulate a power failure: after `operations` disk operations within a write of kind
+/// `step`, such as a log append or a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrashPoint {
     pub step: &'static str,
@@ -89,10 +89,10 @@ pub struct MachineState {
     disk_full: AtomicBool,
     rng: Mutex<SplitMix64>,
     armed: Mutex<Option<CrashPoint>>,
-    /// The kind of durable write (see `STEPS`) during which the last injected power failure
-    /// occurred.
+    /// The kind of disk write, such as `append` or `checkpoint`, that the last simulated power
+    /// failure interrupted.
     crashed_step: Mutex<Option<&'static str>>,
-    /// How often each kind of durable write (see `STEPS`) has started.
+    /// How many times each kind of disk write, such as `append` or `checkpoint`, has started.
     pub steps: Mutex<std::collections::BTreeMap<&'static str, u64>>,
 }
 
@@ -101,7 +101,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl MachineState {
-    /// The real directory, which holds the identity and the change feed.
+    /// Returns the node's directory on the real file system. It holds the files that are not
+    /// simulated: the node's identity and its change feed.
     pub fn dir(&self) -> PathBuf {
         self.context.dir.join(format!("node-{}", self.id))
     }
@@ -187,8 +188,8 @@ pub struct ProcessHandles {
 pub struct Process {
     runtime: Runtime,
     origin: Instant,
-    /// The true simulated time at which the runtime started, plus the time that the machine has
-    /// since been suspended.
+    /// The simulated time that corresponds to zero on the process's tokio clock: when the runtime
+    /// started, plus any time that the machine has since spent suspended.
     origin_us: u64,
     pub handles: Arc<ProcessHandles>,
     pub disks: Arc<Disks>,
@@ -280,7 +281,8 @@ impl Machine {
         self.paused = None;
         lock(&self.shared.armed).take();
         self.shared.stalled_until_us.store(0, Ordering::Relaxed);
-        // Capture the disks first, so that writes made while the process is dropped have no effect.
+        // Copy the disks' surviving contents before dropping the process, so that writes made by
+        // its destructors are lost, as in a real crash.
         self.disks = Some(process.disks.after_crash(how, &mut self.rng));
         self.shared
             .context
@@ -483,8 +485,8 @@ async fn run_node(
     let settings = Settings {
         lease: context.timing.owner_lease(),
         timer_mode: TimerMode::Task,
-        // Some targets never recover and runs are short, so keep the circuit breaker's open time
-        // short.
+        // Keep the circuit breaker open only briefly. Some simulated targets never recover, and a
+        // long wait would outlast the simulation.
         breaker: BreakerSettings {
             open_max: Duration::from_secs(1),
             ..BreakerSettings::default()
@@ -503,7 +505,8 @@ async fn run_node(
         settings: ApiSettings::default(),
         metrics: Arc::default(),
         check_target: Arc::new(|_| Ok(())),
-        // Submits bring their own ids, but manual schedule runs need a generated one.
+        // Generate ids from the seeded RNG, for determinism. Only manual schedule runs need them,
+        // because the workload's submits specify their own ids.
         new_id: Arc::new(move || format!("{:016x}", lock(&shared.rng).next_u64())),
         targets: Arc::new(Vec::new),
         access_log: None,

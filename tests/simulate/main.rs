@@ -7,7 +7,7 @@
 //! | `machine.rs` | a simulated machine: clocks, disks, and a node's process with its own runtime |
 //! | `network.rs`, `disk.rs`, `webhook_sink.rs` | the simulated network, storage and receivers |
 //! | `workload.rs`, `faults.rs` | generators of client operations and of faults |
-//! | `client_driver.rs` | runs workers, feed consumers and backups |
+//! | `stateful_client_driver.rs` | runs workers, feed consumers and backups |
 //! | `backup_restore.rs` | restores those backups |
 //! | `scripted_fault_tests.rs`, `delivery_delay_tests.rs` | tests with scripted faults |
 //!
@@ -23,7 +23,8 @@ mod backup_restore;
 #[path = "../jepsen-style/check/mod.rs"]
 #[allow(dead_code)] // Some items are used only by the fault harness.
 mod check;
-mod client_driver;
+#[path = "../support/classify_api_responses.rs"]
+mod classify_api_responses;
 #[path = "../jepsen-style/clients/mod.rs"]
 mod clients;
 mod delivery_delay_tests;
@@ -31,14 +32,13 @@ mod disk;
 mod faults;
 mod machine;
 mod network;
-#[path = "../support/op_result.rs"]
-mod op_result;
 mod options;
 mod plan_and_outcome;
 #[path = "../support/schedule_workload.rs"]
 mod schedule_workload;
 mod scripted_fault_tests;
 mod simulation;
+mod stateful_client_driver;
 mod webhook_sink;
 mod workload;
 
@@ -55,8 +55,8 @@ use simulation::run;
 /// Seeds of the default test run, few enough for an unoptimised build.
 const DEFAULT_SEEDS: [u64; 2] = [2, 3];
 const DEFAULT_SECONDS: u64 = 8;
-/// The exhaustive crash test cuts the power at up to this many disk operations into each kind of
-/// durable write.
+/// The exhaustive crash test cuts the power after 0, 1, 2, … disk operations of each kind of write,
+/// such as a log append or a checkpoint. This is the upper limit of that count.
 const OPERATIONS_MAX: u64 = 16;
 
 /// Runs `plans` on `jobs` threads, and passes each outcome to `each` in order of completion.
@@ -148,8 +148,9 @@ fn survives_disk_stall_during_snapshot_install() {
     assert!(installs.is_some(), "{:?}", outcome.stats.steps);
 }
 
-/// I-8: tasks are triggered far enough ahead that their owner already has them if all disks stall
-/// at the due time. Real disks stall for 30 to 130 ms several times a minute.
+/// Short disk stalls must not delay deliveries (invariant I-8). Tasks are triggered through the
+/// Raft log ahead of their due time, so the delivering node already has them if all disks stall at
+/// that moment. Real disks stall for 30 to 130 ms several times a minute.
 #[test]
 fn short_disk_stalls_delay_no_delivery() {
     let dues = (4_000..6_000).step_by(25);

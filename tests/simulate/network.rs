@@ -45,7 +45,8 @@ struct Pipe {
     closed: bool,
     /// Whether the connection was reset, which both ends can see.
     broken: bool,
-    /// Whether one of the machines lost power, which the other end cannot see.
+    /// Whether one of the two machines lost power. The other end is not notified, and simply
+    /// receives nothing more.
     silent: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -343,9 +344,10 @@ impl Drop for SimStream {
                 state.pipes.remove(&id);
                 continue;
             }
-            // Do not signal end-of-file: a power loss must stay invisible to the peer, and a kill
-            // has already reset the connection. Otherwise peers would depend on the order in which
-            // a runtime drops its tasks.
+            // After a crash or power loss, dropping the stream must not signal end-of-file. A power
+            // loss has to stay invisible to the peer, and a kill has already reset the connection.
+            // Signalling here would also make the simulation depend on the order in which tokio
+            // drops tasks.
             if pipe.silent || pipe.broken {
                 continue;
             }

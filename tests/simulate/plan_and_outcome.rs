@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::faults::FaultScript;
 use crate::webhook_sink::ReceivedDelivery;
 
-/// By this time a new cluster has a leader and has spread its shards, with either Raft timing
-/// preset.
+/// Simulated time by which a new cluster has elected a leader and assigned shards to all nodes,
+/// with either the default or the fast Raft timeouts.
 pub const SETTLED_US: u64 = 6_000_000;
 
 /// The parameters of one simulation run.
@@ -20,8 +20,9 @@ pub struct Plan {
     pub duration_us: u64,
     /// Scripted faults, or `None` for random ones.
     pub faults: Option<FaultScript>,
-    /// Builds further faults from the id of the leader at [`SETTLED_US`]. If set, `tasks` are
-    /// submitted at that time.
+    /// A function that is given the leader's id once the cluster has settled (at [`SETTLED_US`])
+    /// and returns more faults to inject. If it is set, `tasks` are also submitted only at that
+    /// time.
     pub leader_faults: Option<fn(u64) -> FaultScript>,
     /// The Raft timing, or `None` to let the seed choose.
     pub timing: Option<Timing>,
@@ -133,7 +134,8 @@ pub struct RunStats {
     pub crashes: BTreeMap<&'static str, u64>,
     pub steps: BTreeMap<&'static str, u64>,
     pub operations: BTreeMap<String, u64>,
-    /// Records of workers, feed consumers and restores, by type.
+    /// How many observations of each type the queue workers, change-feed consumers and backup
+    /// restores recorded.
     pub records: BTreeMap<String, u64>,
     /// Number of times that a node refused to start because files were missing.
     pub refused_starts: u64,

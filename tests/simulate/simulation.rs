@@ -23,15 +23,15 @@ use serde_json::{Value, json};
 
 use crate::backup_restore;
 use crate::check::{self, Verdict};
-use crate::client_driver::ClientDriver;
+use crate::classify_api_responses::{checked_fields, classify_response};
 use crate::clients::Phase;
 use crate::disk::{LogArchive, Termination};
 use crate::faults::Fault;
 use crate::machine::{ApiResponse, EPOCH_US, Machine, SimContext, TrueTime, exchange};
 use crate::network::SimNetwork;
-use crate::op_result::{checked_fields, classify_response};
 use crate::plan_and_outcome::{Plan, RunOutcome, RunStats};
 use crate::schedule_workload;
+use crate::stateful_client_driver::ClientDriver;
 use crate::webhook_sink::Sink;
 use crate::workload::{Operation, Workload};
 
@@ -46,7 +46,8 @@ const SERVES_WITHIN_US: u64 = 15_000_000;
 /// I-32: after the last fault, all due tasks must finish within this time, including retries and
 /// timeouts.
 const DRAINED_WITHIN_US: u64 = 60_000_000;
-/// Minimum length of the recovery phase. A node needs three seconds to accept a corrected clock.
+/// Minimum time that the simulation continues after all faults have ended. It covers the three
+/// seconds that a node needs to accept a corrected clock.
 const CLOCK_RECOVERY_US: u64 = 4_000_000;
 /// Interval between comparisons of the nodes' state hashes.
 const COMPARE_INTERVAL_US: u64 = 500_000;
@@ -467,7 +468,8 @@ impl World {
             .push(history_line(op, end, node, t, &operation, &value));
     }
 
-    /// I-27: nodes that have applied the same index have the same state hash.
+    /// Checks that nodes that have applied the same log index have the same state hash (invariant
+    /// I-27).
     fn compare_state_hashes(&mut self) {
         for machine in &self.machines {
             let Some(process) = &machine.process else {
@@ -498,8 +500,8 @@ impl World {
         }
     }
 
-    /// I-32: ends all faults, then checks that the cluster serves requests and that all due tasks
-    /// finish.
+    /// Ends all faults, then checks that the cluster serves requests and that all due tasks finish
+    /// (invariant I-32).
     fn heal(&mut self) {
         let start_us = self.now_us();
         self.trace.record(&format!("{start_us} recovery begins"));
@@ -536,7 +538,8 @@ impl World {
             if since_us.is_multiple_of(500_000) {
                 self.resume_all();
                 self.pause_schedules();
-                // Undrain repeatedly, because a delayed drain request may still arrive.
+                // Keep telling every node to stop draining, because a delayed drain request from an
+                // earlier fault may still arrive.
                 (1..=self.context.nodes).for_each(|id| self.drain(id, false));
             }
             if since_us.is_multiple_of(250_000) {
@@ -612,7 +615,8 @@ impl World {
             })
     }
 
-    /// Resumes all paused applications, including those whose pause arrived late.
+    /// Resumes all paused applications, including any whose pause request was delayed and took
+    /// effect only after the faults ended.
     fn resume_all(&mut self) {
         let paused = self.read_states(|state| {
             let apps = state.paused_apps().map(|(app, _)| app.to_string());
@@ -688,7 +692,8 @@ impl World {
             && states.windows(2).all(|pair| pair[0] == pair[1])
     }
 
-    /// Returns the nodes for which a probe task has been delivered.
+    /// Returns the nodes that have shown that they accept tasks: a test task submitted through them
+    /// has been delivered. `probes` maps each such task's id to its node.
     fn served(&self, probes: &BTreeMap<String, u64>) -> BTreeSet<u64> {
         let deliveries = self.context.sink.deliveries();
         let done = deliveries

@@ -39,7 +39,8 @@ impl ReceivedDelivery {
 
 struct SinkState {
     deliveries: Vec<ReceivedDelivery>,
-    /// Whether receivers that hang, break the connection or return 202 now return 200.
+    /// Set once the faults have ended. Receivers that would otherwise hang, break the connection or
+    /// return 202 then return 200.
     recovered: bool,
     rng: SplitMix64,
 }
@@ -78,9 +79,9 @@ impl Sink {
         self.state().deliveries.len()
     }
 
-    /// Makes all receivers healthy. A receiver that is broken, or that accepts tasks and never
-    /// completes them, counts as a fault and must end with the others. Otherwise tasks behind its
-    /// circuit breaker, or queued behind such a run, would not finish within the simulation.
+    /// Makes every simulated receiver that hangs, breaks connections or returns 202 respond with
+    /// 200 from now on. Without this, tasks held up by such a receiver's circuit breaker, or by an
+    /// unfinished schedule run, would not finish before the simulation ends.
     pub fn recover(&self) {
         self.state().recovered = true;
     }

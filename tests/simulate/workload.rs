@@ -38,8 +38,9 @@ pub struct Workload {
     schedules_created: bool,
 }
 
-/// Placement policies, chosen by task id; half of the tasks have none. Broadcast is omitted,
-/// because the checkers expect one delivery per attempt.
+/// Values for a task's `placement`, which selects the node that delivers it. One is chosen from the
+/// task's id, and half of the tasks get none. `broadcast` is left out, because the checkers expect
+/// one delivery per attempt.
 const PLACEMENTS: [&str; 5] = ["owner", "round_robin", "random", "hash", "leader"];
 
 fn task(app: &str, id: &str, due_ms: u64, script: &str) -> Value {
@@ -68,16 +69,18 @@ pub fn healthy_task(due_ms: u64) -> Value {
 /// Builds a task that must be delivered while a disk is full.
 pub fn probe(due_ms: u64) -> Value {
     basic_task(
-        crate::check::full_disk::APP,
+        crate::check::delivery_despite_full_disk::APP,
         &due_ms.to_string(),
         due_ms,
         "ok",
     )
 }
 
-/// Builds large submits that stall a follower whose disk writes block. It still applies one
-/// replication message from memory, so they fill more than one. They conflict with the first
-/// submit, so they do not enlarge the state.
+/// Builds large submits that make a follower with a blocked disk stop applying the log.
+///
+/// Such a follower can still apply one replication message from memory, so together the submits are
+/// larger than one message. All but the first are rejected as conflicts, so they enlarge the log
+/// but not the state.
 pub fn ballast() -> [Operation; 4] {
     [0, 400_000, 400_000, 400_000].map(|bytes| {
         let mut task = basic_task("ballast", "ballast", crate::machine::EPOCH_US / 1_000, "ok");
@@ -205,8 +208,8 @@ impl Workload {
         self.pending.clear();
     }
 
-    /// Returns the id and submit of a task that is due immediately, for probing whether the cluster
-    /// serves.
+    /// Builds a submit of a task that is due immediately, to test whether the cluster accepts and
+    /// delivers tasks. Returns the task's id and the operation.
     pub fn probe_task(&mut self, wall_ms: u64) -> (String, Operation) {
         let id = self.id("f");
         let operation = Operation::submit(task("fresh", &id, wall_ms, "ok"));

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread::JoinHandle;
 
 use super::cluster::Cluster;
-use super::http::Client;
-use super::node::Node;
-use super::receiver::Receiver;
+use super::http_client::Client;
+use super::mock_webhook_receiver::Receiver;
+use super::node_process::Node;
 use super::redelivery_checks::{Redeliveries, assert_redeliveries_explained};
 use super::replica_consistency::assert_same_state;
-use super::tasks::{task, wait_all_done};
+use super::task_helpers::{task, wait_all_done};
 use super::{now_ms, seconds, sleep_until, wait_for, wait_for_count};
 
 const BATCH_INTERVAL_MS: u64 = 200;
@@ -22,7 +22,7 @@ const DELAY_MS: u64 = 500;
 pub struct LoadSize {
     /// Tasks per request.
     batch: u64,
-    /// Tasks per call of [`Load::advance`].
+    /// Number of additional tasks that each call of [`Load::advance`] waits for.
     phase: u64,
 }
 

@@ -4,8 +4,8 @@ use serde_json::Value;
 use std::path::Path;
 use tempfile::TempDir;
 
-use super::http::Client;
-use super::node::Node;
+use super::http_client::Client;
+use super::node_process::Node;
 use super::wait_for;
 
 /// A cluster of local node processes. Node ids start at 1, as on the command line.
@@ -91,7 +91,8 @@ impl Cluster {
         let running = self.nodes.iter().filter(|node| node.is_started());
         let mut leaders: Vec<Option<u64>> = running.map(reported_leader).collect();
         leaders.dedup();
-        // Followers keep reporting a dead leader until their election timeout.
+        // Do not accept a leader whose process is down. Followers keep reporting it until their
+        // election timeout.
         let is_down = |id| {
             self.nodes
                 .iter()

@@ -9,25 +9,25 @@
 
 pub mod background_load;
 pub mod child_process;
+pub mod classify_api_responses;
 pub mod cluster;
-pub mod fake_clock;
 pub mod feed_client;
-pub mod http;
-pub mod node;
-pub mod op_result;
+pub mod http_client;
+pub mod libfaketime;
+pub mod mock_webhook_receiver;
+pub mod node_process;
 pub mod ports;
-pub mod receiver;
 pub mod redelivery_checks;
 pub mod replica_consistency;
 pub mod schedule_helpers;
 pub mod schedule_workload;
-pub mod tasks;
-mod timeout;
+mod shared_test_deadline;
+pub mod task_helpers;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
-pub use timeout::deadline;
+pub use shared_test_deadline::deadline;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -47,7 +47,8 @@ pub fn wait_for<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T 
     }
 }
 
-/// Polls until `count` reaches `target`. Progress restarts the deadline, so any workload size fits.
+/// Polls until `count` reaches `target`. The timeout restarts whenever the count increases, so only
+/// a lack of progress fails the test.
 #[track_caller]
 pub fn wait_for_count(description: &str, target: u64, mut count: impl FnMut() -> u64) {
     let mut reached = count();

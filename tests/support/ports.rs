@@ -1,7 +1,8 @@
-//! TCP ports that no other test uses, in this process or another.
+//! Allocates TCP ports that no other test uses, in this process or another.
 //!
-//! A process claims a block by binding its first port for UDP until it exits, and hands out each
-//! port once. Blocks lie below the ephemeral range, so a port stays free while its node is down.
+//! A process reserves a block of ports by binding the block's first port for UDP until it exits,
+//! and uses each port of the block only once. Blocks lie below the ephemeral range, so the OS does
+//! not give a port to someone else while its node is down.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::cluster::Cluster;
-use super::receiver::Receiver;
-use super::tasks::{self, APP};
+use super::mock_webhook_receiver::Receiver;
+use super::task_helpers::{self, APP};
 
 /// A task with more than one attempt, and its history events, oldest first.
 pub struct RepeatedTask {
@@ -46,7 +46,8 @@ pub struct Redeliveries {
 }
 
 impl Redeliveries {
-    /// Asserts that a task was delivered again only if its shard's owner lost its lease.
+    /// Asserts that every duplicate delivery is explained by a forced redispatch: one that happened
+    /// because a node lost its shard ownership lease, was lost, or restarted.
     #[track_caller]
     pub fn assert_graceful(&self) {
         let forced = self.repeated.iter().filter(|task| task.was_forced());
@@ -67,7 +68,7 @@ impl Redeliveries {
 pub fn assert_redeliveries_explained(cluster: &Cluster, receiver: &Receiver) -> Redeliveries {
     let leader = cluster.wait_ready();
     let mut client = cluster.client(leader);
-    let repeated: Vec<RepeatedTask> = tasks::repeated(&mut client)
+    let repeated: Vec<RepeatedTask> = task_helpers::repeated(&mut client)
         .into_keys()
         .map(|id| {
             let path = format!("/v1/tasks/{APP}/{id}/events");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
-use super::node::Node;
+use super::node_process::Node;
 use super::wait_for;
 
 /// Waits until all running nodes report the same last index, and asserts that their state hashes

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::http::{Client, HttpResponse};
-use super::node::binary;
-use super::receiver::Receiver;
+use super::http_client::{Client, HttpResponse};
+use super::mock_webhook_receiver::Receiver;
+use super::node_process::binary;
 use super::wait_for;
 
 /// Builds an interval schedule that calls `url`, with `extra` fields merged in.
@@ -115,7 +115,8 @@ pub fn wait_clean_audit(server: SocketAddr, up_to_ms: u64) -> Value {
         if timestamp_ms(&audit["to"]) < up_to_ms {
             return None;
         }
-        // After a long outage the planner needs time to catch up.
+        // Keep waiting if the audit's only finding is that schedules are behind. After a long
+        // outage, the leader needs time to process the missed occurrences.
         let found = audit["found"].as_array().unwrap();
         if !found.is_empty() && found.iter().all(|found| found["what"] == "behind") {
             return None;

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 pub const GROUP: &str = "cron";
 /// Number of schedule ids. Ids are reused, so deleted schedules are created again.
 pub const COUNT: u64 = 6;
-/// The calendar that some of the schedules exclude.
+/// Name of the calendar (a set of excluded times) that some of the test schedules use.
 const CALENDAR: &str = "freeze";
-/// With so few schedules, each retains at least this many run history entries. A shorter history is
-/// therefore complete.
+/// A schedule's run history keeps at least this many entries when there are as few schedules as in
+/// this workload. If a history is shorter, no entry has been evicted from it.
 const RETAINED_ENTRIES: usize = 5_000;
 
 /// An API request that acts on a schedule or calendar.
@@ -63,7 +63,8 @@ pub fn create(
     request("create", id, Some(definition(below, id, url, now_ms)))
 }
 
-/// Builds a request that makes the calendar exclude a period of a few seconds, starting soon.
+/// Builds a request that updates the test calendar, so that the schedules that use it skip a period
+/// of a few seconds, starting soon.
 pub fn freeze(below: RandomBelow<'_>, now_ms: u64) -> ScheduleRequest {
     let from = now_ms + below(2_000);
     let freeze = json!({ "from": from, "to": from + 1_000 + below(4_000) });

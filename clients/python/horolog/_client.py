@@ -87,7 +87,7 @@ class Client(Transport):
         return task_of(self.request("GET", path_of(app, id), timeout=timeout))
 
     def cancel(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        """Cancels a task that has not started. No delivery starts after a successful cancellation."""
+        """Cancels a pending or leased task. No delivery starts after a successful cancellation."""
         return task_of(self.request("DELETE", path_of(app, id), timeout=timeout))
 
     def change(

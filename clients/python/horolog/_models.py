@@ -44,7 +44,7 @@ class Submission(TaskOptions, total=False):
     expires_at: Instant
     #: The group that waits for this task.
     part_of: str
-    #: Makes the task a group, which becomes due once this many child tasks have finished.
+    #: Makes the task a group, which becomes due once this many members have finished.
     waits_for: int
     #: Replaces a finished task with the same id.
     replace: Literal["final"]
@@ -167,7 +167,7 @@ class Task:
     on_success: dict[str, Any] | None
     on_failure: dict[str, Any] | None
     part_of: str | None
-    #: Outcome counts of a group's child tasks.
+    #: Outcome counts of a group's members.
     group: dict[str, int] | None
     #: Pass this to `change` as `if_match` for a conditional update.
     etag: str

@@ -97,7 +97,7 @@ export class Client extends Transport {
     return taskOf(await this.request("GET", pathOf(app, id), options));
   }
 
-  /** Cancels a task that has not started. No delivery starts after a successful cancellation. */
+  /** Cancels a pending or leased task. No delivery starts after a successful cancellation. */
   async cancel(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
     return taskOf(await this.request("DELETE", pathOf(app, id), options));
   }

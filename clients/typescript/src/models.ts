@@ -26,7 +26,7 @@ export interface Submission extends TaskOptions {
   expires_at?: Instant;
   /** The group that waits for this task. */
   part_of?: string;
-  /** Makes the task a group, which becomes due once this many child tasks have finished. */
+  /** Makes the task a group, which becomes due once this many members have finished. */
   waits_for?: number;
   /** `final` replaces a finished task with the same id. */
   replace?: "final";
@@ -132,7 +132,7 @@ export interface Task {
   group?: Group | null;
 }
 
-/** Outcome counts of a group's child tasks. */
+/** Outcome counts of a group's members. */
 export interface Group {
   tasks: number;
   done: number;

@@ -25,7 +25,7 @@ pub struct AppView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub since: Option<Time>,
-    /// The principal that paused the application. Only present while it is paused.
+    /// The authenticated caller that paused the application. Only present while it is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
     /// The reason given for the pause. Only present while the application is paused.
@@ -106,7 +106,6 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
     Ok(json(&Apps { apps }))
 }
 
-/// Validates an application name.
 fn parse_app_name(app: &str) -> Result<Arc<str>, Problem> {
     Ok(Key::new(app, "any")?.app)
 }

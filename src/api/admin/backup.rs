@@ -14,8 +14,8 @@ use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::model::Clock;
 use crate::state::BackupEncoder;
 
-/// Time limit for downloading a backup. While a backup is being read, the store must retain every
-/// page that it would otherwise overwrite.
+/// Time limit for downloading a backup. Downloads are limited because, while one runs, the database
+/// must retain every page that it would otherwise overwrite.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Downloads a backup of all acknowledged writes, for use with `horolog backup restore`.

@@ -21,7 +21,8 @@ use crate::model::{Boot, NodeId, Time};
 use crate::raft::Cluster;
 use crate::state::Memo;
 
-/// Name prefix of the metadata entries that hold bridge statuses.
+/// Each bridge's status is stored in the replicated state as a metadata entry whose name starts
+/// with this prefix.
 const STATUS_ENTRY_PREFIX: &str = "bridge.";
 /// Maximum compare-and-swap attempts for a status update. After that, the caller has to retry.
 const MAX_CAS_ATTEMPTS: usize = 5;
@@ -31,7 +32,8 @@ const MAX_CAS_ATTEMPTS: usize = 5;
 #[serde(default)]
 #[schema(as = Bridge)]
 pub struct BridgeStatus {
-    /// `source` or `sink`.
+    /// `source` if the bridge reads records from another system and submits them as tasks; `sink`
+    /// if it sends change feed events to another system.
     pub kind: String,
     /// The connector type, such as `kafka` or `redis-list`.
     pub r#type: String,
@@ -39,19 +41,21 @@ pub struct BridgeStatus {
     pub node: NodeId,
     #[schema(ignore)]
     pub boot: Boot,
-    /// The bridge's offsets: one per partition for a source, or the change feed position for a
-    /// sink.
+    /// How far the bridge has read: one offset per partition if it reads from another system (a
+    /// source), or its change feed position if it sends to one (a sink).
     pub places: BTreeMap<String, String>,
-    /// A requested seek position that the bridge has not applied yet.
+    /// The position from which the bridge was asked to continue reading. Only set until the bridge
+    /// has moved there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<BridgePause>,
     /// The number of records processed: submitted as tasks by a source, or sent by a sink.
     pub passed: u64,
-    /// The number of records that were dead-lettered, each with a reason.
+    /// The number of records that the bridge could not process, and that it dead-lettered with a
+    /// reason.
     pub rejected: u64,
-    /// The number of records waiting, as of `at`.
+    /// The number of records that the bridge had yet to process when this status was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
     /// The error that currently blocks the bridge. The bridge keeps retrying.
@@ -90,11 +94,12 @@ pub struct Bridges {
 #[serde(deny_unknown_fields)]
 #[schema(as = GoOn)]
 pub struct SeekRequest {
-    /// `newest`, `oldest`, a timestamp for a source, or a change feed position for a sink.
+    /// Where to continue reading: `newest`, `oldest`, a timestamp (for a bridge that reads from
+    /// another system), or a change feed position (for a bridge that sends to one).
     from: String,
 }
 
-/// Lists every bridge that has ever run.
+/// Lists every bridge (connector to another system, such as Kafka) that has ever run.
 #[utoipa::path(get, path = "/v1/bridges", operation_id = "list_bridges", tag = "bridges",
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The bridges, sorted by name", body = Bridges)))]
@@ -110,7 +115,7 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
     }))
 }
 
-/// Pauses a bridge. Its offsets are kept.
+/// Pauses a bridge (a connector to another system). It keeps its read position.
 #[utoipa::path(post, path = "/v1/bridges/{name}/pause", operation_id = "pause_bridge", tag = "bridges",
     request_body = Option<PauseRequest>,
     responses((status = 200, description = "The bridge", body = BridgeStatus)))]
@@ -131,7 +136,7 @@ pub async fn pause(
     api.update_bridge(&name, change).await
 }
 
-/// Resumes a paused bridge.
+/// Resumes a paused bridge (a connector to another system).
 #[utoipa::path(post, path = "/v1/bridges/{name}/resume", operation_id = "resume_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge", body = BridgeStatus)))]
 pub async fn resume(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
@@ -184,7 +189,8 @@ impl BridgeStatus {
     }
 }
 
-/// Deletes the status and offsets of a bridge that is no longer configured.
+/// Deletes the stored status and read position of a bridge (a connector to another system) that is
+/// no longer configured.
 #[utoipa::path(delete, path = "/v1/bridges/{name}", operation_id = "forget_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge before deletion", body = BridgeStatus)))]
 pub async fn delete(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use crate::api::request::Api;
+use crate::api::request::abort_on_revocation::Grant;
 use crate::api::request::auth::bearer;
 use crate::api::request::propose_events::json;
-use crate::api::request::token_revocation::Grant;
 use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::model::Time;
 
@@ -23,10 +23,11 @@ pub struct Session {
     pub until: Time,
 }
 
-/// Creates a session for the request's token.
+/// Creates a browser session: a temporary credential that stands in for the request's API token.
 ///
-/// The session has the token's permissions, and the token cannot be recovered from it. A session
-/// created with another session expires at the same time as that session.
+/// The session has the token's permissions, and the token cannot be recovered from it. If the
+/// request itself is authenticated with a session, the new session expires at the same time as that
+/// one.
 #[utoipa::path(post, path = "/v1/sessions", operation_id = "begin_session", tag = "tokens",
     responses((status = 201, description = "The session", body = Session)))]
 pub async fn create(

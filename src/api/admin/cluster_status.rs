@@ -37,10 +37,11 @@ pub struct NodeDto {
     pub alive: bool,
     /// The node's load, from 0 to 1.
     pub load: f64,
-    /// How long the oldest attempt waiting for a target has been due, in milliseconds.
+    /// How overdue, in milliseconds, the oldest delivery attempt is that is still queued on this
+    /// node.
     pub queue_age_ms: u64,
-    /// Whether the node should own no shards, because it was drained, is shutting down, has clock
-    /// skew, or is (or recently was) unable to append or apply the log.
+    /// True if the node asks not to be assigned any shards, because it was drained, is shutting
+    /// down, has clock skew, or is (or recently was) unable to append or apply the Raft log.
     pub resigns: bool,
     /// Why the node cannot append or apply the log; null if it can.
     pub stalled: Option<String>,
@@ -50,11 +51,13 @@ pub struct NodeDto {
     pub checkpoint: u64,
     pub clock_skew_ms: i64,
     pub version: String,
-    /// The highest feature level that the node supports, capped by its `cluster.feature_level`.
+    /// The highest feature level (cluster protocol version) that the node supports, capped by its
+    /// `cluster.feature_level` setting.
     pub feature_level: u16,
     /// The node's configured labels. A task's `placement` can select nodes by these labels.
     pub labels: BTreeMap<String, String>,
-    /// The handlers registered by the program that embeds this node, available to `invoke` targets.
+    /// The names of the in-process handlers that the program embedding this node has registered. A
+    /// task calls one by naming it in `target.invoke`.
     pub handlers: BTreeSet<String>,
     pub state_hashes: Vec<StateHash>,
     pub scrub: ScrubDto,
@@ -73,7 +76,8 @@ pub struct ScrubDto {
     pub findings: u64,
     /// Bytes read in the current pass, or in the last one.
     pub bytes: u64,
-    /// The current scan position. Only reported for the responding node, and only during a pass.
+    /// Which part of the node's data the corruption scan is currently reading. Only reported for
+    /// the responding node, and only during a scan.
     pub place: Option<String>,
 }
 
@@ -103,8 +107,8 @@ pub struct ShardProgressDto {
     pub epoch: u64,
     /// The number of tasks that are not done, dead or cancelled.
     pub open: u64,
-    /// Every task of this shard submitted at or below this log index has finished. This is a lower
-    /// bound: it may lag by a few log positions, but is never ahead.
+    /// Every task of this shard that was submitted at or below this Raft log index has finished.
+    /// The value may be slightly lower than the true one, but is never higher.
     pub committed: u64,
 }
 

@@ -57,9 +57,10 @@ impl From<CheckReport> for CheckView {
     }
 }
 
-/// Checks that schedules, their run histories, their runs and waiting tasks are consistent.
+/// Checks that schedules, their run histories, their runs and waiting tasks are consistent with
+/// each other.
 ///
-/// Inconsistencies are repaired through log events where possible.
+/// Where possible, each inconsistency is repaired by writing a correcting event to the Raft log.
 #[utoipa::path(post, path = "/v1/cluster/check", tag = "cluster",
     responses(
         (status = 200, description = "The inconsistencies found and whether they were repaired", body = CheckView),

@@ -22,12 +22,13 @@ pub struct MaintenanceRunView {
     pub duty: Cow<'static, str>,
     /// The node that ran the job.
     pub node: NodeId,
-    /// The last log index that the node had applied. For a checkpoint, the index up to which its
-    /// store is complete.
+    /// The last Raft log index that the node had applied. For the `checkpoint` job, the index up to
+    /// which the node's state has been written to disk.
     pub index: u64,
     /// The number of tasks examined.
     pub examined: u64,
-    /// The number of tasks loaded, redispatched, purged or written to the store.
+    /// The number of tasks that the job acted on. Depending on the job, they were loaded from disk,
+    /// dispatched again, purged or written to disk.
     pub handled: u64,
     /// The duration of the job in milliseconds.
     pub took_ms: f64,
@@ -48,7 +49,8 @@ impl MaintenanceRunView {
 
 /// Runs a periodic maintenance job now.
 ///
-/// `load` and `checkpoint` run on the responding node; `watchdog` and `retire` run on the leader.
+/// `load` (load tasks from disk) and `checkpoint` (write the state to disk) run on the responding
+/// node. `watchdog` (redispatch stuck tasks) and `retire` (purge finished tasks) run on the leader.
 #[utoipa::path(post, path = "/v1/lifecycle/{duty}", operation_id = "run_duty", tag = "cluster",
     params(("duty" = String, Path, description = "The maintenance job. `load`: load tasks that are due soon into memory. `watchdog`: \
          redispatch due attempts that no node holds. `retire`: purge finished tasks that are \

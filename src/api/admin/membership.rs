@@ -20,7 +20,7 @@ use crate::raft::Cluster;
 #[serde(deny_unknown_fields)]
 pub struct NewNode {
     id: NodeId,
-    /// The node's peer address.
+    /// The address at which the other cluster nodes reach this node.
     #[schema(example = "10.0.0.4:7500")]
     peer: String,
     /// Promote the node to voter once it has caught up; true by default.
@@ -33,7 +33,7 @@ pub struct NewNode {
 #[schema(as = Successor)]
 pub struct ReplacementNode {
     id: NodeId,
-    /// The node's peer address.
+    /// The address at which the other cluster nodes reach this node.
     #[schema(example = "10.0.0.4:7500")]
     peer: String,
 }
@@ -103,8 +103,8 @@ pub async fn replace(
     change_response(cluster, cluster.replace(old, id, peer).await).await
 }
 
-/// Transfers leadership to another voter. If that node does not take over in time, the current
-/// leader resumes.
+/// Transfers Raft leadership to another voter. If that node does not take over in time, the current
+/// leader stays the leader.
 #[utoipa::path(post, path = "/v1/cluster/lead", operation_id = "lead", tag = "cluster", responses(
     (status = 200, description = "The cluster with its new leader", body = ClusterDto),
     (status = 409, description = "Leadership was not transferred"),
@@ -120,7 +120,7 @@ pub async fn transfer_leadership(
 /// Drains a node, moving its shards to the other nodes.
 ///
 /// The node receives no shards until it is undrained or restarted. The response is sent once it
-/// owns none; attempts in flight continue.
+/// owns none. Deliveries that it has already started continue.
 #[utoipa::path(post, path = "/v1/cluster/drain", tag = "cluster", responses(
     (status = 200, description = "The cluster after the change", body = ClusterDto),
     (status = 409, description = "The node still owns shards"),

@@ -11,13 +11,14 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::{json, write_memo};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::lenient::OpenEnum;
+use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
 use crate::api::wire_format::request_body::JsonOrDefault;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::executor::signing::{KEYS_MAX, Key, Secret, memo_of, parse_keys, serialize_keys};
 use crate::model::{self, Span, Time};
 
-/// Maximum grace period during which a replaced key keeps signing alongside its successor.
+/// Maximum time for which an old signing key may keep signing deliveries alongside the key that
+/// replaces it.
 const MAX_GRACE_PERIOD: Span = Span::days(366);
 
 /// A request to create or import a signing key.
@@ -47,9 +48,10 @@ pub struct KeyView {
     /// When the key was created.
     #[schema(value_type = String)]
     pub made: Time,
-    /// The principal that created the key.
+    /// The authenticated caller that created the signing key.
     pub by: String,
-    /// Whether the key is stored encrypted with this node's first `callbacks.master_key`.
+    /// Whether the signing key is stored encrypted with this node's current master key, which is
+    /// the first one in the setting `callbacks.master_key`.
     pub encrypted: bool,
 }
 
@@ -58,7 +60,7 @@ pub struct KeyView {
 pub enum KeyState {
     /// The key signs deliveries and has no expiry.
     Active,
-    /// The key signs deliveries until it expires.
+    /// The signing key has an expiry time, and signs deliveries until then.
     Retiring,
 }
 
@@ -125,7 +127,7 @@ pub async fn create(
     for key in &mut stored.keys {
         match key.id == id {
             true => key.ends = None,
-            // Keep an existing expiry if it is earlier.
+            // Give each older signing key the requested expiry, unless it already expires earlier.
             false => key.ends = key.ends.into_iter().chain(expiry).min(),
         }
     }
@@ -192,7 +194,8 @@ fn rng_error(error: getrandom::Error) -> Problem {
     )
 }
 
-/// An application's unexpired keys, and the version of the metadata entry that holds them.
+/// An application's unexpired signing keys as read from the replicated state, with the version
+/// needed to write them back by compare-and-swap.
 struct StoredKeys {
     app: Arc<str>,
     version: u64,
@@ -218,8 +221,8 @@ impl Api {
         Ok(StoredKeys { app, version, keys })
     }
 
-    /// Writes the keys by compare-and-swap. All are re-encrypted with the current master key, so
-    /// that an old master key can be removed.
+    /// Writes an application's signing keys to the replicated state by compare-and-swap. All of
+    /// them are re-encrypted with the current master key, so that an old master key can be removed.
     async fn store_keys(
         &self,
         StoredKeys { app, version, keys }: StoredKeys,

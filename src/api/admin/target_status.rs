@@ -38,7 +38,8 @@ pub struct TargetStatusDto {
     pub queued: usize,
 }
 
-/// The targets of one node. Each node tracks them independently, based on its own deliveries.
+/// The status of the targets (hosts or handlers) that one node delivers tasks to. Each node tracks
+/// this independently, based on its own deliveries.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Targets {
     pub node: NodeId,

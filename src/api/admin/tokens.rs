@@ -14,7 +14,7 @@ use crate::api::request::auth::Principal;
 use crate::api::request::permissions::{Role, Token, token_memo_name};
 use crate::api::request::propose_events::{json, write_memo};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::lenient::OpenEnum;
+use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
 use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::model::{Key, Time};
@@ -54,7 +54,8 @@ pub struct Tokens {
     pub tokens: Vec<TokenView>,
 }
 
-/// A [`Token`] in a response, where the role may be unknown to the client.
+/// An API token's metadata in a response. Like [`Token`], but a client can still parse it if a
+/// newer server sends a role that the client does not know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TokenView {
     pub name: String,
@@ -131,7 +132,8 @@ pub async fn create(
     Principal(by): Principal,
     Json(request): Json<NewToken>,
 ) -> ApiResult {
-    // Token names follow the same rules as task IDs.
+    // Validate the token name with the rules for task IDs. The application name `any` is a
+    // placeholder.
     Key::new("any", &request.name)?;
     for app in &request.apps {
         Key::new(app, "any")?;
@@ -174,7 +176,8 @@ fn name_taken(name: &str) -> Problem {
     Problem::new(Kind::TokenExists, detail)
 }
 
-/// Revokes a token, ending its sessions, running requests and open streams.
+/// Revokes an API token. Browser sessions created from it stop working, and requests and streams
+/// that use it are aborted.
 #[utoipa::path(delete, path = "/v1/tokens/{name}", operation_id = "remove_token", tag = "tokens",
     responses((status = 200, description = "The revoked token", body = Token)))]
 pub async fn revoke(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use crate::api::tasks::history::{EventView, event_view};
-use crate::api::wire_format::lenient::FieldReader;
+use crate::api::wire_format::forward_compatible_parsing::FieldReader;
 use crate::api::wire_format::task_response::TaskView;
 use crate::feed::FeedPosition;
 use crate::model::{News, Spec, Task, Time};
@@ -41,7 +41,8 @@ pub struct FeedEvent {
     pub data: Option<FeedData>,
 }
 
-/// The task history event, and the state of the task after it.
+/// The payload of a change feed event. For a task, it holds what happened and the task's state
+/// afterwards.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct FeedData {
     #[serde(flatten)]
@@ -53,8 +54,8 @@ pub struct FeedData {
     /// The full task, if requested with `payload=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskView>,
-    /// The oldest feed position that can still be read. Only set in a reset event, which reports
-    /// that the requested position was deleted.
+    /// The oldest change feed position that can still be read. Only set in a reset event, which
+    /// tells the client that the events at its requested position are no longer retained.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest: Option<String>,
 }
@@ -65,7 +66,8 @@ impl<'de> Deserialize<'de> for FeedData {
         let task = fields.field("task").map_err(de::Error::custom)?;
         let oldest = fields.field("oldest").map_err(de::Error::custom)?;
         let state: Option<TaskState> = fields.flatten("state").ok();
-        // A task event can have a `by` too, which is all that a notice requires.
+        // Only try `NoticeData` (a schedule or application change) if this is not a task event. Its
+        // only required field is `by`, so a task event could otherwise be mistaken for one.
         let notice = fields.flatten("notice").ok().filter(|_| state.is_none());
         Ok(FeedData {
             event: fields.flatten("event").ok(),
@@ -122,13 +124,14 @@ impl FeedEvent {
         &self.id
     }
 
-    /// Creates a bookmark, which reports that no further events match up to `position`.
+    /// Creates a bookmark event, which tells the client that it has received every matching event
+    /// up to `position`.
     pub fn bookmark(cluster: &str, position: FeedPosition) -> FeedEvent {
         FeedEvent::without_data(cluster, position, "feed.bookmark")
     }
 
-    /// Creates a reset event, which reports that the requested position was deleted and that the
-    /// stream continues from `now`.
+    /// Creates a reset event, which tells the client that the events at its requested position are
+    /// no longer retained, and that the stream continues from position `now`.
     pub fn reset(cluster: &str, now: FeedPosition, oldest: FeedPosition) -> FeedEvent {
         let data = FeedData {
             oldest: Some(oldest.to_string()),
@@ -140,8 +143,8 @@ impl FeedEvent {
         }
     }
 
-    /// Converts a change feed event. Pass the cluster's shard count as `shards` to include the full
-    /// task.
+    /// Converts an internal change feed event into its JSON form. If `shards` is set to the
+    /// cluster's shard count, the full task is included too.
     pub fn new(
         cluster: &str,
         position: FeedPosition,
@@ -203,7 +206,7 @@ fn task_data(task: &Task, shards: Option<u16>) -> FeedData {
     };
     FeedData {
         state: Some(state),
-        // A spec that cannot be decoded is omitted; `TaskView::new` logs the error.
+        // Omit the task if its stored definition cannot be decoded. `TaskView::new` logs the error.
         task: shards.and_then(|shards| TaskView::new(task, shards).ok()),
         ..FeedData::default()
     }

@@ -86,8 +86,8 @@ pub async fn feed(State(api): State<Arc<Api>>, params: Params, headers: HeaderMa
     Ok(streaming_response(stream, media_type))
 }
 
-/// Resolves the position that a client asked to resume from. The inner error means that the
-/// position is no longer available.
+/// Parses the change feed position that a client asked to resume from. Returns `Ok(Err(_))` if the
+/// position is valid but its events are no longer available.
 async fn resolve_start(
     api: &Api,
     cluster: &Cluster,
@@ -109,8 +109,8 @@ async fn resolve_start(
         .feed()
         .is_some_and(|feed| from > feed.end_position())
     {
-        // The position may come from a node that is slightly ahead, so catch up before rejecting
-        // it.
+        // The client may have got this feed position from a node that is slightly ahead of this
+        // one. Catch up with the leader before rejecting it as lying in the future.
         let cluster = api.read_barrier(false).await?;
         let now = FeedPosition::after_entry(cluster.state().read(|state| state.applied()));
         if from > now {

@@ -13,7 +13,8 @@ use crate::model::Clock;
 use crate::raft::Cluster;
 use std::sync::Arc;
 
-/// How often an idle stream sends a bookmark with its position. Also serves as a keep-alive.
+/// How often an idle stream sends a bookmark: an event that only reports the current feed position.
+/// It also serves as a keep-alive.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The wire format of the stream.
@@ -124,7 +125,8 @@ impl FeedStream {
                     }
                     self.after = page.upto;
                 }
-                // The client fell behind the feed's retention. It gets a 410 when it reconnects.
+                // The client read so slowly that its next events have been deleted. End the stream;
+                // the client gets a 410 when it reconnects.
                 Err(_) if self.format == StreamFormat::Ndjson => return None,
                 Err(gone) => self.reset(gone),
             }
@@ -165,8 +167,8 @@ impl FeedStream {
         self.write(Some("bookmark"), &bookmark);
     }
 
-    /// Buffers an event. In a browser, a server-sent event with a `name` only reaches listeners for
-    /// that name.
+    /// Appends an event to the send buffer. `name` becomes the event name of a server-sent event;
+    /// browsers pass a named event only to listeners for that name.
     fn write(&mut self, name: Option<&str>, event: &FeedEvent) {
         // Serialising a `FeedEvent` cannot fail.
         let json = serde_json::to_string(event).unwrap_or_default();

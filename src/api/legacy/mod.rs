@@ -1,6 +1,6 @@
-//! The legacy routes. They propose the same events as `/v1`, but use the legacy platform's field
-//! names and response envelope.
+//! Routes that imitate the API of the legacy platform that horolog replaces. They have the same
+//! effects as the `/v1` routes, but use that platform's field names and response envelope.
 
-pub(crate) mod shard_routes;
+pub(crate) mod consumer_shard_sets_routes;
 pub(crate) mod task_format;
 pub(crate) mod task_routes;

@@ -39,7 +39,7 @@ pub struct LegacyTask {
     pub retry_count: Option<u32>,
     /// The delay between attempts in milliseconds.
     pub retry_interval: Option<Span>,
-    /// Wait for the outcome (`/execute` only).
+    /// Delay the response until the task has finished. Only used by `/execute`.
     pub sync: Option<bool>,
 }
 
@@ -56,7 +56,7 @@ pub struct LegacyTaskKey {
 /// Converts the body of a legacy `POST /submit` into the body of `POST /v1/tasks`.
 ///
 /// # Errors
-/// The problem names the invalid field.
+/// Fails if a field is invalid, naming that field.
 pub fn to_v1_submission(compat: &Compat, legacy: &Value) -> Result<Value, Problem> {
     let bytes = legacy.to_string().into_bytes();
     let legacy_task: LegacyTask = compat.parse(&bytes)?;
@@ -100,8 +100,9 @@ pub fn to_v1_submission(compat: &Compat, legacy: &Value) -> Result<Value, Proble
     Ok(new)
 }
 
-/// Converts a task into a legacy record, if the legacy services could execute it: either it has an
-/// HTTP target, or it was created from such a record.
+/// Converts a task into the JSON format of the legacy platform, so that the platform can execute
+/// it. This works for a task with an HTTP target, and for one whose handler parameters hold the
+/// original legacy JSON.
 pub fn to_legacy_record(
     compat: &Compat,
     key: &Key,
@@ -140,8 +141,8 @@ pub fn to_legacy_record(
     Some(Value::Object(named.collect()))
 }
 
-/// If the legacy services deliver this application's tasks, replaces the target with the handler
-/// that forwards the task to them when it is due.
+/// If the settings say that the legacy platform still delivers this application's tasks, changes
+/// the task's target to a handler that forwards the task to that platform when it is due.
 pub fn delegate_to_legacy_service(compat: &Compat, key: &Key, when: When, spec: &mut Spec) {
     let Some(target) = compat.calls.get(&*key.app) else {
         return;
@@ -170,7 +171,8 @@ fn without_null(value: Value) -> Value {
 }
 
 impl LegacyTask {
-    /// Converts the legacy task into a due time and a spec.
+    /// Converts the legacy task into its due time and its `Spec` (target, retry policy and other
+    /// options).
     pub fn split(self) -> Result<(When, Spec), Problem> {
         let attempts = match self.retry_count {
             Some(count) => Some(

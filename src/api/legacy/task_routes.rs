@@ -11,8 +11,8 @@ use super::task_format::{LegacyTask, LegacyTaskKey, delegate_to_legacy_service};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::legacy_settings::CompatStatus;
+use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::{PreparedSubmit, TaskWrite, json, with_index_header};
-use crate::api::request::submitter_identity::Submitter;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::request_body::read_json_bytes;
 use crate::model::{Complete, Key, Run, Task};
@@ -67,7 +67,7 @@ pub async fn submit(
     inner_submit(api, submitter, task).await
 }
 
-/// Submits a delayed task. Requires the internal credential.
+/// Submits a delayed task. Requires the credential for internal routes instead of the client token.
 #[utoipa::path(post, path = "/inner/submit", tag = "old paths",
     responses((status = 200, body = Envelope)))]
 pub async fn inner_submit(
@@ -161,8 +161,9 @@ impl Api {
         Ok((key, written))
     }
 
-    /// Runs a task now. If the request holds a full task definition, submits the task first; it is
-    /// not an error if the task then starts by itself.
+    /// Runs a task now. If the request holds a full task definition, submits the task first. A
+    /// newly submitted task may become due and start before it is told to run; that counts as
+    /// success.
     async fn execute_legacy(
         &self,
         task: LegacyTask,
@@ -211,7 +212,8 @@ impl Api {
         ]
     }
 
-    /// Builds a success envelope. Pass `index` 0 for a request that wrote nothing.
+    /// Builds a successful response in the legacy format. `index` is the Raft log index of the
+    /// write, or 0 if the request wrote nothing.
     pub(super) fn success_envelope(
         &self,
         index: u64,

@@ -1,4 +1,5 @@
-//! Lease IDs, which a worker presents to extend or settle a lease, and lookup of the leased tasks.
+//! Lease IDs, which a worker presents to extend its lease on a task or to report the outcome, and
+//! lookup of the leased tasks.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +9,8 @@ use crate::api::request::Api;
 use crate::api::wire_format::error_response::Problem;
 use crate::model::{Fence, Seq, Stage, Task, Ticket, Time};
 
-/// Identifies a lease. Formatted as `<task seq>.<fencing token>.<start time>`.
+/// Identifies a worker's lease on a task. Formatted as `<task sequence number>.<fencing
+/// token>.<start time>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseId {
     pub seq: Seq,
@@ -66,8 +68,8 @@ pub fn loss_reason(task: Option<&Task>, fence: Fence) -> Option<&'static str> {
 }
 
 impl Api {
-    /// Looks up the task of each lease in the local state. If the state is behind any of the
-    /// leases, catches up with the leader first.
+    /// Looks up the task of each worker lease in this node's copy of the state. If this node has
+    /// not yet applied one of the leases, it catches up with the leader first.
     pub(super) async fn leased_tasks(
         &self,
         leases: &[Option<LeaseId>],
@@ -84,9 +86,9 @@ impl Api {
         };
         let found: Vec<Option<Task>> = read()?;
         let is_behind = |(lease, task): (&Option<LeaseId>, &Option<Task>)| {
-            // The fencing token alone does not show whether this node has applied the lease: an
-            // attempt is triggered first and leased later, under the same token. So compare the
-            // stage too.
+            // Check whether this node has applied the event that granted the lease. Comparing
+            // fencing tokens is not enough, because an attempt gets its token when it becomes due,
+            // before a worker leases it. So check the task's stage too.
             let local = task
                 .as_ref()
                 .map(|task| (task.fence, task.stage != Stage::Triggered));

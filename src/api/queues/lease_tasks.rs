@@ -12,10 +12,10 @@ use utoipa::ToSchema;
 use super::lease_id::LeaseId;
 use super::report_outcomes::{SettleResult, Settlement};
 use crate::api::request::Api;
+use crate::api::request::abort_on_revocation::Grant;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::json;
 use crate::api::request::read_state::stalled;
-use crate::api::request::token_revocation::Grant;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
 use crate::api::wire_format::request_body::Json;
@@ -53,7 +53,8 @@ pub struct FetchRequest {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Fetched)]
 pub struct FetchResponse {
-    /// One result per entry of `settle`, in the same order.
+    /// The result of recording each task outcome that the worker reported in the request's `settle`
+    /// list, in the same order.
     pub settled: Vec<SettleResult>,
     pub tasks: Vec<LeasedTask>,
 }
@@ -86,7 +87,7 @@ pub struct LeasedTask {
     pub until: Time,
     /// The maximum total duration of the attempt.
     pub timeout: Span,
-    /// The schedule occurrence that this task is the run of.
+    /// If a schedule created this task: the schedule and the occurrence that it was created for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub run_of: Option<RunOfView>,
@@ -96,7 +97,7 @@ pub struct LeasedTask {
     pub traceparent: Option<String>,
 }
 
-/// The schedule occurrence that a task runs.
+/// The schedule, and the occurrence of that schedule, for which a task was created.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RunOfView {
     pub schedule: String,
@@ -188,8 +189,8 @@ pub async fn fetch(
     let cluster = api.cluster()?;
     let fetched = Box::pin(queue::fetch(cluster, &*api.clock, fetch, &api.shutdown));
     let settled = Box::pin(api.settle(request.settle, &apps));
-    // Fail if this node cannot apply the log, because it then does not know which nodes own the
-    // queues.
+    // Fail if this node cannot apply the Raft log. Each queue is managed by one node, and without a
+    // current state this node does not know which.
     let fetched = async {
         cluster
             .unless_blocked(fetched)
@@ -197,11 +198,12 @@ pub async fn fetch(
             .ok_or_else(|| stalled(cluster))
     };
     let (settled, fetched) = match wait {
-        // Record the reported outcomes first, so that the fetch can use the concurrency slots that
-        // they free.
+        // The request does not wait for tasks. Record the outcomes that the worker reported first,
+        // because that frees concurrency slots for the new tasks.
         Span::ZERO => (settled.await?, fetched.await?),
-        // Recording the reported outcomes can wake the long poll, so run both concurrently and let
-        // them share a log entry. An error from recording is returned immediately.
+        // The request is a long poll. Record the worker's reported outcomes and wait for tasks
+        // concurrently, because recording can make tasks available, and both can then share a Raft
+        // log entry. An error from recording ends the wait immediately.
         _ => tokio::try_join!(settled, fetched)?,
     };
     let claimed = fetched.map_err(|WorkerDeregistered| {
@@ -217,8 +219,9 @@ pub async fn fetch(
             .await
             .map_err(|problem| match problem.kind {
                 Kind::Unauthorized => problem,
-                // Report an unknown outcome: a 503 would promise that the request had no effect,
-                // but the worker's outcomes may have been recorded.
+                // Leasing failed, but the outcomes that the worker reported in this request may
+                // have been recorded. Respond with "outcome unknown", because a 503 would promise
+                // that the request had no effect.
                 _ => Busy::Unknown.into(),
             })?;
     }

@@ -4,4 +4,4 @@ mod lease_id;
 pub(crate) mod lease_tasks;
 pub(crate) mod queue_management;
 pub(crate) mod report_outcomes;
-pub(crate) mod workers;
+pub(crate) mod worker_heartbeats_and_listing;

@@ -12,8 +12,8 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::{json, write_memo};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::lenient::OpenEnum;
-use crate::api::wire_format::lenient::lenient;
+use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
+use crate::api::wire_format::forward_compatible_parsing::lenient;
 use crate::api::wire_format::request_body::{Json, JsonOrDefault};
 use crate::api::wire_format::url_params::Path;
 use crate::model::limits::REASON_BYTES_MAX;
@@ -65,7 +65,8 @@ pub struct Queues {
     pub queues: Vec<QueueView>,
 }
 
-/// A request to pause or resume a queue, or one of its keys.
+/// A request to pause or resume a queue, or only the tasks in it that have one fairness key (such
+/// as a tenant).
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = HoldRequest)]
@@ -130,7 +131,8 @@ pub async fn put(
     api.update_queue(&queue, if_match, change).await
 }
 
-/// Pauses a queue, or one of its keys. Ready tasks keep their order, and leased tasks continue.
+/// Pauses a queue, or only its tasks with one fairness key (such as a tenant). Waiting tasks keep
+/// their order, and tasks that workers have already leased continue.
 #[utoipa::path(post, path = "/v1/queues/{queue}/pause", operation_id = "pause_queue", tag = "queues",
     request_body = Option<QueuePauseRequest>,
     responses((status = 200, description = "The queue", body = QueueView)))]
@@ -164,7 +166,7 @@ pub async fn pause(
     api.update_queue(&queue, None, change).await
 }
 
-/// Resumes a queue, or one of its keys.
+/// Resumes a paused queue, or a paused fairness key (such as a tenant) within it.
 #[utoipa::path(post, path = "/v1/queues/{queue}/resume", operation_id = "resume_queue", tag = "queues",
     request_body = Option<QueuePauseRequest>,
     responses((status = 200, description = "The queue", body = QueueView)))]
@@ -264,7 +266,8 @@ impl Api {
         }))
     }
 
-    /// Fails unless the cluster's feature level supports queues.
+    /// Fails unless every node of the cluster runs a release that supports queues, as shown by the
+    /// cluster's feature level.
     pub(crate) fn require_queue_support(&self) -> Result<(), Problem> {
         let needs = Level::QUEUES;
         if self.is_at(needs) {
@@ -274,8 +277,8 @@ impl Api {
         Err(Busy::Level { needs, reached }.into())
     }
 
-    /// Applies backpressure: rejects a task if its queue, or its key within the queue, has reached
-    /// the limit on waiting tasks.
+    /// Applies backpressure: rejects a task if its queue, or its fairness key (such as a tenant)
+    /// within the queue, already has the maximum number of waiting tasks.
     pub(crate) fn check_queue_capacity(&self, key: &Key, target: &Target) -> Result<(), Problem> {
         let Some(work) = target.work() else {
             return Ok(());

@@ -22,7 +22,8 @@ use crate::model::{
 use crate::queue;
 use crate::raft::{Busy, ProposalClass};
 
-/// The outcome of a leased task. With only `lease` set, the task is done.
+/// A worker's report of how a leased task ended. A report that sets only `lease` means that the
+/// task succeeded.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settlement {
@@ -61,10 +62,12 @@ pub struct SettleResult {
     /// The task's new stage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stage: Option<Cow<'static, str>>,
-    /// If the lease was lost and the outcome ignored, the reason.
+    /// Set if the worker no longer held the lease, so that its report was ignored. Holds the
+    /// reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<Cow<'static, str>>,
-    /// Why this entry was invalid. It had no effect.
+    /// Set if the worker's report for this lease was invalid and therefore ignored. Holds the
+    /// reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -121,8 +124,8 @@ impl Settlement {
             started,
             ended: now.max(started),
             queued: started.since(task.due),
-            // Map the outcome to the HTTP-like status codes that are also used for in-process
-            // handlers.
+            // A worker has no HTTP status to report, so derive an HTTP-like status code from its
+            // outcome, as is done for in-process handlers.
             status: match (ok, self.last) {
                 (true, _) => 200,
                 (_, true) => 410,
@@ -182,11 +185,11 @@ impl Api {
         let tasks = self.leased_tasks(&leases).await?;
         let (cluster, now) = (self.cluster()?, self.clock.wall());
         let (mut events, mut settled) = (Vec::new(), Vec::new());
-        // For each outcome that is proposed: its index in `settled`, its index in `events`, and its
-        // lease.
+        // For each reported outcome that leads to an event, remember the index of its result in
+        // `settled`, the index of its event in `events`, and its lease.
         let mut positions = Vec::new();
-        // Attempts whose task may run again. The next attempt needs the progress that the worker
-        // sent with earlier lease extensions.
+        // Collect the attempts whose task may run again, because the progress that the worker
+        // reported while extending the lease must be passed on to the next attempt.
         let mut unfinished = Vec::new();
         for ((settlement, lease), task) in settlements.into_iter().zip(&leases).zip(&tasks) {
             let mut result = SettleResult {
@@ -208,8 +211,9 @@ impl Api {
             match (lease, task.zip(task.and_then(queue_of))) {
                 (None, _) => result.lost = Some(INVALID_LEASE.into()),
                 (Some(LeaseId { seq, fence, .. }), None) => {
-                    // The task no longer exists, but if it was cancelled and replaced, its lease
-                    // may still hold a concurrency slot that must be released.
+                    // The task no longer exists. If it was cancelled and replaced by a new task
+                    // with the same ID, the worker's lease may still occupy one of the queue's
+                    // concurrency slots, which must be released.
                     let app = cluster
                         .state()
                         .read(|state| state.revoked_lease_app(*seq, *fence));
@@ -248,8 +252,8 @@ impl Api {
             queue::save_progress(cluster, unfinished).await;
         }
         let is_done: Vec<bool> = events.iter().map(|e| matches!(e, Event::Done(_))).collect();
-        // A worker is waiting, so avoid `ProposalClass::Outcome`, whose events are delayed briefly
-        // for batching.
+        // Propose the outcomes in the `Cancel` class instead of `ProposalClass::Outcome`. That
+        // class delays events briefly to batch them, and here a worker is waiting for the response.
         let mut decided = cluster.decide(ProposalClass::Cancel, events).await;
         let (mut unsure, mut last_index) = (Vec::new(), 0);
         for (position, event, lease) in positions {

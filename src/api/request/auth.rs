@@ -11,10 +11,10 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use std::net::IpAddr;
 use std::sync::{Arc, Once};
 
-use super::credential::Credential;
+use super::abort_on_revocation::{Grant, Source};
+use super::configured_secrets::Credential;
 use super::permissions::{Token, token_memo_name};
 use super::settings::ApiSettings;
-use super::token_revocation::{Grant, Source};
 use super::{Api, cross_site};
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{By, Time};
@@ -34,7 +34,7 @@ impl<S: Sync> FromRequestParts<S> for Principal {
     }
 }
 
-/// The principal of requests to a node that has no token configured.
+/// The caller name recorded for requests to a node that has no token configured.
 const LOOPBACK: &str = "loopback";
 
 /// The credential that a route requires.
@@ -118,8 +118,8 @@ fn open_session(api: &Api, headers: &mut HeaderMap) -> Result<Option<Time>, Prob
     Ok(Some(expires))
 }
 
-/// Looks up the request's bearer token among the cluster's tokens. Those are not valid for internal
-/// routes.
+/// Looks up the request's bearer token among the API tokens stored in the replicated state. Returns
+/// `None` for internal routes, which do not accept such tokens.
 fn cluster_token(api: &Api, access: RouteAccess, headers: &HeaderMap) -> Option<Token> {
     let is_allowed = matches!(access, RouteAccess::Client | RouteAccess::Metrics);
     api.token(bearer(headers).filter(|_| is_allowed)?)
@@ -137,7 +137,8 @@ fn match_configured_credential<'a>(
         (RouteAccess::Open, ..) => return Ok(("anyone", None)),
         (RouteAccess::Internal, Some(internal), ..) => (internal, "cluster", "the internal token"),
         (RouteAccess::Internal, _, Some(secret), _) => (secret, "cluster", "the cluster secret"),
-        // Internal routes must not be a way to bypass a configured client token.
+        // If a client token is configured, require it. This includes internal routes that have no
+        // credential of their own, which could otherwise be used to bypass the token.
         (_, _, _, Some(token)) => (token, "token", "an API token"),
         (_, _, _, None) => return Ok((LOOPBACK, None)),
     };
@@ -175,7 +176,8 @@ fn warn_cluster_secret_used() {
     });
 }
 
-/// Applies the cross-site checks that are appropriate for this route and principal.
+/// Rejects requests that a page from another website may have sent through a browser (CSRF). Which
+/// checks apply depends on the route and on how the caller authenticated.
 fn check_origin(
     settings: &ApiSettings,
     access: RouteAccess,
@@ -184,7 +186,8 @@ fn check_origin(
 ) -> Result<(), Problem> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     match name {
-        // Health checks may use any host name, and reveal nothing.
+        // Skip the checks for routes that need no credential, such as health checks. These may be
+        // addressed by any host name, and reveal nothing.
         _ if access == RouteAccess::Open => Ok(()),
         // Internal routes never count as read-only, because `GET /shard/pop` changes state despite
         // being a GET.

@@ -47,8 +47,9 @@ pub fn check_anonymous(
     }
 }
 
-/// Rejects cross-site writes that carry a valid credential. No other check is needed, because a
-/// foreign page cannot obtain the credential.
+/// Checks an authenticated request, and rejects it only if it is a write sent from another website.
+/// Reads and the host name need no check, because a page from another site cannot obtain the
+/// credential.
 ///
 /// # Errors
 /// 403 for a cross-site write.
@@ -123,7 +124,8 @@ fn is_cross_site(headers: &HeaderMap) -> bool {
     site.is_some_and(|site| site == "cross-site")
 }
 
-/// Returns whether the request is a navigation, whose response the originating page cannot read.
+/// Returns whether the request is a browser navigation, such as following a link. The page that
+/// triggered a navigation cannot read its response.
 fn is_navigation(method: &Method, headers: &HeaderMap) -> bool {
     let mode = headers.get("sec-fetch-mode");
     *method == Method::GET && mode.is_some_and(|mode| mode == "navigate")

@@ -1,7 +1,8 @@
 //! `If-Match` preconditions (RFC 9110, 13.1.1) for optimistic concurrency control.
 //!
-//! An event carries a single expected version. If the header lists several, the one that the task
-//! or schedule currently has is used.
+//! The header may list several versions, but a write to the Raft log can be conditional on only
+//! one. In that case, the task or schedule is read first, and the listed version that equals its
+//! current one is used.
 
 use axum::http::{HeaderMap, header};
 
@@ -45,7 +46,8 @@ pub fn expected_versions(headers: &HeaderMap) -> Result<Option<Vec<u32>>, Proble
 }
 
 impl Api {
-    /// Returns the version that the task must have. An invalid or weak tag never matches.
+    /// Returns the version that the task must have according to the `If-Match` header. An invalid
+    /// or weak entity tag yields a version that never matches.
     pub(crate) async fn expected_task_version(
         &self,
         headers: &HeaderMap,
@@ -66,7 +68,8 @@ impl Api {
             .or(Some(NO_MATCH)))
     }
 
-    /// Returns the version that the schedule must have.
+    /// Returns the version that the schedule must have according to the `If-Match` header, or
+    /// `None` if any version is acceptable.
     pub(crate) async fn expected_schedule_version(
         &self,
         headers: &HeaderMap,

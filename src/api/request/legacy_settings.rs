@@ -44,24 +44,26 @@ pub const FIELDS: [&str; 25] = [
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Compat {
-    /// Which HTTP status errors use.
+    /// Whether the legacy routes report errors with an HTTP error status, or always respond with
+    /// 200.
     pub status: CompatStatus,
     /// Field name overrides, such as `appId = "app_id"`.
     pub fields: BTreeMap<String, String>,
     /// The numeric codes that legacy responses use for their three task stages.
     pub stages: LegacyStages,
-    /// Applications whose legacy tasks are delivered by another system, each mapped to the target
-    /// that receives its tasks when they are due.
+    /// Applications whose tasks are still delivered by the legacy platform. Maps each application
+    /// name to the destination that its tasks are forwarded to when they are due.
     pub calls: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CompatStatus {
-    /// The status that `/v1` would return.
+    /// Errors use the same HTTP status as on the `/v1` routes.
     #[default]
     Http,
-    /// Always 200; errors are only reported in `code`.
+    /// The HTTP status is always 200; errors are only reported in the `code` field of the response
+    /// body.
     #[serde(rename = "always_200")]
     Always200,
 }
@@ -141,7 +143,7 @@ impl Compat {
         }
     }
 
-    /// Maps a stage to its legacy number and name.
+    /// Returns the number and name that the legacy routes report for a task stage.
     pub fn stage(&self, stage: Stage) -> (i64, &'static str) {
         match stage {
             Stage::Scheduled => (self.stages.init, "INIT"),

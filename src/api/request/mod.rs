@@ -1,20 +1,20 @@
 //! Request handling shared by all routes: authentication, authorisation, the access log, reading
 //! state and proposing events.
 
+pub(crate) mod abort_on_revocation;
 pub(crate) mod access_log;
 pub(crate) mod auth;
-pub(crate) mod credential;
+pub(crate) mod configured_secrets;
 pub(crate) mod cross_site;
 pub(crate) mod if_match;
 pub(crate) mod legacy_settings;
 pub(crate) mod permissions;
+pub(crate) mod principal_and_trace_context;
 pub(crate) mod propose_events;
 pub(crate) mod query_validation;
 pub(crate) mod read_state;
 pub(crate) mod session_crypto;
 pub(crate) mod settings;
-pub(crate) mod submitter_identity;
-pub(crate) mod token_revocation;
 
 use prometheus_client::registry::Registry;
 use std::sync::{Arc, OnceLock};
@@ -33,7 +33,7 @@ pub type CheckTarget = Arc<dyn Fn(&Http) -> Result<(), String> + Send + Sync>;
 /// Generates a new task ID.
 pub type NewId = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// Returns the executor's current view of its targets.
+/// Returns the current status of each target (host or handler) that this node delivers tasks to.
 pub type ListTargets = Arc<dyn Fn() -> Vec<TargetView> + Send + Sync>;
 
 /// State shared by all route handlers.
@@ -46,7 +46,7 @@ pub struct Api {
     pub check_target: CheckTarget,
     pub new_id: NewId,
     pub targets: ListTargets,
-    /// Encrypts the keys that sign deliveries.
+    /// Encrypts and decrypts the stored secrets with which webhook deliveries are signed.
     pub keyring: Arc<Keyring>,
     /// Cancelled at shutdown, to end long polls and streaming responses.
     pub shutdown: CancellationToken,

@@ -1,9 +1,9 @@
 //! Authorisation of API tokens that are stored in the cluster, by role and optionally by
 //! application.
 //!
-//! Each token is a metadata entry named after the hash of its secret. Every event from a request
-//! carries its principal, so permissions are checked centrally when the event is proposed, and no
-//! handler can forget the check.
+//! Each token is stored in the replicated state under the hash of its secret. Every event that a
+//! request proposes to Raft names the caller, so permissions are checked in one place, just before
+//! proposing, and no handler can forget the check.
 
 use axum::http::Method;
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,10 @@ use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{By, Event, Replace, Spec, Time, split_schedule_id};
 use crate::state::Memo;
 
-/// Name prefix of the metadata entries that hold tokens.
+/// API tokens are stored in the replicated state under names that start with this prefix.
 pub const TOKEN_ENTRY_PREFIX: &str = "token.";
-/// Prefix of the principal of a request authenticated with a cluster token.
+/// A request that uses an API token stored in the cluster is attributed to this prefix followed by
+/// the token's name.
 const PRINCIPAL_PREFIX: &str = "token:";
 /// Route prefixes that the `manage` role may write to. All other writes require `operate`.
 const MANAGE_ROUTES: [&str; 9] = [
@@ -111,7 +112,7 @@ impl Token {
     }
 }
 
-/// Returns the name of the metadata entry for the token with this secret.
+/// Returns the name under which the API token with this secret is stored in the replicated state.
 pub fn token_memo_name(secret: &str) -> String {
     format!(
         "{TOKEN_ENTRY_PREFIX}{}",
@@ -120,14 +121,15 @@ pub fn token_memo_name(secret: &str) -> String {
 }
 
 impl Api {
-    /// Looks up a cluster token by its secret.
+    /// Looks up an API token in the replicated state by its secret.
     pub(crate) fn token(&self, secret: &str) -> Option<Token> {
         let state = self.cluster.get()?.state();
         let memo = state.read(|state| state.memo(&token_memo_name(secret)).cloned())?;
         serde_json::from_str(&memo.text).ok()
     }
 
-    /// Returns every token with the name and version of its metadata entry.
+    /// Returns every stored API token, each with the name that it is stored under and the version
+    /// needed to change it by compare-and-swap.
     pub(crate) fn tokens(&self) -> Result<Vec<(String, u64, Token)>, Problem> {
         let read = |(name, memo): (&Arc<str>, &Memo)| {
             let is_token = name.starts_with(TOKEN_ENTRY_PREFIX);
@@ -147,7 +149,8 @@ impl Api {
         Ok(tokens)
     }
 
-    /// Returns the cluster token of a principal, or `None` if the principal is not a cluster token.
+    /// Returns the stored API token that the caller `by` authenticated with, or `None` if the
+    /// caller used another kind of credential.
     ///
     /// # Errors
     /// 401 if the token has been revoked.
@@ -175,8 +178,8 @@ impl Api {
         }
     }
 
-    /// Checks that the principal may write to `app`, for changes whose event does not name the
-    /// application.
+    /// Checks that the caller `by` may write to the application `app`. Use it for changes whose
+    /// event does not name the application, which `authorize` therefore cannot check.
     pub(crate) fn authorize_app(&self, by: &By, app: &Arc<str>) -> Result<(), Problem> {
         self.authorize_apps(by, || vec![app.clone()])
     }
@@ -200,7 +203,8 @@ impl Api {
     }
 }
 
-/// Returns the principal of an event that originates from a request.
+/// Returns the authenticated caller that requested the event, or `None` for kinds of event that do
+/// not record one.
 fn event_principal(event: &Event) -> Option<&By> {
     Some(match event {
         Event::Submit(e) | Event::Replace(Replace { submit: e }) => &e.by,
@@ -243,7 +247,8 @@ fn affected_apps(event: &Event) -> Vec<Arc<str>> {
     apps
 }
 
-/// Recursively adds the applications of the spec's follow-up tasks to `apps`.
+/// Adds to `apps` the applications of a task's follow-up tasks (those submitted when it succeeds or
+/// fails), recursively. `spec` is the task's encoded definition.
 fn collect_follow_up_apps(spec: &[u8], apps: &mut Vec<Arc<str>>) {
     let Ok(spec) = Spec::decode(spec) else {
         return;

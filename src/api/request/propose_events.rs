@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
 use super::Api;
-use super::submitter_identity::Submitter;
+use super::principal_and_trace_context::Submitter;
 use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Kind, Problem};
 use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
 use crate::api::wire_format::task_response::TaskView;
@@ -41,8 +41,8 @@ impl PreparedSubmit {
 /// The outcome of a committed task event.
 pub struct TaskWrite {
     pub index: u64,
-    /// The task after the event. `None` if the event reported completion of a task that has not
-    /// been submitted yet.
+    /// The task after the event was applied. `None` if the event marked a task ID as done before
+    /// any task with that ID was submitted.
     pub task: Option<Box<Task>>,
     /// Whether this event created the task.
     pub new: bool,
@@ -70,7 +70,8 @@ impl Api {
         into_outcome(results.pop().unwrap_or(Err(Busy::Unknown)))
     }
 
-    /// Proposes an event for the task `key`. Errors carry the key.
+    /// Proposes an event for the task identified by `key`, and returns the resulting task. Any
+    /// error includes the task's application and ID.
     pub(crate) fn propose_for_task(
         &self,
         class: ProposalClass,
@@ -106,12 +107,12 @@ impl Api {
         })
     }
 
-    /// Validates a task spec and builds its submit event.
+    /// Validates a task's definition (`spec`) and builds the event that submits the task.
     ///
-    /// The event's digest detects repeated submits. From feature level `Level::DEFAULTS` on, it
-    /// covers what the client sent rather than what is stored. The stored spec can therefore also
-    /// include the trace context and the API's default attempt limit, which differs from the state
-    /// machine's.
+    /// The event holds a digest of the task, which is used to recognise a repeated submit. From
+    /// feature level `Level::DEFAULTS` on, the digest is computed from what the client sent, before
+    /// the server adds anything. The server can therefore add the trace context and the API's
+    /// default attempt limit (which differs from the state machine's) without changing the digest.
     pub(crate) fn submit_event(
         &self,
         app: &str,
@@ -154,11 +155,11 @@ impl Api {
         })
     }
 
-    /// Sets the stored task spec of a new schedule definition, with defaults made explicit as for a
-    /// task.
+    /// Stores `spec`, the template for the schedule's tasks, in `definition`, with default values
+    /// filled in as for a submitted task.
     ///
-    /// If the definition is equivalent to the current one, the current spec is reused, so that
-    /// declaring a schedule again is idempotent.
+    /// If the definition is equivalent to the schedule's current one, the current template is
+    /// reused unchanged, so that sending the same schedule again is idempotent.
     pub(crate) fn set_definition_task(&self, id: &str, definition: &mut Definition, spec: Spec) {
         let Some(cluster) = self.cluster().ok().filter(|c| c.is_at(Level::DEFAULTS)) else {
             return;
@@ -183,7 +184,8 @@ impl Api {
             definition.task = same.task.clone();
             return;
         }
-        // Unchanged follow-up tasks keep their stored form, so that their defaults do not change.
+        // If the `on_success` and `on_failure` tasks are the same as in the schedule's current
+        // version, reuse their stored form, so that newer defaults are not filled into them.
         let stored = current.and_then(|version| Spec::decode(&version.definition.task).ok());
         let has_same_follow_ups = |stored: &Spec| {
             let next = spec.next.clone();
@@ -203,13 +205,13 @@ impl Api {
         .encode();
     }
 
-    /// Rejects the `replace` option if the cluster's feature level does not support it. Proposing
-    /// it anyway would also fail the other events in the same proposal.
+    /// Rejects the submit option `replace` unless all nodes support it. Proposing the event anyway
+    /// would also fail the other events that are batched with it.
     fn require_replace_support(&self, policy: Option<ReplacePolicy>) -> Result<(), Problem> {
         policy.map_or(Ok(()), |_| self.require_level(Level::DEFAULTS))
     }
 
-    /// Fails unless the cluster has reached the feature level `needs`.
+    /// Fails unless every node supports the feature level (cluster protocol version) `needs`.
     pub(crate) fn require_level(&self, needs: Level) -> Result<(), Problem> {
         let reached = self.cluster()?.state().read(|state| state.level());
         match reached >= needs {
@@ -223,7 +225,8 @@ impl Api {
         self.cluster().is_ok_and(|cluster| cluster.is_at(level))
     }
 
-    /// Validates a spec's limits and checks that all of its targets are allowed.
+    /// Checks that a task definition is within the limits, and that every target it would call is
+    /// allowed.
     pub(crate) fn validate_spec(&self, spec: &Spec) -> Result<(), Problem> {
         spec.check()?;
         let mut check = |target: &Target| match target {
@@ -257,8 +260,9 @@ impl Api {
     }
 }
 
-/// Writes a metadata entry by compare-and-swap, or deletes it if `text` is `None`. `version` is the
-/// version that was read, or 0 if there was none. Returns the new version.
+/// Writes a named value (metadata entry) to the replicated state by compare-and-swap, or deletes it
+/// if `text` is `None`. `version` is the version that was read, or 0 if there was none. Returns the
+/// new version.
 ///
 /// # Errors
 /// [`Kind::Contended`] if the entry has been written since it was read.
@@ -279,7 +283,8 @@ pub async fn write_memo(
     into_outcome(results.pop().unwrap_or(Err(Busy::Unknown))).map(|(index, _)| index)
 }
 
-/// Returns the log index and outcome of a proposal, converting a rejection into a problem.
+/// Returns the log index and outcome of a Raft proposal. If the proposal failed or the state
+/// machine rejected it, returns an API error.
 pub fn into_outcome(result: Result<CommittedEvent, Busy>) -> Result<(u64, Outcome), Problem> {
     let CommittedEvent { index, outcome } = result?;
     match outcome {
@@ -306,7 +311,8 @@ pub fn unexpected_outcome() -> Problem {
     )
 }
 
-/// Sets the `Horolog-Index` header. An `index` of 0 means that nothing was written.
+/// Sets the `Horolog-Index` header to the Raft log index of the request's write. If `index` is 0,
+/// the request wrote nothing and the header is omitted.
 pub fn with_index_header(index: u64, mut response: Response) -> Response {
     if index > 0 {
         response.headers_mut().insert(INDEX_HEADER, index.into());

@@ -16,7 +16,8 @@ const READ_HEADER: &str = "horolog-read";
 /// /v1/tasks`.
 pub type AllowedQueryParams = BTreeMap<String, Vec<String>>;
 
-/// Parses the query parameters, runs the handler, and marks the response if it was a local read.
+/// Validates the query parameters and runs the handler. If the request asked for a possibly stale
+/// read (`?read=local`), adds a response header that says so.
 pub async fn validate(queries: &AllowedQueryParams, request: &mut Request, next: Next) -> Response {
     let Some(allowed) = allowed_params(queries, request) else {
         return next.run(std::mem::take(request)).await;

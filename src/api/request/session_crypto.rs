@@ -18,7 +18,8 @@ use crate::model::{MEMOS_HIDDEN, Span, Time};
 const SESSION_PREFIX: &str = "horolog-session.";
 /// How long a session is valid.
 pub const SESSION_TTL: Span = Span::hours(12);
-/// Name of the metadata entry that holds the encryption key, under [`MEMOS_HIDDEN`].
+/// Name under which the session encryption key is stored in the replicated state, after the prefix
+/// [`MEMOS_HIDDEN`].
 const KEY_MEMO_NAME: &str = "sessions";
 const KEY_BYTES: usize = 32;
 const EXPIRY_BYTES: usize = 8;
@@ -40,8 +41,9 @@ impl Api {
         URL_SAFE_NO_PAD.decode(&*memo.text).ok()?.try_into().ok()
     }
 
-    /// Encrypts a token into a session that is valid until `expires`, or for [`SESSION_TTL`] by
-    /// default. The first call creates the cluster's key.
+    /// Encrypts an API token into a browser session that is valid until `expires`, or for
+    /// [`SESSION_TTL`] by default. Creates the cluster's session encryption key if there is none
+    /// yet.
     pub(crate) async fn create_session(
         &self,
         token: &str,
@@ -53,7 +55,8 @@ impl Api {
             getrandom::fill(&mut key).map_err(rng_error)?;
             let name = format!("{MEMOS_HIDDEN}{KEY_MEMO_NAME}");
             match write_memo(cluster, name, 0, Some(URL_SAFE_NO_PAD.encode(key))).await {
-                // A conflict means that another node created the key first.
+                // Ignore a compare-and-swap conflict: it means that another node has just created
+                // the encryption key.
                 Err(problem) if problem.kind != Kind::Contended => return Err(problem),
                 _ => drop(self.read_barrier(false).await?),
             }

@@ -1,6 +1,6 @@
 //! The API's startup configuration.
 
-use super::credential::Credential;
+use super::configured_secrets::Credential;
 use super::legacy_settings::Compat;
 use crate::model::Span;
 
@@ -17,7 +17,8 @@ pub struct ApiSettings {
     pub metrics_token: Option<Credential>,
     /// Host names that are accepted on requests without a credential.
     pub hosts: Vec<String>,
-    /// Upper limit for `?wait=` and for synchronous execution.
+    /// The longest that a request may wait for a task to finish, with `?wait=` or with synchronous
+    /// execution.
     pub wait_max: Span,
     /// Settings for the legacy routes.
     pub compat: Compat,

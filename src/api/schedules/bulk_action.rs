@@ -39,7 +39,7 @@ pub struct ScheduleBulkRequest {
     /// The reason to record for `pause`.
     #[serde(default)]
     reason: Option<String>,
-    /// For `change`: a merge patch applied to each definition, as with `PATCH`.
+    /// If the action is `change`: the JSON Merge Patch to apply to each schedule's definition.
     #[serde(default)]
     #[schema(value_type = Option<Object>)]
     change: Option<Box<RawValue>>,
@@ -81,8 +81,8 @@ pub struct ScheduleProgress {
     pub matched: usize,
     /// The number of schedules changed, or that a dry run would change.
     pub changed: usize,
-    /// The remaining schedules, counted by reason: `same` (no change needed), `running`, `changed`
-    /// (concurrently), `deleted` or `refused`.
+    /// The number of matching schedules that were left unchanged, by reason: `same` (no change
+    /// needed), `running`, `changed` (modified concurrently), `deleted` or `refused`.
     pub skipped: BTreeMap<Cow<'static, str>, usize>,
     /// The reasons for the first few rejections, by schedule ID.
     pub refused: BTreeMap<String, String>,
@@ -241,8 +241,8 @@ async fn apply_batch(
     Ok(index)
 }
 
-/// Returns the outcomes if every proposal was committed. A 429 or 503 promises that nothing
-/// happened, so a partial failure is reported as an unknown outcome.
+/// Returns the outcomes of a batch of proposals if all were committed. If only some failed, the
+/// error is "outcome unknown", because a 429 or 503 would promise that nothing changed.
 fn all_decided(results: Vec<Result<CommittedEvent, Busy>>) -> Result<Vec<CommittedEvent>, Problem> {
     let (mut decided, mut failed) = (Vec::new(), None);
     for result in results {

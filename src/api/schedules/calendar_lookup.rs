@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::stored_timing::parse_plan;
+use super::timing_rules_conversion::parse_plan;
 use crate::api::request::Api;
 use crate::api::wire_format::error_response::Problem;
 use crate::calendar::{Calendar, Plan, Then, calendar_of, current};
@@ -45,13 +45,14 @@ impl CalendarSet {
         found
     }
 
-    /// Returns the plan with the calendars that it names attached, so that it honours their
-    /// excluded times.
+    /// Attaches to a schedule's timing rules (`plan`) the calendars that they name, so that the
+    /// schedule does not run at the times that those calendars exclude.
     pub fn apply(&self, plan: Plan) -> Plan {
         plan.observing(|name| self.find(name))
     }
 
-    /// Returns the first calendar that the plan refers to but that does not exist.
+    /// Returns the name of the first calendar that a schedule's timing rules (`plan`) refer to but
+    /// that does not exist.
     pub fn first_missing<'a>(&self, plan: &'a Plan) -> Option<&'a str> {
         let mut names = plan.calendars().into_iter().flat_map(|spec| &spec.except);
         names
@@ -63,7 +64,8 @@ impl CalendarSet {
 /// Returns whether the schedule uses the named calendar.
 pub fn uses_calendar(schedule: &Schedule, name: &str) -> bool {
     let version = schedule.version().filter(|_| schedule.deleted.is_none());
-    // Parsing a plan is slow and most use no calendar, so check the raw text first.
+    // Parsing a schedule's timing rules is slow, and most use no calendar. So first check whether
+    // their stored text contains the calendar's name.
     let version = version.filter(|version| version.definition.plan.contains(name));
     let plan = version.and_then(|version| parse_plan(&schedule.id, &version.definition).ok());
     let refers_to_name = |plan: &Plan| {
@@ -84,11 +86,12 @@ impl Api {
         Ok(calendars.apply(parse_plan(id, definition)?))
     }
 
-    /// Validates the calendar settings of a new schedule's plan, and attaches the calendars to it.
+    /// Validates the calendars that a new schedule's timing rules (`plan`) refer to, and attaches
+    /// them to the rules.
     ///
     /// # Errors
-    /// Fails if a calendar does not exist, or if excluded runs move to the next day (`next_day`)
-    /// and the schedule runs too many times a day for that.
+    /// Fails if a calendar does not exist, or if excluded runs are to be moved to the next day
+    /// (`next_day`) but the schedule runs too many times a day for that.
     pub(super) fn validate_calendars(&self, plan: Plan, now: Time) -> Result<Plan, Problem> {
         let Some(spec) = plan.calendars() else {
             return Ok(plan);

@@ -14,7 +14,7 @@ use crate::api::request::auth::Principal;
 use crate::api::request::if_match::expected_versions;
 use crate::api::request::propose_events::{json, with_index_header, write_memo};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::lenient::deserialize_fields;
+use crate::api::wire_format::forward_compatible_parsing::deserialize_fields;
 use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::calendar::{
@@ -51,7 +51,8 @@ pub struct CalendarDto {
     #[serde(default)]
     pub freezes: Vec<FreezeDto>,
     pub note: Option<String>,
-    /// The expected current version, as an alternative to `If-Match`.
+    /// If set, the update only succeeds if this is the calendar's current version. An alternative
+    /// to the `If-Match` header.
     #[serde(skip_serializing)]
     pub version: Option<u32>,
 }
@@ -92,7 +93,7 @@ pub struct CalendarVersionView {
     pub at: Time,
     /// The principal that created this version.
     pub by: String,
-    /// The type of change that created this version.
+    /// How this version came about, such as `created` or `changed`.
     pub why: String,
 }
 
@@ -187,8 +188,8 @@ pub async fn read(
     ))
 }
 
-/// Creates a calendar, or a new version of an existing one. The change applies to occurrences that
-/// have not been planned yet.
+/// Creates a calendar, or a new version of an existing one. The change only affects schedule
+/// occurrences that the cluster has not processed yet.
 #[utoipa::path(put, path = "/v1/calendars/{name}", operation_id = "put_calendar", tag = "calendars",
     params(("if-match" = Option<String>, Header)), responses(
     (status = 200, description = "The updated calendar", body = CalendarView),
@@ -201,7 +202,8 @@ pub async fn put(
     headers: HeaderMap,
     Json(dto): Json<CalendarDto>,
 ) -> ApiResult {
-    // Calendar names follow the same rules as task IDs.
+    // Validate the calendar name with the rules for task IDs. The application name `any` is a
+    // placeholder.
     Key::new("any", &name)?;
     let expected = expected_versions(&headers)?.or(dto.version.map(|version| vec![version]));
     let spec = CalendarSpec::from(dto);
@@ -289,8 +291,8 @@ pub async fn revert(
 }
 
 impl Api {
-    /// Writes a new calendar version by compare-and-swap. `next` computes its content and change
-    /// type from the existing versions.
+    /// Adds a new version to a calendar, by compare-and-swap. `next` receives the existing versions
+    /// and returns the new content and, optionally, a description of the change.
     async fn update_calendar(
         &self,
         name: &str,
@@ -360,7 +362,8 @@ fn calendar_names(cluster: &Cluster) -> Vec<String> {
     })
 }
 
-/// Returns the version of a calendar's metadata entry, and the calendar's versions, newest first.
+/// Reads a calendar from the replicated state. Returns the value to pass to a later
+/// compare-and-swap, and the calendar's version history, newest first.
 fn load_versions(
     cluster: &Cluster,
     name: &str,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::schedule_target::ScheduleTarget;
-use super::stored_timing::{PlanContext, build_plan};
+use super::timing_rules_conversion::{PlanContext, build_plan};
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::api::wire_format::request_body::{object, optional_object};
 use crate::api::wire_format::task_request::{RetryDto, TemplateDto, parse_follow_ups};
@@ -22,8 +22,9 @@ use crate::model::{CatchUp, Definition, OverlapPolicy, Placement, Span, Spec, Ti
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleDto {
-    /// `group.name`, or just `name` for the group `DEFAULT`. The group is the application that the
-    /// schedule's runs belong to. Write `group@name` if the group contains a dot.
+    /// The schedule ID: `group.name`, or just `name` for the group `DEFAULT`. The group is the
+    /// application that the schedule's runs belong to. Write `group@name` if the group contains a
+    /// dot.
     #[schema(example = "shop.report")]
     pub id: Option<String>,
     /// Cron expressions: Unix (5 fields), Quartz (6 or 7 fields), macros such as `@daily`, or
@@ -31,7 +32,8 @@ pub struct ScheduleDto {
     #[serde(default)]
     #[schema(example = json!(["0 30 9 ? * MON-FRI"]))]
     crons: Vec<String>,
-    /// A fixed interval, such as `90s` or `90s phase 10s`.
+    /// Run at a fixed interval, such as `90s`. Adding a phase, as in `90s phase 10s`, shifts every
+    /// run by that offset.
     every: Option<String>,
     /// A single time at which to run.
     at: Option<Time>,
@@ -47,7 +49,9 @@ pub struct ScheduleDto {
     /// if one of the fields starts with `*`.
     #[schema(value_type = Option<String>)]
     day_rule: Option<DayRule>,
-    /// Daylight saving time handling: `{"gap": "skip" | "after", "overlap": "once" | "twice"}`
+    /// Daylight saving time handling: `{"gap": "skip" | "after", "overlap": "once" | "twice"}`. A
+    /// run at a local time that the clocks skip (`gap`) is dropped, or starts right after the jump.
+    /// A run at a local time that occurs twice (`overlap`) starts once or twice.
     #[serde(default)]
     #[schema(value_type = Object)]
     dst: Dst,
@@ -55,7 +59,8 @@ pub struct ScheduleDto {
     #[serde(default)]
     #[schema(value_type = Object)]
     exclude: ExclusionSpec,
-    /// Named calendars to apply: `{"except": ["holidays"], "then": "skip" | "next_day"}`
+    /// Named calendars on whose days and hours the schedule does not run, and whether such a run is
+    /// skipped or moved to the next day: `{"except": ["holidays"], "then": "skip" | "next_day"}`
     #[schema(value_type = Option<Object>)]
     calendars: Option<CalendarsSpec>,
     start: Option<Time>,
@@ -66,7 +71,8 @@ pub struct ScheduleDto {
     /// `skip`, `queue_one`, `queue_all` or `cancel_running`.
     #[schema(value_type = Option<String>)]
     overlap: Option<OverlapPolicy>,
-    /// The maximum number of queued runs under `queue_all`. The default and upper limit is 1,000.
+    /// The maximum number of runs that may wait for an earlier run to finish when `overlap` is
+    /// `queue_all`. The default and upper limit is 1,000.
     queue_max: Option<u32>,
     /// The catch-up policy for missed occurrences: `"skip"`, `"once"` (the default) or `{"all":
     /// {"window": "1h", "max": 100, "pace": "100ms"}}`.
@@ -84,16 +90,19 @@ pub struct ScheduleDto {
     #[serde(default, deserialize_with = "optional_object")]
     retry: Option<RetryDto>,
     accept_timeout: Option<Span>,
-    /// Which node executes the runs. Defaults to the nodes' configuration.
+    /// The rule that selects which node executes the runs. Defaults to the rule in the nodes'
+    /// settings.
     placement: Option<Placement>,
     /// A follow-up task, submitted when a run is done. It must not have an `id`, because each run
     /// generates its own.
     #[serde(default, deserialize_with = "optional_object")]
     on_success: Option<Box<TemplateDto>>,
-    /// A follow-up task, submitted when a run becomes dead. It must not have an `id`.
+    /// A follow-up task, submitted when a run fails permanently (becomes dead). It must not have an
+    /// `id`.
     #[serde(default, deserialize_with = "optional_object")]
     on_failure: Option<Box<TemplateDto>>,
-    /// The expected current version, as an alternative to `If-Match`.
+    /// If set, the update only succeeds if this is the schedule's current version. An alternative
+    /// to the `If-Match` header.
     pub version: Option<u32>,
 }
 
@@ -242,7 +251,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api::schedules::stored_timing::parse_plan;
+    use crate::api::schedules::timing_rules_conversion::parse_plan;
     use crate::model::{Body, Target, Version};
 
     fn parse_definition(text: &str) -> Result<(Definition, Plan, Spec), Problem> {
@@ -282,8 +291,8 @@ mod tests {
         let (definition, ..) = parse_definition(text).unwrap();
         assert_eq!(definition.params.as_deref(), Some(r#"{"a": 1}"#));
         let view = definition_json("shop.report", &version(definition));
-        // The body is derived from `params`. The view omits it, so that sending the view back with
-        // other `params` also updates the body.
+        // The HTTP body was generated from `params`, so the API response must omit it. A client
+        // that edits `params` and sends the definition back then gets a newly generated body.
         assert_eq!(view["target"]["http"]["body"], Value::Null);
         assert_eq!(view["catch_up"]["all"]["max"], 100);
         let reparsed = view.to_string();

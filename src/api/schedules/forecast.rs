@@ -13,7 +13,7 @@ use std::time::Duration;
 use utoipa::ToSchema;
 
 use super::run_history::select_schedules;
-use super::stored_timing::parse_plan;
+use super::timing_rules_conversion::parse_plan;
 use crate::api::request::Api;
 use crate::api::request::propose_events::{json, unexpected_outcome};
 use crate::api::wire_format::error_response::{ApiResult, Problem};
@@ -63,15 +63,17 @@ struct TaskCounts {
 struct PlanEntry {
     born: u64,
     version: u32,
-    /// The schedule's timing rules: `None` if not parsed yet; `Some(None)` if they are invalid, so
-    /// that it never runs.
+    /// The schedule's timing rules: `None` if not parsed yet; `Some(None)` if they are invalid, in
+    /// which case the schedule never runs.
     plan: Option<Option<Plan>>,
-    /// Runs of this version so far, which count towards `max_runs`.
+    /// The number of times that the schedule's current version has run, which counts towards its
+    /// `max_runs` limit.
     runs: u64,
     next: Option<Time>,
-    /// Occurrence counts by [`MIN_BUCKET`] bucket number.
+    /// The number of occurrences in each time bucket, keyed by the bucket's start time divided by
+    /// [`MIN_BUCKET`].
     buckets: BTreeMap<u64, u64>,
-    /// All buckets before this one have been counted.
+    /// Occurrences have been counted for every time bucket with a number below this one.
     counted: u64,
 }
 
@@ -83,7 +85,7 @@ pub struct ForecastView {
     /// The counts are complete up to this time. If it is earlier than requested, the forecast is
     /// still being computed; repeat the request.
     pub until: Time,
-    /// The width of each bucket in `stretches`.
+    /// The length of time that each bucket of the forecast covers.
     #[schema(value_type = String)]
     pub step: Span,
     pub stretches: Vec<ForecastBucket>,
@@ -285,7 +287,8 @@ impl PlanEntry {
         self.plan.as_ref()?.as_ref()
     }
 
-    /// Advances to `now`: refreshes the next occurrence and drops the buckets before `first`.
+    /// Updates the schedule's cached next occurrence if it is no longer after `now`, and drops the
+    /// counts of time buckets numbered below `first`.
     fn advance(&mut self, now: Time, first: u64) {
         if self.next.is_none_or(|next| next <= now) {
             let next = self
@@ -302,7 +305,8 @@ impl PlanEntry {
         }
     }
 
-    /// Counts the occurrences in all buckets before `upto`.
+    /// Counts the schedule's occurrences in the time buckets numbered `first..upto`, skipping
+    /// buckets that are already counted.
     fn count(&mut self, first: u64, upto: u64) {
         let from = self.counted.max(first);
         let mut buckets = std::mem::take(&mut self.buckets);

@@ -27,7 +27,7 @@ pub struct BackfillDto {
     pace: Option<Span>,
 }
 
-/// The entries added to the run history.
+/// The entries that a manual run or backfill added to the schedule's run history.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Asked)]
 pub struct CreatedRuns {
@@ -107,7 +107,8 @@ impl Api {
         pace: Span,
         by: By,
     ) -> RunSchedule {
-        // Take a random tag from the last 16 digits of a UUIDv7; its first digits are a timestamp.
+        // Generate a random idempotency key (`tag`) for the event. Use the last 16 digits of a
+        // UUIDv7, because its first digits are a timestamp.
         let uuid: String = (self.new_id)().chars().filter(|c| *c != '-').collect();
         let tag = uuid.get(uuid.len().saturating_sub(16)..).unwrap_or(&uuid);
         RunSchedule {

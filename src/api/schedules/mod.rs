@@ -14,5 +14,5 @@ pub(crate) mod run_history_audit;
 pub(crate) mod schedule_crud;
 pub(crate) mod schedule_response;
 pub(crate) mod schedule_target;
-pub(crate) mod stored_timing;
-pub(crate) mod validate;
+pub(crate) mod timing_rules_conversion;
+pub(crate) mod validate_and_dry_run;

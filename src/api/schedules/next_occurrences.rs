@@ -10,22 +10,22 @@ use utoipa::ToSchema;
 use super::calendar_lookup::CalendarSet;
 use super::resolve_id::ScheduleId;
 use super::run_history::select_schedules;
-use super::stored_timing::parse_plan;
+use super::timing_rules_conversion::parse_plan;
 use crate::api::request::Api;
 use crate::api::request::propose_events::{json, unexpected_outcome};
 use crate::api::wire_format::error_response::ApiResult;
-use crate::api::wire_format::lenient::OpenEnum;
+use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
 use crate::api::wire_format::url_params::Params;
 use crate::calendar::{Effect, Forecast, Jump, Plan, forecast, preview, tz_version};
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Span, Time};
 
-/// How far ahead DST transitions are reported.
+/// How far into the future the preview of a schedule reports daylight saving time changes.
 const DST_PREVIEW_SPAN: Span = Span::days(366);
 const DEFAULT_FORECAST_SPAN: Span = Span::days(1);
-/// Maximum span of a peak forecast.
+/// Maximum time range that one request may search for load peaks.
 const MAX_FORECAST_SPAN: Span = Span::days(366);
-/// Number of peak seconds listed in a forecast.
+/// How many of the busiest seconds (those with the most schedule occurrences) a response lists.
 const MAX_PEAKS: usize = 20;
 /// Default number of occurrences to list.
 const DEFAULT_COUNT: usize = 10;
@@ -41,10 +41,12 @@ pub struct NextOccurrences {
     pub tz_version: Cow<'static, str>,
     pub from: Time,
     pub fires: Vec<NextOccurrence>,
-    /// The first occurrences in the same period that calendars exclude.
+    /// The first few occurrences in the listed period that will not run because a calendar (such as
+    /// holidays) excludes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<ExcludedOccurrence>,
-    /// Notes on how expressions were interpreted, where other cron implementations differ.
+    /// Notes on how the schedule's cron expressions were interpreted, in cases where other cron
+    /// implementations would differ.
     pub notes: Vec<String>,
     /// The DST transitions (UTC offset changes) that affect the schedule, and their effects.
     #[schema(value_type = Vec<Object>)]
@@ -61,7 +63,7 @@ pub struct NextOccurrence {
     /// The local time in the schedule's time zone.
     pub local: String,
     pub weekday: Cow<'static, str>,
-    /// The calendar that moved the occurrence.
+    /// If the occurrence was moved from a day that a calendar excludes: the name of that calendar.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub calendar: Option<Arc<str>>,
@@ -77,7 +79,8 @@ pub struct ExcludedOccurrence {
     pub calendar: Arc<str>,
 }
 
-/// The busiest seconds across all schedules; see [`Forecast`].
+/// The upcoming seconds in which the most occurrences are due, across all schedules; see
+/// [`Forecast`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PeaksView {
     pub from: Time,

@@ -51,8 +51,9 @@ pub async fn patch(
 }
 
 impl Api {
-    /// Applies the patch to the current definition and builds the event for the next version,
-    /// conditional on the version that was read.
+    /// Applies the patch to the schedule's current definition, and builds the event that saves the
+    /// result as a new version. The event is rejected if the schedule has changed since it was
+    /// read.
     pub(super) fn patch_event(
         &self,
         schedule: &Schedule,
@@ -73,8 +74,8 @@ impl Api {
         let if_version = dto.version;
         let (mut definition, _) = self.validate_update(dto, &schedule.id, Some(schedule))?;
         if merged == current {
-            // The patch changed nothing. Reuse the stored definition, because validation fills in
-            // defaults, which would otherwise create a new version.
+            // The patch changed nothing, so reuse the stored definition. The newly validated one
+            // may have extra defaults filled in, and would needlessly be saved as a new version.
             definition = version.definition.clone();
         }
         Ok(PutSchedule {

@@ -39,8 +39,9 @@ impl FromRequestParts<Arc<Api>> for ScheduleId {
     }
 }
 
-/// Returns every stored id that `text` can mean, one per way of splitting it into group and name,
-/// shortest group first. Never empty.
+/// Returns every stored schedule id that `text` could refer to, shortest group first. An id has the
+/// form `group.name` and a group may itself contain dots, so there is one candidate per way of
+/// splitting `text`. Never empty.
 pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
     let mut ids = vec![schedule_id(text)?];
     if !text.contains(GROUP_SEPARATOR) {
@@ -52,24 +53,25 @@ pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
     Ok(ids)
 }
 
-/// The properties by which the possible readings of an ambiguous schedule id are ranked.
+/// What is known about one schedule that an ambiguous id could refer to. Used to choose among
+/// several such schedules.
 struct Candidate {
     /// Whether the caller may change schedules in this id's application.
     in_scope: bool,
-    /// A schedule has this id, possibly a deleted one.
+    /// Whether a schedule with this id exists. A deleted schedule counts too.
     exists: bool,
     live: bool,
 }
 
 impl Api {
-    /// Returns the stored id under which to create the schedule `text`. Repeating the request
-    /// yields the same id.
+    /// Returns the id under which to store a new schedule that the client named `text`. Repeating
+    /// the request yields the same id.
     pub(super) async fn new_schedule_id(&self, text: &str, by: &By) -> Result<Arc<str>, Problem> {
         let rank = |c: Candidate| (c.in_scope, c.live);
         let id = self.best_candidate(text, by, false, rank).await?;
         if id.contains(GROUP_SEPARATOR) {
-            // Nodes on older releases do not understand `group@name`, and would put the schedule's
-            // runs into the wrong application.
+            // An id of the form `group@name` requires all nodes to be upgraded. Older releases do
+            // not understand it, and would put the schedule's runs into the wrong application.
             self.require_level(Level::SAFETY)?;
         }
         Ok(id)
@@ -98,8 +100,8 @@ impl Api {
         self.best_candidate(text, by, local, rank).await
     }
 
-    /// Returns the highest-ranked stored id that `text` can mean. Ties go to the id with the
-    /// shortest group.
+    /// The schedule id `text` can be split into group and name at any of its dots. Returns the
+    /// stored id for the split that `rank` scores highest. Ties go to the shortest group.
     async fn best_candidate<R: Ord>(
         &self,
         text: &str,

@@ -32,16 +32,18 @@ pub struct OccurrenceView {
     /// What caused the run: `planned`, `manual` or `backfill`.
     #[schema(value_type = String)]
     pub cause: Cow<'static, str>,
-    /// `fired`, `late`, `skipped`, `coalesced`, `missed`, `cancelled` or `queued`.
+    /// What happened to the occurrence: `fired` (its task was created on time), `late` (created
+    /// late), `skipped`, `coalesced` (merged into another occurrence), `missed`, `cancelled` or
+    /// `queued` (waiting for an earlier run to finish).
     pub outcome: Cow<'static, str>,
     pub reason: Option<Cow<'static, str>>,
     /// The calendar that excluded or moved the occurrence.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub calendar: Option<Arc<str>>,
-    /// When the outcome was decided.
+    /// When the cluster decided what to do with this occurrence, such as running or skipping it.
     pub decided: Time,
-    /// The log index at which the outcome was decided.
+    /// The Raft log index at which the cluster decided what to do with this occurrence.
     pub index: u64,
     /// The task created for this occurrence.
     pub task: Option<RunKey>,
@@ -78,7 +80,8 @@ pub struct RunDetails {
     pub error: Option<Arc<str>>,
     #[schema(required = false)]
     pub attempts: Vec<AttemptView>,
-    /// Whether the task has been purged. Its history is retained for a while longer.
+    /// Whether the finished task has been purged from the cluster's state. Its event history is
+    /// retained for a while longer.
     #[schema(required = false)]
     pub retired: bool,
 }
@@ -92,7 +95,7 @@ pub struct RunHistoryPage {
     pub next: Option<u64>,
     /// The number of occurrences since the schedule was created, by outcome.
     pub totals: BTreeMap<String, u64>,
-    /// Entries for occurrences before this time have been evicted.
+    /// The run history no longer holds the entries for occurrences before this time.
     pub kept_from: Option<Time>,
     /// The schedule has been processed up to this time: every earlier occurrence has a recorded
     /// outcome.
@@ -104,8 +107,8 @@ pub struct ScheduleRuns {
     pub runs: Vec<ScheduleRun>,
 }
 
-/// The result of an audit: what was compared, and where the run history differs from the
-/// definitions.
+/// The result of a run history audit, which recomputes when schedules should have run and compares
+/// that with what was recorded.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Audit)]
 pub struct AuditView {

@@ -1,11 +1,11 @@
-//! Audits a schedule's run history by recomputing the occurrences of every version and comparing
-//! them with what was recorded.
+//! Audits a schedule's run history by recomputing the occurrences of every version of the schedule
+//! and comparing them with what was recorded.
 //!
 //! There are two checks:
 //!
-//! * The number of occurrences and the sum of their hashes are compared over the whole lifetime of
-//!   each version. This covers history entries that have been evicted.
-//! * The entries that remain are compared one by one.
+//! * The schedule keeps a count of each version's occurrences and a sum of their hashes. Comparing
+//!   these totals also covers old occurrences whose history entries have been deleted.
+//! * The history entries that remain are compared one by one.
 
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -13,16 +13,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::stored_timing::parse_plan;
+use super::timing_rules_conversion::parse_plan;
 use crate::calendar::Plan;
 use crate::model::limits::{OCCURRENCES_ENUMERATED_MAX, OCCURRENCES_LISTED_MAX};
 use crate::model::{Cause, Fate, Fire, Schedule, Span, Time, Version, proof_with};
 
-/// Occurrences more recent than this may not have been processed yet, for example during a leader
-/// change.
+/// The audit ignores occurrences more recent than this, because the cluster may not have processed
+/// them yet, for example during a leader change.
 pub const GRACE: Span = Span::seconds(5);
 
-/// A discrepancy between a schedule's run history and its definitions.
+/// A discrepancy between a schedule's recorded run history and the times at which it should have
+/// run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AuditFinding)]
 pub struct AuditFinding {
@@ -48,14 +49,16 @@ pub struct AuditFinding {
 #[schema(as = Compared)]
 pub struct AuditReport {
     pub schedules: u64,
-    /// The number of occurrences that should have an outcome.
+    /// The number of occurrences that the schedules' definitions call for, each of which should
+    /// have a recorded outcome.
     pub expected: u64,
     pub outcomes: BTreeMap<Cow<'static, str>, u64>,
-    /// The number of occurrences verified only by count and hash sum, because their history entries
-    /// were evicted.
+    /// The number of occurrences whose run history entries are no longer kept. They were only
+    /// verified in aggregate, by comparing their count and the sum of their hashes.
     pub by_count_only: u64,
-    /// Unverified versions: they have too many occurrences to enumerate in one request, so only
-    /// their remaining history entries were compared.
+    /// The schedule versions that could not be fully verified, because they have too many
+    /// occurrences to recompute in one request. Only the run history entries that are still kept
+    /// were checked.
     pub unproven: Vec<String>,
     /// The number of discrepancies; 0 means that the run history is verified.
     #[serde(rename = "differences")]
@@ -90,7 +93,8 @@ impl AuditReport {
 /// `report`.
 pub fn audit(schedule: &Schedule, from: Time, to: Time, report: &mut AuditReport) {
     report.schedules += 1;
-    // History entries for earlier occurrences may have been evicted.
+    // The run history is complete only from this time on. Entries for earlier occurrences may have
+    // been deleted.
     let retained_from = Time(schedule.lost.0 + 1);
     for version in &schedule.versions {
         let plan = match parse_plan(&schedule.id, &version.definition) {
@@ -124,8 +128,8 @@ pub fn audit(schedule: &Schedule, from: Time, to: Time, report: &mut AuditReport
     }
 }
 
-/// Compares the recorded and recomputed number of occurrences, and the sum of their hashes, over
-/// everything that this version has planned so far.
+/// Recomputes all past occurrences of this schedule version, and compares their count and the sum
+/// of their hashes with the totals that the schedule has recorded.
 fn check_totals(schedule: &Schedule, version: &Version, plan: &Plan, report: &mut AuditReport) {
     let end = version
         .until
@@ -151,7 +155,8 @@ fn check_totals(schedule: &Schedule, version: &Version, plan: &Plan, report: &mu
     }
 }
 
-/// Checks that occurrences and history entries in the range match one to one.
+/// Checks that each occurrence of the schedule in the time range has exactly one run history entry,
+/// and that there are no other entries.
 fn check_entries(
     schedule: &Schedule,
     version: &Version,
@@ -166,15 +171,15 @@ fn check_entries(
         .fires
         .iter()
         .filter(|f| f.cause == Cause::Planned && f.version == version.number);
-    // Ignore entries after the version was superseded. They can only come from runs that started
-    // early because a clock was ahead.
+    // Ignore occurrences due after this schedule version was replaced. They exist only if a fast
+    // clock started them before the replacement.
     let last = version.until.unwrap_or(to).min(to);
     let version_entries = version_entries.filter(|f| f.planned >= from && f.planned <= last);
     let (withdrawn, decided): (Vec<&Fire>, _) =
         version_entries.partition(|f| f.fate == Fate::Cancelled);
     for entry in decided.into_iter().chain(withdrawn) {
-        // After a clock correction, an occurrence can be cancelled and planned again. Count only
-        // the new entry.
+        // After a clock correction, an occurrence can be cancelled and then scheduled again, which
+        // leaves two run history entries. Ignore the cancelled one.
         if entry.fate == Fate::Cancelled && entries.contains_key(&entry.planned) {
             continue;
         }
@@ -228,8 +233,8 @@ mod tests {
     use crate::calendar::PlanSpec;
     use crate::model::{CatchUp, Definition, OverlapPolicy};
 
-    /// Returns a schedule that runs every second, planned up to 100 s, with a consistent run
-    /// history.
+    /// Returns a schedule that runs every second, with a correct run history for all occurrences up
+    /// to time 100 s.
     fn consistent_schedule() -> Schedule {
         let every = PlanSpec {
             every: Some("1s".to_owned()),
@@ -332,7 +337,8 @@ mod tests {
         let mut schedule = consistent_schedule();
         schedule.versions[0].proof ^= 1;
         assert_eq!(findings(&schedule, 100_000), [("count", None)]);
-        // A long outage produces one finding, not thousands.
+        // Audit far past the last processed occurrence, as after a long outage. That must produce
+        // one finding, not one per unprocessed occurrence.
         assert_eq!(
             findings(&consistent_schedule(), 900_000),
             [("behind", Some(Time(101_000)))],

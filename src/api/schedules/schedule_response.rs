@@ -11,9 +11,9 @@ use utoipa::{PartialSchema, ToSchema};
 
 use super::calendar_lookup::CalendarSet;
 use super::definition_request::{CatchUpDto, ScheduleDto};
-use super::stored_timing::{implicit_day_rule, parse_plan};
+use super::timing_rules_conversion::{implicit_day_rule, parse_plan};
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::api::wire_format::lenient::{
+use crate::api::wire_format::forward_compatible_parsing::{
     FieldReader, OpenEnum, RawFields, deserialize_fields, parse_lenient,
 };
 use crate::api::wire_format::task_request::{RetryDto, TemplateDto};
@@ -25,7 +25,8 @@ use crate::model::{
     Version,
 };
 
-/// A definition in a form that can be sent back unchanged. Secret headers are masked.
+/// A schedule's definition in a response. A client can send it back unchanged in an update. The
+/// values of secret headers are masked.
 #[derive(Clone, Debug, Serialize)]
 pub struct DefinitionView {
     /// The timing fields, such as `crons` and `zone`.
@@ -66,19 +67,21 @@ deserialize_fields!(DefinitionView {
 });
 
 impl DefinitionView {
-    /// Returns the timing fields of the plan that this version can read.
+    /// Parses the schedule's timing fields, such as `crons` and `zone`. Fields that this release
+    /// does not understand are ignored.
     pub fn plan_spec(&self) -> PlanSpec {
         let spec = to_raw_value(&self.plan).and_then(parse_lenient);
         spec.unwrap_or_default()
     }
 
-    /// Returns the named calendars that the plan refers to.
+    /// Returns the named calendars (such as holidays) that the schedule uses.
     pub fn calendars(&self) -> Option<CalendarsSpec> {
         parse_lenient(self.plan.get("calendars")?.clone()).ok()
     }
 }
 
-/// Uses the schema of the request type, but allows additional fields.
+/// Documents this response type with the OpenAPI schema of the schedule request type, but allows
+/// additional fields.
 impl PartialSchema for DefinitionView {
     fn schema() -> RefOr<Schema> {
         let mut schema = ScheduleDto::schema();
@@ -125,7 +128,8 @@ impl ScheduleTargetView {
                 http: fields.lenient("http")?,
             }
         } else if fields.contains("queue") || !fields.contains("invoke") {
-            // An unknown type of target is read as a `TargetDto` without a queue.
+            // This branch also handles a target type that this release does not know, which is
+            // parsed as a `TargetDto` with no queue set.
             ScheduleTargetView::Queue(fields.flatten_lenient("target")?)
         } else if fields.contains("url") {
             ScheduleTargetView::Remote {
@@ -163,7 +167,8 @@ pub struct ScheduleView {
     pub next: Option<Time>,
     /// The next occurrence in the schedule's time zone, with the weekday.
     pub next_local: Option<String>,
-    /// Notes on how expressions were interpreted, where other cron implementations differ.
+    /// Notes on how the schedule's cron expressions were interpreted, in cases where other cron
+    /// implementations would differ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// If the schedule cannot run because its timing rules cannot be parsed, the error.
@@ -262,8 +267,9 @@ pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionVie
         },
         (Target::Queue(work), _) => {
             let mut target = task_response::target_dto(Target::Queue(work))?;
-            // Omit a payload that is derived from `params`, so that sending the view back with
-            // other `params` also updates the payload.
+            // If the queue payload is just a copy of `params`, leave it out of the response. A
+            // client that edits `params` and sends the definition back then gets an updated payload
+            // too.
             let params = definition.params.as_deref();
             target.payload = target
                 .payload
@@ -272,8 +278,8 @@ pub fn definition_view(id: &Arc<str>, version: &Version) -> Result<DefinitionVie
             ScheduleTargetView::Queue(Box::new(target))
         }
         (Target::Http(mut http), None) => {
-            // Omit a body that is derived from `params`, so that sending the view back with other
-            // `params` also updates the body.
+            // If the HTTP body was generated from `params`, leave it out of the response. A client
+            // that edits `params` and sends the definition back then gets an updated body too.
             let params = definition.params.as_deref();
             if matches!(&http.body, Body::Json(body) if Some(&**body) == params) {
                 http.body = Body::Empty;
@@ -333,7 +339,7 @@ pub struct VersionView {
     /// The principal that created this version.
     #[schema(value_type = String)]
     pub by: By,
-    /// The type of change that created this version.
+    /// How this version of the schedule came about: `created`, `changed` or `reverted to N`.
     #[schema(value_type = String)]
     pub why: Arc<str>,
     pub index: u64,
@@ -341,7 +347,8 @@ pub struct VersionView {
     pub from: Time,
     /// The version applies to occurrences up to this time.
     pub until: Option<Time>,
-    /// The number of this version's occurrences that have an outcome.
+    /// The number of occurrences that have been processed (run, skipped and so on) under this
+    /// version of the schedule.
     pub occurrences: u64,
     /// The fields that differ from the previous version, each as `[old, new]`.
     #[schema(value_type = Option<BTreeMap<String, Vec<Object>>>)]
@@ -428,8 +435,9 @@ pub fn schedule_status(schedule: &Schedule, now: Time) -> ScheduleStatus {
     }
 }
 
-/// Returns the time from which to list upcoming occurrences: the latest of `now`, the time already
-/// planned up to, and the start of the current version.
+/// Returns the time after which the schedule's upcoming occurrences lie: the latest of `now`, the
+/// time up to which occurrences have already been processed, and the start of the schedule's
+/// current version.
 fn upcoming_after(schedule: &Schedule, now: Time) -> Time {
     let from = schedule.version().map_or(Time(0), |version| version.from);
     schedule.watermark.max(now).max(from)
@@ -500,7 +508,8 @@ pub fn schedule_view(
     })
 }
 
-/// Returns the number of planned occurrences by outcome.
+/// Returns how many of the schedule's occurrences so far had each outcome, such as `fired` or
+/// `skipped`.
 pub fn totals(schedule: &Schedule) -> BTreeMap<String, u64> {
     let named = |(fate, n): (Fate, u64)| match fate.names() {
         ("skipped", Some(reason)) => (format!("skipped_{reason}"), n),

@@ -20,8 +20,8 @@ use crate::model::{
 #[serde(deny_unknown_fields)]
 pub struct ScheduleTarget {
     http: Option<HttpDto>,
-    /// A handler call such as `bean.method("a", true, 2L, 3D, 4)`. With `url`, it is sent as JSON
-    /// with typed arguments.
+    /// A handler call in Java-like syntax, such as `bean.method("a", true, 2L, 3D, 4)`. If `url` is
+    /// set too, the call is sent to that URL as JSON with typed arguments.
     #[schema(example = "demoTask.run(\"a\", 2L)")]
     invoke: Option<String>,
     url: Option<String>,
@@ -37,7 +37,8 @@ pub struct ScheduleTarget {
 }
 
 impl ScheduleTarget {
-    /// Converts a queue target, passing `params` as the handler parameters or the default payload.
+    /// Converts a target that names a queue. The schedule's `params` are passed to the handler if
+    /// the target has `invoke`; otherwise they become the payload, unless one is set.
     fn into_queue_target(
         self,
         params: Option<&str>,
@@ -69,7 +70,8 @@ impl ScheduleTarget {
         Ok((invoke, target.into_target()?))
     }
 
-    /// Returns the handler invocation, if any, and the target to store.
+    /// Converts the schedule's target into the target of its tasks. Also returns the text of the
+    /// `invoke` handler call, if there is one.
     pub fn into_target(
         self,
         params: Option<&str>,
@@ -162,8 +164,9 @@ fn invocation_body(
     };
     let sent =
         serde_json::to_string(&sent).map_err(|e| SpecError::new("target.invoke", e.to_string()))?;
-    // Older releases reformatted the parameters. Reuse an equivalent stored body, so that resending
-    // a schedule is idempotent.
+    // If the schedule's stored request body is equivalent to the new one, keep it. Older releases
+    // formatted `params` differently, and resending an unchanged schedule must not create a new
+    // version.
     let stored = stored.filter(|stored| stored.params.as_deref() == params);
     let stored = stored.and_then(|stored| Spec::decode(&stored.task).ok());
     Ok(match stored.as_ref().and_then(|spec| spec.target.http()) {

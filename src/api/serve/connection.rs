@@ -28,8 +28,8 @@ use crate::api::serve::Limits;
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::raft::Duplex;
 
-/// Time limit for a connection that was accepted over the connection limit, and for a client to
-/// react to a graceful close.
+/// How long a connection may stay open if it was accepted for health checks only, because the
+/// connection limit was reached. Also how long a client gets to react to a graceful close.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Request extension with the client's address.
@@ -56,8 +56,9 @@ struct RequestHandler {
     slot: Arc<ConnectionSlot>,
 }
 
-/// A connection's permit. A connection accepted over the limit may only make health checks; for any
-/// other request, it is upgraded to a regular permit if one becomes free in time.
+/// Holds a connection's permit under the connection limit. A connection accepted beyond the limit
+/// has a permit for health checks only. If it sends any other request, it waits briefly for a
+/// regular permit.
 struct ConnectionSlot {
     limiter: Arc<ConnectionLimiter>,
     client_ip: IpAddr,
@@ -70,7 +71,8 @@ impl ConnectionSlot {
         permit.is_overflow()
     }
 
-    /// Returns whether the connection has a regular permit, waiting briefly for one if necessary.
+    /// Returns whether the connection may serve all requests. One that was accepted beyond the
+    /// connection limit, for health checks only, first waits briefly for a regular permit.
     async fn try_upgrade(&self) -> bool {
         if self.is_overflow()
             && let Some(regular) = self.limiter.acquire_regular(self.client_ip).await
@@ -218,8 +220,9 @@ impl RequestHandler {
             Some(problem) => problem.into_response(),
             None => self.route(request).await,
         };
-        // HTTP/2 has no `Connection: close` header, so a restricted HTTP/2 connection is closed by
-        // `SHORT_TIMEOUT` instead.
+        // Tell the client to close a restricted connection (over the connection limit, or plain
+        // HTTP on a TLS port). HTTP/2 has no `Connection: close` header, so such a connection is
+        // closed after `SHORT_TIMEOUT` instead.
         if self.restriction.is_some() && version < Version::HTTP_2 {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
@@ -241,8 +244,8 @@ impl RequestHandler {
     }
 }
 
-/// Tracks a connection's requests. Traffic alone does not show activity, because a client can
-/// answer pings forever.
+/// Tracks a connection's requests, to detect when it is idle. Watching for traffic is not enough,
+/// because a client can answer HTTP/2 pings forever without sending a request.
 #[derive(Default)]
 struct RequestActivity {
     started: AtomicU64,

@@ -12,8 +12,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// Number of connections accepted over the limit, for health checks only. Beyond these, connections
 /// wait in the listen backlog.
 const OVERFLOW_PERMITS: usize = 64;
-/// How long a connection accepted over the limit waits for a regular permit when it requests more
-/// than a health check.
+/// A connection accepted beyond the connection limit may only make health checks. If it sends
+/// another request, it waits this long for a regular connection permit.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The connection permits of one listener.
@@ -54,8 +54,8 @@ impl ConnectionLimiter {
         Arc::clone(&self.overflow).acquire_owned().await.ok()
     }
 
-    /// Returns a regular permit if one is available for this address, and otherwise the reserved
-    /// overflow permit.
+    /// Assigns a permit to a new connection. It gets a regular permit if the connection limits
+    /// allow; otherwise it keeps `overflow`, a permit that only allows health checks.
     pub fn admit(
         self: &Arc<Self>,
         client_ip: IpAddr,
@@ -68,7 +68,8 @@ impl ConnectionLimiter {
             })
     }
 
-    /// Waits a limited time for a regular permit for this address.
+    /// Waits a limited time until the total and per-address connection limits allow another
+    /// connection from `client_ip`, and returns its permit.
     pub async fn acquire_regular(self: &Arc<Self>, client_ip: IpAddr) -> Option<ConnectionPermit> {
         let found = async {
             loop {

@@ -17,8 +17,8 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Fires after `limit` without activity. Recording activity is a single store; the timer is only
-/// re-armed when it fires early.
+/// A timer that fires after `limit` without activity. To keep it cheap, recording activity only
+/// stores the time; if the underlying sleep then ends too early, it is restarted for the remainder.
 struct IdleTimer {
     limit: Duration,
     last: Instant,
@@ -102,13 +102,14 @@ const PREFACE_BYTES: usize = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len();
 pub struct IdleStream<S> {
     inner: S,
     idle_timer: IdleTimer,
-    /// Bytes of the preface that have not been received yet.
+    /// How many more bytes must arrive before hyper can detect the HTTP version.
     preface_remaining: usize,
     idle: Duration,
 }
 
 impl<S> IdleStream<S> {
-    /// Uses the timeout `first` until the preface has arrived, and `idle` afterwards.
+    /// Wraps a stream. The timeout `first` applies until enough bytes have arrived to detect the
+    /// HTTP version, and `idle` applies afterwards.
     pub fn new(inner: S, first: Duration, idle: Duration) -> IdleStream<S> {
         IdleStream {
             inner,
@@ -166,7 +167,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for IdleStream<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // Writing a response implies that the HTTP version is known.
+        // The server is writing a response, so it has detected the HTTP version. Switch from the
+        // initial timeout to the idle timeout.
         self.record_received(PREFACE_BYTES);
         let poll = Pin::new(&mut self.inner).poll_write(context, bytes);
         self.with_timeout(poll, context)

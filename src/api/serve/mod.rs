@@ -50,13 +50,14 @@ pub struct Limits {
     pub connections: usize,
     /// Maximum concurrent connections per client address; 0 means three quarters of the total.
     pub connections_per_address: usize,
-    /// Timeout for the first byte and for a request head, and also the keep-alive timeout. Exceeds
-    /// the 60 s that common load balancers use, because closing a connection that they are reusing
-    /// loses a request.
+    /// Timeout for the first byte and for a request head, and also the keep-alive timeout. It
+    /// should exceed the 60 s idle timeout of common load balancers: if the server closes a
+    /// connection just as a load balancer reuses it, the request is lost.
     pub head: Duration,
     /// Maximum gap between two chunks of a request body.
     pub body: Duration,
-    /// Maximum time without traffic in either direction. Longer than any `?wait=`.
+    /// Maximum time without traffic in either direction. Longer than any request may wait for a
+    /// task with `?wait=`.
     pub idle: Duration,
     /// How long requests in flight may take to finish at shutdown.
     pub grace: Duration,
@@ -271,7 +272,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn closes_slow_connections() {
-        // A paused clock jumps to the next timer even while I/O is pending: keep its steps small.
+        // Tokio's paused clock jumps to the next timer even while I/O is pending. Keep a short
+        // timer running, so that time advances in small steps.
         tokio::spawn(async {
             loop {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -279,8 +281,8 @@ mod tests {
         });
 
         let (address, _stop, _server) = start().await;
-        // No bytes, a partial protocol preface, or a partial head: the server closes each
-        // connection.
+        // The server must close a connection whose client goes silent after sending nothing, part
+        // of the HTTP/2 preface, or part of a request head.
         for text in ["", "P", "PRI * HT", "GET /slow HT"] {
             let response = tokio::time::timeout(Duration::from_secs(5), send(address, text));
             let response = response.await.expect("the connection should be closed");

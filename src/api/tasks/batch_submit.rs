@@ -23,11 +23,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::ndjson_reader::{LineItem, LineReader};
 use crate::api::request::Api;
+use crate::api::request::abort_on_revocation::Grant;
+use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::{
     PreparedSubmit, TaskWrite, into_outcome, into_task_write,
 };
-use crate::api::request::submitter_identity::Submitter;
-use crate::api::request::token_revocation::Grant;
 use crate::api::wire_format::error_response::ProblemView;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::request_body;
@@ -43,7 +43,8 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// Maximum number of result chunks buffered until the client reads them.
 const MAX_BUFFERED_CHUNKS: usize = 256;
 
-/// The result of a successfully submitted line. A failed line yields a problem instead.
+/// The response line for a task in the batch that was submitted successfully. A task that failed
+/// gets an error object instead.
 #[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct BatchLine {
     /// 201 if the task is new; 200 if it already existed with the same content.
@@ -56,7 +57,8 @@ pub struct BatchLine {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum BatchResult {
-    // Must come first, because a problem can have all the fields of a `BatchLine`.
+    // This variant must come first: serde tries the variants in order, and an error object can have
+    // all the fields of a `BatchLine`.
     Rejected(Box<ProblemView<'static>>),
     Accepted(BatchLine),
 }
@@ -126,8 +128,9 @@ async fn process(
     }
 }
 
-/// Fails every line of a chunk if the credential has been revoked. The usual check on the response
-/// body is not enough, because that body is not polled while the client sends without reading.
+/// Fails every task in a chunk of the batch if the caller's credential has been revoked. Revocation
+/// is normally detected while the response body is sent, but that does not happen while the client
+/// keeps uploading without reading.
 async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<ParsedLine> {
     if let Some(grant) = grant
         && let Err(problem) = grant.confirm().await

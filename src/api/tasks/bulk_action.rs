@@ -44,7 +44,7 @@ pub struct BulkRequest {
     /// Selects the tasks; `{}` matches all of them.
     filter: TaskFilterDto,
     action: TaskAction,
-    /// For `change`: a merge patch applied to each task.
+    /// If the action is `change`: the JSON Merge Patch to apply to each task.
     #[schema(value_type = Option<TaskPatch>)]
     change: Option<Box<RawValue>>,
     /// If `change` sets a due time, each task becomes due this much later than the previous one,
@@ -77,8 +77,8 @@ pub struct BulkProgress {
     pub matched: usize,
     /// The number of tasks changed, or that a dry run would change.
     pub changed: usize,
-    /// The remaining tasks, counted by reason: the stage that prevents the action, `changed`
-    /// (concurrently), `unknown`, `invalid` or `forbidden`.
+    /// The number of matching tasks that were left unchanged, by reason: the task stage that
+    /// prevents the action, `changed` (modified concurrently), `unknown`, `invalid` or `forbidden`.
     pub skipped: BTreeMap<Cow<'static, str>, usize>,
     /// Resend the request with this as `cursor` to continue; null when finished.
     pub next: Option<String>,
@@ -137,12 +137,13 @@ struct BulkScan<'a> {
     patch: Option<Box<RawValue>>,
     spread: Span,
     by: By,
-    /// The scan order. It is by time if the filtered stage has a time index, so that a task that
-    /// finishes again during the scan is not visited twice.
+    /// The order in which tasks are scanned. If the filter selects a stage whose tasks are indexed
+    /// by time, the scan is by time, so that a task that is rerun and finishes again during the
+    /// scan is not visited twice.
     order: ListOrder,
     after: Option<ListCursor>,
     progress: BulkProgress,
-    /// The highest log index written.
+    /// The highest Raft log index that this request has written so far.
     index: u64,
 }
 
@@ -209,7 +210,8 @@ impl BulkScan<'_> {
                 page.tasks.extend(more.tasks);
             }
             if let Err(problem) = self.process_batch(page.tasks).await {
-                // Report the progress so far, with a cursor at the first unprocessed task.
+                // The batch failed. If earlier batches made progress, return that progress with a
+                // cursor at the first unprocessed task; otherwise return the error.
                 if self.progress.matched == 0 && self.progress.examined == 0 {
                     return Err(problem);
                 }
@@ -228,8 +230,8 @@ impl BulkScan<'_> {
         }
     }
 
-    /// Applies the action to a batch of tasks. On failure, `after` points at the last task that was
-    /// processed.
+    /// Applies the action to a batch of tasks. If it fails partway, the scan cursor (`self.after`)
+    /// is left at the last task that was processed.
     async fn process_batch(&mut self, tasks: Vec<Task>) -> Result<(), Problem> {
         let mut results = self.apply(&tasks, self.progress.matched).await.into_iter();
         for task in tasks {
@@ -296,7 +298,8 @@ impl BulkScan<'_> {
                     None
                 }
             };
-            // A dry run writes nothing, so it has no log index.
+            // Use 0 as a placeholder for the Raft log index, because nothing has been written for
+            // this task. In a dry run it stays 0.
             results.push(Ok(
                 reason.map_or(ActionOutcome::Changed(0), ActionOutcome::Skipped)
             ));
@@ -380,7 +383,7 @@ fn parse_patch(raw: &RawValue) -> Result<TaskPatch, Problem> {
 /// it becomes a 504 if a later task in the same batch may have changed.
 fn error_for_batch(problem: Problem, later_results: &[Result<ActionOutcome, Problem>]) -> Problem {
     let may_have_changed = |result: &Result<ActionOutcome, Problem>| match result {
-        // A dry run has no log index.
+        // Log index 0 marks a dry run, in which the task did not really change.
         Ok(ActionOutcome::Changed(index)) => *index > 0,
         Ok(_) => false,
         Err(problem) => problem.kind == Kind::Outcome,
@@ -429,8 +432,8 @@ mod tests {
         }
     }
 
-    /// If the first task cannot be read again because the leader is gone, the response must not be
-    /// a 503 when other tasks in the same log entry were changed.
+    /// A bulk action changes some tasks, then loses the leader while retrying the first one. The
+    /// response must be "outcome unknown" and not a 503, which would promise that nothing changed.
     #[test]
     fn reports_unknown_outcome_after_partial_effect() {
         let no_leader = || Problem::from(Busy::NoLeader);

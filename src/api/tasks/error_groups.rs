@@ -1,4 +1,4 @@
-//! `GET /v1/mistakes`: groups dead tasks by target and error.
+//! `GET /v1/mistakes`: groups dead (permanently failed) tasks by target and error.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -24,13 +24,16 @@ const MAX_EXAMINED: usize = 10_000;
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Mistake)]
 pub struct ErrorGroupView {
-    /// The group's ID, for use as `mistake` in a task filter.
+    /// The error group's ID. To list the group's tasks, pass it as the task filter parameter
+    /// `mistake`.
     pub id: String,
     #[schema(value_type = String)]
     pub app: Arc<str>,
-    /// The target, with IDs replaced by `…`.
+    /// The target that the tasks share. IDs within it are replaced by `…`, so that similar targets
+    /// are grouped together.
     pub target: String,
-    /// The error, with IDs replaced by `…`.
+    /// The error message that the tasks share. IDs within it are replaced by `…`, so that similar
+    /// errors are grouped together.
     pub error: String,
     /// The number of examined tasks in this group.
     pub tasks: usize,

@@ -40,7 +40,8 @@ pub struct EventView {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = Retirement)]
 pub struct PurgeInfo {
-    /// True if the task has been purged. Its ID is free, or now belongs to another task.
+    /// True if the finished task has been purged, so that only its history remains. Its ID can be
+    /// reused, and may already belong to another task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retired: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -230,8 +231,8 @@ impl Api {
         }))
     }
 
-    /// Describes what currently blocks a waiting task, if this node knows: a pause, a missing
-    /// handler or a circuit breaker.
+    /// Describes what currently keeps a waiting task from starting, if this node knows: its
+    /// application is paused, no node has its handler, or its target's circuit breaker is open.
     fn explain_blocker(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
         let task = &history.task;
         let is_waiting = matches!(
@@ -268,8 +269,8 @@ impl Api {
         }))
     }
 
-    /// Returns the history of the current or most recent task with this key, and the histories of
-    /// earlier ones.
+    /// Returns the history of the latest task with this application and ID, and the histories of
+    /// earlier tasks that used the same ID.
     async fn histories(
         &self,
         key: &Key,
@@ -290,8 +291,9 @@ fn events_of(history: &TaskHistory) -> TaskEvents {
     }
 }
 
-/// Converts history entries into API events. Results from superseded attempts changed nothing and
-/// are omitted; they only appear in the attempt list and in `explain`.
+/// Converts a task's history entries into API events. Omits results that arrived from an attempt
+/// after a newer attempt had replaced it: they changed nothing, and appear only in the attempt list
+/// and in `explain`.
 pub fn event_views(rows: &[Row]) -> impl Iterator<Item = EventView> {
     let rows = rows.iter().filter(|row| row.kind != RowKind::Stale);
     rows.map(event_view)
@@ -315,8 +317,8 @@ pub fn event_view(row: &Row) -> EventView {
     }
 }
 
-/// Reconstructs a task's attempts from its history entries, in fencing token order. A trigger or
-/// redispatch opens an attempt, and later entries fill in its outcome.
+/// Reconstructs a task's attempts from its history entries, ordered by fencing token. Each entry
+/// that dispatches the task begins a new attempt, and later entries fill in that attempt's outcome.
 pub fn attempts_of(rows: &[Row]) -> Vec<AttemptView> {
     let mut attempts: Vec<AttemptView> = Vec::new();
     for row in rows.iter().filter(|row| row.fence.attempt != 0) {
@@ -351,8 +353,8 @@ fn update_attempt(attempt: &mut AttemptView, row: &Row) {
         attempt.node = Some(row.node);
     }
     if row.kind == RowKind::Started {
-        // This history entry is written slightly after the start. The entry that ends the attempt
-        // has the exact start time.
+        // Use the time of the `Started` history entry as an estimate; it is written slightly after
+        // the real start. The exact time replaces it once the attempt has ended.
         attempt.started = Some(row.at);
     }
     if let Some(end) = row.end.as_deref() {
@@ -368,7 +370,8 @@ fn update_attempt(attempt: &mut AttemptView, row: &Row) {
     }
 }
 
-/// Ends an attempt that was redispatched before its outcome was known.
+/// Marks an attempt as ended because the task was dispatched again before this attempt's outcome
+/// was known.
 fn mark_superseded(attempt: Option<&mut AttemptView>, row: &Row) {
     let Some(attempt) = attempt.filter(|attempt| attempt.ended.is_none()) else {
         return;

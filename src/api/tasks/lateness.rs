@@ -13,8 +13,9 @@ use crate::api::wire_format::url_params::Params;
 use crate::model::{Span, Stage, Task, Time};
 use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteStats, TaskFilter, TimelineScan};
 
-/// By default, a task counts as overdue this long after its due time. Attempt starts are reported
-/// in batches after a second, so a lower threshold could include tasks that have started.
+/// By default, a task that has not started counts as overdue this long after its due time. Nodes
+/// record the start of an attempt in the Raft log only after about a second, so a lower threshold
+/// could count tasks that are already running.
 const DEFAULT_OVERDUE_THRESHOLD: Span = Span::seconds(2);
 const MAX_OVERDUE_THRESHOLD: Span = Span::days(366);
 /// Default time span of the scheduling delay histogram.
@@ -54,8 +55,8 @@ pub async fn late(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
             state.shard_total(),
         )
     });
-    // Due tasks stay in these stages if there is no leader, or if the leader cannot trigger them
-    // fast enough.
+    // Also count due tasks that have not even been assigned to a node. They stay `Scheduled` or
+    // `Retrying` if there is no leader, or if the leader cannot keep up.
     let untriggered = [Stage::Scheduled, Stage::Retrying].into_iter();
     let untriggered = untriggered.filter(|_| triggered_until < before);
     let (mut tasks, mut count, mut more) = (Vec::<Task>::new(), overdue, false);
@@ -89,10 +90,11 @@ pub async fn late(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
 pub struct LatenessHistogram {
     /// When this node started collecting. There is no data for earlier times.
     pub since: Option<Time>,
-    /// The width of each time bucket in `stretches`.
+    /// The length of time that each bucket of the histogram covers.
     #[schema(value_type = String)]
     pub step: Span,
-    /// The upper bounds of the delay classes. One more class counts all longer delays.
+    /// The upper bounds of the ranges into which delays are sorted. One additional range counts all
+    /// longer delays.
     #[schema(value_type = Vec<String>)]
     pub bounds: Vec<Span>,
     /// Consecutive time buckets, oldest first.
@@ -104,7 +106,8 @@ pub struct LatenessHistogram {
 #[schema(as = Stretch)]
 pub struct LatenessBucket {
     pub at: Time,
-    /// The number of deliveries in each delay class.
+    /// The number of deliveries whose start delay fell into each range. The histogram's `bounds`
+    /// define the ranges.
     pub late: Vec<u64>,
     /// The number of failed attempts.
     pub failed: u64,

@@ -90,8 +90,8 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         .map(|text| ListCursor::decode(order, text));
     let after = after.transpose()?;
     let cluster = api.read_barrier(params.local_read()?).await?;
-    // Read the index before listing, so that a client that follows the feed from it misses no
-    // change.
+    // Read the applied log index before listing the tasks, so that a client that then follows the
+    // change feed from that index misses no change.
     let (index, shards) = cluster.read(|state| Ok((state.applied(), state.shard_total())))?;
     let page = match params.get("id") {
         Some(prefix) => ListPage {
@@ -198,7 +198,8 @@ impl TaskFilterDto {
             .transpose()?;
         Ok(TaskFilter {
             app: self.app,
-            // Only dead tasks belong to an error group.
+            // A filter by error group (`mistake`) implies the stage `Dead`, because only dead tasks
+            // are grouped by error.
             stage: requested_stage.or(mistake.map(|_| Stage::Dead)),
             error_group: mistake,
             labels: self.labels.into_iter().collect(),

@@ -72,7 +72,8 @@ impl LineReader {
                 Some(None) => self.ended = true,
                 Some(Some(Err(problem))) => return self.abort(problem),
                 Some(Some(Ok(data))) => {
-                    // Report a wrong encoding once, rather than for every line.
+                    // Check the text encoding only at the start of the body, so that a wrong
+                    // encoding is reported once and not for every line.
                     let text = match self.bytes_read {
                         0 => unmarked(&data).map_err(Problem::malformed),
                         _ => Ok(&data[..]),

@@ -14,7 +14,8 @@ pub enum ListOrder {
     /// By application and id.
     #[default]
     Name,
-    /// Finished tasks by latest finish time; unfinished tasks by earliest due time.
+    /// By time: finished tasks are listed most recently finished first, and unfinished tasks
+    /// earliest due first.
     Time,
 }
 

@@ -1,5 +1,6 @@
 //! Task updates as a JSON Merge Patch (RFC 7396). Absent fields are unchanged, `null` resets a
-//! field to its default, and objects are merged. An HTTP body is replaced whole.
+//! field to its default, and objects are merged. The body of the task's HTTP request is an
+//! exception: it is replaced, never merged.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -34,7 +35,8 @@ pub struct TaskPatch {
     #[serde(deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TargetPatch>)]
     target: Option<Box<RawValue>>,
-    /// Merged into the retry policy. Setting a `backoff` strategy replaces a different one.
+    /// Changes to the retry policy, merged into the current one. If `backoff` names a different
+    /// strategy, it replaces the current strategy.
     #[serde(deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<RetryDto>)]
     retry: Option<Box<RawValue>>,
@@ -88,7 +90,8 @@ impl TaskPatch {
         let fault = |_| Problem::new(Kind::Fault, "cannot decode the stored task");
         let current = serde_json::to_string(&PatchableSpec::from_spec(spec)?).map_err(fault)?;
         let current = RawObject::read(&current)?.without_nulls().to_string();
-        // The due time is not part of the spec.
+        // Remove the due time from the patch before merging, because it is stored separately from
+        // the rest of the task's definition.
         let patch = TaskPatch {
             due_at: None,
             delay: None,

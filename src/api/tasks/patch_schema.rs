@@ -1,7 +1,8 @@
 //! OpenAPI schemas for the nested objects of a task patch.
 //!
-//! A patch is merged as JSON text, so it has no Rust types to derive these from. Each schema is that of a new
-//! task with every field optional and nullable, which keeps the two in step.
+//! A patch is merged as JSON text, so there are no Rust types to derive its schemas from. Instead,
+//! each schema is built from the corresponding one for submitting a task, by making every field
+//! optional and nullable. The two therefore cannot drift apart.
 
 use utoipa::openapi::schema::{Object, ObjectBuilder, OneOfBuilder, SchemaType, Type};
 use utoipa::openapi::{Ref, RefOr, Schema};

@@ -136,7 +136,8 @@ impl Api {
         };
         let cluster = self.cluster()?;
         let deadline = self.clock.steady() + wait.std();
-        // This node may be behind; without the barrier it could see the outcome of an earlier run.
+        // Catch up with the leader first. A lagging node could otherwise mistake the outcome of the
+        // task's previous run for the one being waited for.
         let caught_up = tokio::time::timeout(wait.std(), cluster.barrier()).await;
         if !matches!(caught_up, Ok(Ok(()))) {
             return Ok(());

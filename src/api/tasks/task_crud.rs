@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::patch::TaskPatch;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::PreparedSubmit;
-use crate::api::request::submitter_identity::Submitter;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::task_request::{Submission, check_expiry};
@@ -160,8 +160,8 @@ impl Api {
             (patch.when()?, spec.expires_at, attempts(&spec).is_some());
         patch.apply(&mut spec)?;
         if had_attempts && attempts(&spec).is_none() {
-            // Store the current default explicitly, because a stored task without `attempts` gets
-            // the older default.
+            // The patch resets `attempts` to its default. Store the current default explicitly,
+            // because a stored task without `attempts` would get the default of older releases.
             let default = match self.is_at(Level::DEFAULTS) {
                 true => ATTEMPTS_NEW,
                 false => ATTEMPTS_DEFAULT,
@@ -185,8 +185,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Limits the size of handler futures: each is as large as its largest state, is copied when
-    /// its request starts, and hundreds exist concurrently.
+    /// Checks that the futures of request handlers stay small. Size matters because each future is
+    /// copied when its request starts, and hundreds exist concurrently.
     #[test]
     fn handler_futures_stay_small() {
         for size in [

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-use super::stored_text::display_text;
+use super::stored_error_wording::display_text;
 use crate::model::{IdError, Key, Refusal, SpecError};
 use crate::raft::Busy;
 
@@ -28,10 +28,11 @@ macro_rules! kinds {
         pub enum Kind { $($(#[$doc])* $name,)* }
 
         impl Kind {
-            /// All problem types, used to check the documentation.
+            /// All error types. Used to check that the documentation lists each of them.
             pub const ALL: &'static [Kind] = &[$(Kind::$name,)*];
 
-            /// Returns the HTTP status, the last segment of `type`, and the title.
+            /// Returns the error's HTTP status, its slug (the last segment of the `type` URI in the
+            /// response), and its title.
             pub const fn parts(self) -> (u16, &'static str, &'static str) {
                 match self { $(Kind::$name => ($status, $slug, $title),)* }
             }
@@ -124,7 +125,8 @@ pub struct ProblemView<'a> {
     pub retry_after: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<Cow<'a, str>>,
-    /// The ID of the task whose outcome is unknown, or that a batch line referred to.
+    /// The ID of the task that the error is about. Set if the outcome of a request for that task is
+    /// unknown, or if the task was one line of a batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -18,8 +18,8 @@ const DEPTH_MAX: usize = 128;
 /// mutually exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MergeScope {
-    /// A task. Its HTTP body and handler parameters are replaced whole, unlike those of a schedule,
-    /// which are merged.
+    /// The top level of a task. A patch replaces a task's HTTP body and handler parameters
+    /// entirely, whereas it merges into those of a schedule.
     Task,
     TaskTarget,
     TaskHttp,
@@ -33,7 +33,8 @@ pub enum MergeScope {
 }
 
 impl MergeScope {
-    /// Returns the scope in which field `name` is merged, or `None` if it is replaced whole.
+    /// Returns which merge rules apply inside the field `name`, or `None` if a patch replaces that
+    /// field entirely instead of merging into it.
     fn field_scope(self, name: &str) -> Option<MergeScope> {
         Some(match (self, name) {
             (MergeScope::TaskTarget, "params" | "payload") | (MergeScope::TaskHttp, "body") => {
@@ -51,8 +52,9 @@ impl MergeScope {
         })
     }
 
-    /// Returns whether the field is required, so that null leaves it unchanged. Some clients send
-    /// null for every field they do not set.
+    /// Returns whether the field is required. A `null` in a patch leaves such a field unchanged
+    /// instead of removing it, because some clients send `null` for every field that they do not
+    /// set.
     fn is_required(self, name: &str) -> bool {
         matches!(
             (self, name),
@@ -325,7 +327,8 @@ mod tests {
         let body = r#"{"target":{"http":{"body":{"b":null}}}}"#;
         assert!(apply(MergeScope::Task, http, body).contains(r#""body":{"b":null}"#));
         assert!(apply(MergeScope::Schedule, http, body).contains(r#""body":{"a":1}"#));
-        // Fields in user data are not mutually exclusive, even with the same names.
+        // `http` and `invoke` exclude each other in a target, but inside user data such as `params`
+        // they are ordinary names, and both must be kept.
         let params = r#"{"params":{"http":1,"invoke":2}}"#;
         assert_eq!(
             apply(MergeScope::Schedule, params, r#"{"params":{"http":3}}"#),

@@ -164,7 +164,8 @@ fn is_ndjson(essence: &str) -> bool {
 /// Tracking the field path is slow, so it is only done in a second pass after an error.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     let bytes = unmarked(bytes).map_err(Problem::malformed)?;
-    // serde would accept an array as a struct with its fields in order.
+    // Reject a top-level array explicitly, because serde would otherwise read its elements as the
+    // struct's fields, in order.
     if bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {
         return Err(array_error(bytes));
     }
@@ -220,7 +221,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// Builds the error for a body that starts with `[`. A syntax error takes precedence.
+/// Builds the error for a body that starts with `[` instead of being an object. If the body is not
+/// even valid JSON, reports the syntax error instead.
 fn array_error(bytes: &[u8]) -> Problem {
     match serde_json::from_slice::<serde::de::IgnoredAny>(bytes) {
         Ok(_) => Problem::invalid("expected a JSON object, found an array"),

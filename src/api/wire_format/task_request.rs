@@ -33,12 +33,14 @@ pub struct Submission {
     pub target: TargetDto,
     #[serde(default, deserialize_with = "optional_object")]
     pub retry: Option<RetryDto>,
-    /// How long to wait for completion after the receiver responds with 202; 1 h by default.
+    /// If the receiver responds with 202, how long to wait for it to report the task's outcome; 1 h
+    /// by default.
     pub accept_timeout: Option<Span>,
     /// The task becomes dead if no attempt has started by this time.
     pub expires_at: Option<Time>,
     pub labels: Option<BTreeMap<String, String>>,
-    /// Which node executes the task. Defaults to the nodes' configuration.
+    /// The rule that selects which node executes the task. Defaults to the rule in the nodes'
+    /// settings.
     pub placement: Option<Placement>,
     /// A follow-up task, submitted when this task is done.
     #[serde(default, deserialize_with = "optional_object")]
@@ -51,7 +53,8 @@ pub struct Submission {
     /// Makes this a group, which becomes due once this many members have finished, or at its own
     /// due time at the latest.
     pub waits_for: Option<u32>,
-    /// `final`: replace an existing task with the same ID if it is done, dead or cancelled.
+    /// Set to `final` to replace an existing task with the same ID, provided that it has finished
+    /// (done, dead or cancelled).
     pub replace: Option<ReplacePolicy>,
 }
 
@@ -89,10 +92,11 @@ pub enum ReplacePolicy {
 #[schema(as = NextTask)]
 #[serde(deny_unknown_fields)]
 pub struct TemplateDto {
-    /// Defaults to the application of the preceding task.
+    /// The follow-up task's application. Defaults to that of the task that it follows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
-    /// Defaults to the ID of the preceding task with the suffix `:done` or `:dead`.
+    /// The follow-up task's ID. Defaults to the ID of the task that it follows, plus `:done` after
+    /// success or `:dead` after failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// Delay after the preceding task finishes; none by default.
@@ -132,7 +136,8 @@ pub struct RetryDto {
     pub backoff: Option<BackoffDto>,
     /// Each delay is multiplied by a factor between 1 and 1 + jitter; 0.1 by default.
     pub jitter: Option<f64>,
-    /// No attempt starts later than this after the due time.
+    /// Stop retrying once this much time has passed since the task's due time. No attempt starts
+    /// later than that.
     pub max_age: Option<Span>,
 }
 
@@ -220,8 +225,8 @@ pub fn parse_due_time(due_at: Option<Time>, delay: Option<Span>) -> Result<Optio
 
 /// Rejects a task that would expire before it is due, and so would never run.
 ///
-/// The due time of a relative delay is not known here. An expiry of 0 is rejected regardless,
-/// because clients send it for an unset timestamp.
+/// If the task has a relative `delay`, its due time is not known yet and cannot be compared. An
+/// `expires_at` of 0 is rejected even then, because some clients send 0 for an unset timestamp.
 pub fn check_expiry(expires_at: Option<Time>, when: When) -> Result<(), SpecError> {
     let due = match when {
         When::At(due) => due.max(Time(1)),
@@ -263,8 +268,8 @@ impl BackoffDto {
     }
 }
 
-/// Converts to thousandths. The state machine uses only integer arithmetic, to stay deterministic
-/// across replicas.
+/// Converts a fractional number into a whole number of thousandths, such as 1.5 into 1500. The
+/// state machine uses only integer arithmetic, to stay deterministic across replicas.
 fn thousandths(field: &str, number: f64) -> Result<u32, SpecError> {
     let milli = (number * 1_000.0).round();
     if (0.0..=f64::from(u32::MAX)).contains(&milli) {

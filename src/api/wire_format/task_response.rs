@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use super::error_response::{Kind, Problem};
 use super::task_request::{BackoffDto, RetryDto, TemplateDto};
 use super::task_target::{HttpDto, TargetDto};
-use crate::api::wire_format::lenient::lenient;
+use crate::api::wire_format::forward_compatible_parsing::lenient;
 use crate::model::limits::JITTER_DEFAULT_MILLI;
 use crate::model::{
     Backoff, Body, Group, Http, Next, NodeId, Placement, Retry, Spec, Target, Task, Template, Time,
@@ -52,7 +52,8 @@ pub struct TaskView {
     pub target: TargetDto,
     #[serde(deserialize_with = "lenient")]
     pub retry: RetryDto,
-    /// Which node executes the task; null means the nodes' configured default.
+    /// The rule that selects which node executes the task; null means the default in the nodes'
+    /// settings.
     #[serde(default, deserialize_with = "lenient")]
     pub placement: Option<Placement>,
     /// The follow-up task submitted when this task is done.

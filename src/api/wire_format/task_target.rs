@@ -20,8 +20,8 @@ pub struct TargetDto {
     #[serde(default, deserialize_with = "optional_object")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpDto>,
-    /// A handler call such as `bean.method("a", true, 2L, 3D, 4)`. The handler runs in a program
-    /// that embeds a node or, with `queue`, in a worker.
+    /// A handler call in Java-like syntax, such as `bean.method("a", true, 2L, 3D, 4)`. The handler
+    /// runs in a program that embeds a horolog node or, if `queue` is set, in a worker.
     #[schema(example = "demoTask.run(\"a\", 2L)")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoke: Option<String>,

@@ -55,7 +55,8 @@ impl Params {
     }
 
     pub fn time(&self, name: &str) -> Result<Option<Time>, Problem> {
-        // A `+` that was not percent-encoded is decoded as a space.
+        // If a client does not percent-encode the `+` of a UTC offset, it arrives as a space. Try
+        // again with the `+` restored.
         let with_plus_restored = |text: &str| {
             let (local, offset) = text.rsplit_once(' ')?;
             Time::parse(&format!("{local}+{offset}")).ok()

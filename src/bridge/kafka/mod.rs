@@ -1,8 +1,9 @@
-//! Kafka source, sink and target, using librdkafka.
+//! Kafka source, sink and task target, using librdkafka.
 //!
-//! The source assigns partitions itself instead of joining a consumer group, because the log
-//! decides which node reads and from which offset. No rebalance can therefore revoke partitions
-//! while the cluster is busy. Offsets are committed to the group only for tools that monitor lag.
+//! The source assigns partitions to itself instead of joining a consumer group, because the Raft
+//! log already determines which node reads and from which offset. A group rebalance therefore
+//! cannot revoke partitions while the cluster is busy. Offsets are committed to the group only for
+//! tools that monitor lag.
 
 mod client;
 mod sink;

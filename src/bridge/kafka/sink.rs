@@ -1,4 +1,5 @@
-//! Publishes to Kafka: change-feed events keyed by task, and due tasks that target a topic.
+//! Two Kafka producers: a sink that publishes change-feed events, keyed by task, and a target that
+//! publishes a task to a topic when it is due.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
@@ -7,9 +8,9 @@ use rdkafka::util::Timeout;
 
 use super::client::{PRODUCER_DEFAULTS, config};
 use crate::api::{Compat, to_legacy_record};
-use crate::bridge::context::BRIDGE_ACTOR;
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::record_mapping::Format;
+use crate::bridge::node_services::BRIDGE_ACTOR;
+use crate::bridge::record_to_task::Format;
 use crate::bridge::settings::KafkaTopic;
 use crate::bridge::sink_loop::{self, SinkEvent};
 use crate::bridge::source_loop::CLUSTER_ID_HEADER;
@@ -23,8 +24,9 @@ pub struct KafkaSink {
     compat: Option<Compat>,
 }
 
-/// Encodes an event's task in the legacy format, if possible. Skips tasks that a bridge submitted,
-/// because the system they came from already has the record.
+/// Encodes the task in a change-feed event as a message of the legacy scheduler, if possible.
+/// Returns `None` if the event is the submit of a task by a bridge, because the system that the
+/// task came from already has it.
 fn legacy_record(compat: &Compat, news: &News) -> Option<String> {
     let task = news.task()?;
     if let News::Task(change) = news
@@ -62,7 +64,8 @@ impl sink_loop::Sink for KafkaSink {
                 (None, _) => event.news.app().to_owned(),
             };
             let (value, media_type) = match &self.compat {
-                // The structured content mode of the CloudEvents Kafka binding.
+                // Send the whole event as the record's value, which CloudEvents calls "structured
+                // content mode".
                 None => (event.json.clone(), "application/cloudevents+json"),
                 Some(compat) => match legacy_record(compat, &event.news) {
                     Some(record) => (record, "application/json"),

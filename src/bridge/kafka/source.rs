@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::client::{PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::bridge::error::{ConfigError, KafkaBridgeError};
-use crate::bridge::ownership_claim::{BridgeClaim, StopReason};
-use crate::bridge::record_mapping::SourceRecord;
+use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
+use crate::bridge::record_to_task::SourceRecord;
 use crate::bridge::settings::{Begin, KafkaTopics};
 use crate::bridge::source_loop;
 use crate::model::Time;
@@ -138,7 +138,7 @@ impl KafkaSource {
 
 /// Where a source starts reading.
 enum StartPosition {
-    /// The offsets saved in the log.
+    /// The offsets that this source last saved in the Raft log.
     Saved(PartitionOffsets),
     /// A position requested by an operator: `oldest`, `newest` or a time.
     Requested(String),
@@ -218,7 +218,8 @@ fn find_start_offsets(
         if offset < low {
             tracing::error!("{name}: records {offset} to {low} were deleted before they were read");
         }
-        // An offset beyond the end means that the topic was recreated.
+        // An offset beyond the partition's end means that the topic was recreated, so read the
+        // partition from its start.
         offsets.insert(name, if offset > high { low } else { offset.max(low) });
     }
     Ok(offsets)
@@ -269,7 +270,8 @@ impl source_loop::Source for KafkaSource {
             while let Some(message) = next {
                 match message {
                     Ok(message) => batch.push(to_source_record(&message)),
-                    // librdkafka reconnects by itself. Process the records received so far first.
+                    // Report an error only if the batch is empty; otherwise return the records
+                    // received so far. librdkafka reconnects by itself.
                     Err(error) if batch.is_empty() => return Err(error.into()),
                     Err(_) => break,
                 }
@@ -322,7 +324,8 @@ impl source_loop::Source for KafkaSource {
                 let _ = all.add_partition_offset(topic, partition, Offset::Offset(*offset));
             }
         }
-        // The offsets in the log are authoritative. The group's offsets are only for monitoring.
+        // Commit to the Kafka consumer group only so that monitoring tools can show the lag. The
+        // offsets that count are those saved in the Raft log.
         if let Err(error) = self.consumer.commit(&all, CommitMode::Async) {
             tracing::debug!("cannot commit offsets to the consumer group: {error}");
         }

@@ -84,7 +84,7 @@ impl RedisConnection {
         .map_err(RedisBridgeError::Client)
     }
 
-    /// Runs a pipeline of commands for one key, in order.
+    /// Runs a pipeline of commands in order. All of them must use the same Redis key.
     pub async fn run_pipeline(&self, commands: &Pipeline) -> Result<(), RedisBridgeError> {
         match self.clone() {
             RedisConnection::Single(mut one) => commands.query_async(&mut one).await,

@@ -1,14 +1,15 @@
-//! A Redis list as a source or as a task target.
+//! A Redis list as a source of tasks, or as a target that due tasks are pushed to.
 //!
-//! The source moves each message to a processing list, and removes it from there once its task is
-//! in the log. A crash therefore loses nothing: the next owner starts with the processing list.
+//! The source moves each message to a second Redis list, the processing list, and removes it from
+//! there once its task is in the Raft log. A crash therefore loses nothing: the node that takes
+//! over reads the processing list first.
 
 use redis::cmd;
 use tokio::sync::Mutex;
 
 use super::connection::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::record_mapping::SourceRecord;
+use crate::bridge::record_to_task::SourceRecord;
 use crate::bridge::settings::{RedisList, RedisTarget};
 use crate::bridge::source_loop;
 
@@ -19,11 +20,12 @@ const BATCH_MAX: usize = 500;
 pub struct ListSource {
     connection: RedisConnection,
     list: String,
-    /// The processing list. It shares a hash tag with `list`, so that both are on the same cluster
-    /// node.
+    /// The Redis list that holds messages while they are being turned into tasks. It shares a hash
+    /// tag with `list`, so that Redis Cluster keeps both on the same node.
     processing: String,
     dead_letters: String,
-    /// Whether messages left in the processing list by a previous owner have been handled.
+    /// Whether this source has handled the messages that the node which ran it before left in the
+    /// processing list.
     recovered: bool,
     /// Number of messages left in the list.
     lag: u64,
@@ -56,8 +58,8 @@ impl ListSource {
         Ok(next.map(|message| self.record(message)))
     }
 
-    /// Builds a record named by the message's hash, because lists have no offsets. Identical
-    /// messages therefore give the same task.
+    /// Wraps a message in a record whose name, the default task id, is derived from the message's
+    /// hash, because Redis lists have no offsets. Identical messages therefore give the same task.
     fn record(&self, message: Vec<u8>) -> SourceRecord {
         SourceRecord {
             name: format!("{}-{}", self.list, &blake3::hash(&message).to_hex()[..32]),

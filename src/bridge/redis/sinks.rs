@@ -1,4 +1,5 @@
-//! Redis sinks: a mirror of each task's legacy stage number, and a stream of change-feed events.
+//! Two Redis sinks. One keeps a Redis key per task with the task's state, as the number that the
+//! legacy scheduler uses for it. The other appends change-feed events to a stream.
 
 use redis::{Cmd, cmd};
 use std::collections::BTreeMap;
@@ -7,13 +8,13 @@ use std::sync::Arc;
 use super::connection::RedisConnection;
 use crate::api::Compat;
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::ownership_claim::BridgeClaim;
+use crate::bridge::ownership_and_offsets::BridgeClaim;
 use crate::bridge::settings::{RedisEvents, RedisStages};
 use crate::bridge::sink_loop::{self, SinkEvent};
 use crate::model::{Clock, News, Span, Stage, Task};
 
-/// A sink that keeps one key per task. The key expires after its TTL, or is deleted when the task
-/// is purged.
+/// A sink that stores each task's current state under its own Redis key. The key expires after its
+/// TTL, or is deleted when the task is purged.
 pub struct StageMirror {
     connection: RedisConnection,
     prefix: String,
@@ -65,7 +66,7 @@ impl sink_loop::Sink for StageMirror {
     const MIRRORS_TASKS: bool = true;
 
     async fn send(&mut self, events: &[SinkEvent]) -> Result<(), RedisBridgeError> {
-        // Only each task's last event matters.
+        // Keep only the last event of each task, because it would overwrite the earlier ones.
         let mut last = BTreeMap::new();
         for event in events {
             match &event.news {

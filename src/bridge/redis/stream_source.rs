@@ -6,17 +6,19 @@ use redis::streams::{StreamId, StreamInfoGroupsReply, StreamRangeReply, StreamRe
 
 use super::connection::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::ownership_claim::{BridgeClaim, StopReason};
-use crate::bridge::record_mapping::SourceRecord;
+use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
+use crate::bridge::record_to_task::SourceRecord;
 use crate::bridge::settings::{Begin, RedisStream};
 use crate::bridge::source_loop;
 use crate::model::Time;
 
 /// Maximum number of entries per batch.
 const BATCH_MAX: usize = 1_000;
-/// The consumer name that every node uses, so that a new owner inherits the pending entries.
+/// The name under which every node reads from the Redis consumer group. Because it is shared, a
+/// node that takes over inherits the unacknowledged stream entries.
 const CONSUMER: &str = "horolog";
-/// The field that holds the record. Without it, all of the entry's fields form the record.
+/// The field of a stream entry that holds the record. If an entry has no such field, all its fields
+/// together form the record.
 const VALUE_FIELD: &str = "value";
 
 /// A source that consumes a Redis stream.
@@ -25,7 +27,8 @@ pub struct StreamSource {
     stream: String,
     group: String,
     dead_letters: String,
-    /// Whether the entries left unacknowledged by a previous owner have been handled.
+    /// Whether this source has handled the stream entries that the node which ran it before left
+    /// unacknowledged.
     recovered: bool,
     /// Number of unread entries, if the server is new enough to report it.
     lag: Option<u64>,
@@ -104,7 +107,8 @@ impl StreamSource {
         Ok(entry.map(|entry| record(&settings.stream, entry)))
     }
 
-    /// Reads pending entries (`after` is `0`) or new ones (`after` is `>`).
+    /// Reads stream entries: those delivered earlier but not acknowledged if `after` is `0`, or new
+    /// ones if it is `>`.
     async fn read(&self, after: &str) -> Result<Vec<StreamId>, RedisBridgeError> {
         let mut read = cmd("XREADGROUP");
         read.arg("GROUP").arg(&self.group).arg(CONSUMER);

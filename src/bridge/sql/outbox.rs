@@ -1,8 +1,8 @@
-//! The transactional outbox source: applications insert tasks in the same transaction as their own
-//! data.
+//! The transactional outbox source: applications insert tasks into a table in the same transaction
+//! as their own data.
 //!
-//! A row is deleted once its task is in the log. No high-water mark is kept, because ids are
-//! assigned before commit and a lower id may appear later.
+//! A row is deleted once its task is in the Raft log. Remembering the highest id read would not
+//! work: ids are assigned before commit, so a row with a lower id may become visible later.
 
 use sqlx::Row as _;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use super::connection::{SqlConnection, statement, with_timeout};
 use super::dialect::Dialect;
 use crate::bridge::error::SqlError;
-use crate::bridge::ownership_claim::poll_delay;
-use crate::bridge::record_mapping::SourceRecord;
+use crate::bridge::ownership_and_offsets::poll_delay;
+use crate::bridge::record_to_task::SourceRecord;
 use crate::bridge::settings::SqlOutbox;
 use crate::bridge::source_loop;
 
 /// Maximum number of rows per batch.
 const BATCH_MAX: usize = 500;
-/// Minimum interval between counts of the backlog.
+/// Minimum interval between queries that count the rows waiting in the outbox table.
 const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A source that polls an outbox table.
@@ -28,7 +28,7 @@ pub struct OutboxSource {
     dead_letters: String,
     /// The SQL type of the id column, which PostgreSQL needs for casts.
     id_type: Option<String>,
-    /// The backlog at the last count.
+    /// The number of rows that were waiting in the outbox table when they were last counted.
     lag: u64,
     counted_at: Option<Instant>,
 }
@@ -78,7 +78,8 @@ impl OutboxSource {
         Ok(self.read().await?.into_iter().next())
     }
 
-    /// Updates the backlog after reading `batch` rows.
+    /// Updates the number of rows waiting in the outbox table, after a read that returned `batch`
+    /// rows.
     async fn update_lag(&mut self, batch: usize) -> Result<(), SqlError> {
         if batch < BATCH_MAX {
             self.lag = 0;

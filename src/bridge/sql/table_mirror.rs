@@ -28,8 +28,8 @@ enum ColumnType {
     Timestamp,
 }
 
-/// The table's columns. The primary key comes first, and the log index that orders changes comes
-/// last.
+/// The table's columns. The primary key comes first. The last column is the Raft log index of the
+/// row's latest change, which keeps older changes from overwriting it.
 const COLUMNS: [Column; 11] = [
     Column("app_id", ColumnType::Text(64), false),
     Column("task_id", ColumnType::Text(128), false),
@@ -51,7 +51,8 @@ pub struct TableMirror {
     settings: SqlTable,
 }
 
-/// A pending change to a row, with its log index.
+/// A change that has yet to be written to a task's row, with the Raft log index at which it
+/// happened.
 enum RowChange<'a> {
     Put(&'a Task, u64),
     Remove(u64),
@@ -176,8 +177,8 @@ impl TableMirror {
             &names[COLUMNS.len() - 1],
         );
         let set = names[KEY_COLUMNS..].iter().map(|name| match dialect {
-            // The log index is assigned last, because the other assignments compare with its old
-            // value.
+            // MySQL evaluates assignments in order, so the log index column must be assigned last:
+            // the other assignments compare against its old value.
             Dialect::Mysql => {
                 format!("{name} = IF(VALUES({index}) >= {index}, VALUES({name}), {name})")
             }
@@ -260,7 +261,8 @@ impl sink_loop::Sink for TableMirror {
     const MIRRORS_TASKS: bool = true;
 
     async fn send(&mut self, events: &[SinkEvent]) -> Result<(), SqlError> {
-        // Only each task's last event matters, and an upsert may touch a row only once.
+        // Keep only the last event of each task: it supersedes the earlier ones, and one upsert
+        // statement may not change a row twice.
         let mut last = BTreeMap::new();
         for event in events {
             match &event.news {

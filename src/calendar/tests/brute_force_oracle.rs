@@ -165,7 +165,7 @@ fn check_against_oracle(
         ..PlanSpec::cron(&expression).in_zone(zone)
     };
     let Ok(plan) = Plan::parse("", &spec) else {
-        // The expression never fires, such as one for 31 February.
+        // Skip an expression that never fires, such as one for 31 February.
         return Ok(());
     };
     let expected = brute_force_times(sets, &tz, dst, from, until);
@@ -206,7 +206,8 @@ fn all_zones_match_brute_force_oracle() {
     result.unwrap();
 }
 
-/// Checks that the oracle is sensitive to the DST policy.
+/// Checks that the brute-force reference implementation gives different times for different DST
+/// policies.
 #[test]
 fn oracle_distinguishes_dst_policies() {
     let sets = CronSets {

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Returns the next `n` occurrences in UTC, omitting seconds that are 0.
+/// Returns the next `n` occurrences as UTC timestamps, leaving out the seconds field when it is
+/// zero.
 fn utc(expression: &str, after: &str, n: usize) -> Vec<String> {
     let times = next_local_times(&cron(expression, "UTC"), after, n);
     let short = times.iter().map(|time| {
@@ -12,8 +13,9 @@ fn utc(expression: &str, after: &str, n: usize) -> Vec<String> {
     short.collect()
 }
 
-/// Checks every example from Quartz's CronTrigger tutorial and lesson and from its CronExpression
-/// notes. The fixture has their descriptions as expected times.
+/// Checks every example expression in Quartz's documentation (the CronTrigger tutorial and lesson,
+/// and the CronExpression notes). The fixture lists the times that each example's description
+/// implies.
 #[test]
 fn matches_quartz_documentation_examples() {
     let fixture = include_str!("fixtures/quartz.txt");
@@ -121,7 +123,8 @@ fn unix_matches_either_day_field_and_quartz_rejects_both() {
             "{equivalent}"
         );
     }
-    // `0-6` counts as restricted although it matches every day.
+    // The weekday range `0-6` is not a wildcard, so a date may match either it or the 13th. Every
+    // day therefore matches.
     let times = utc("0 0 13 * 0-6", "2027-01-05T00:00:00Z", 2);
     assert_eq!(times, ["2027-01-06T00:00", "2027-01-07T00:00"]);
     assert!(parse_error("0 0 0 1-31 * FRI").contains("only one day field can be restricted"));
@@ -457,7 +460,8 @@ fn hashed_fields_and_jitter_are_stable_and_bounded() {
         );
         let quarter = occurrences(&name, "H/15 * * * *");
         assert_eq!(quarter[1].0 - quarter[0].0, 15 * 60_000);
-        // The day that `H` selects exists in every month.
+        // `H` picks a day of the month from a hash of the schedule's name. That day must exist in
+        // every month.
         assert_eq!(
             occurrences(&name, "0 0 0 H * ?")[12].0,
             occurrences(&name, "0 0 0 H * ?")[0].0 + 31_536_000_000

@@ -119,7 +119,8 @@ fn zone_update_reports_moved_schedules() {
     assert_eq!(moves[0].was, Some(time("2027-03-28T07:00:00Z")));
     assert_eq!(moves[0].is, Some(time("2027-03-28T08:00:00Z")));
     assert_eq!(moves[0].gone, 33);
-    // On that day 02:30 did not exist.
+    // With summer time, 02:30 did not exist on 28 March, so the recorded occurrence was on the
+    // 29th. Without it, the schedule fires on the 28th.
     assert_eq!(moves[1].was, Some(time("2027-03-29T00:30:00Z")));
     assert_eq!(moves[1].is, Some(time("2027-03-28T01:30:00Z")));
 }

@@ -55,7 +55,7 @@ fn cron_tz_prefix_sets_schedule_zone() {
         ["2027-01-02T09:00:00+09:00"]
     );
     assert_eq!(plan.weekday(time("2027-01-01T23:00:00Z")), "Sat");
-    // Error columns refer to the original text, including the prefix.
+    // The column in an error refers to the original text, including its `TZ=` prefix.
     assert!(parse_error("TZ=Asia/Tokyo 0 25 * * *").contains("hour field, column 17"));
 }
 
@@ -67,7 +67,7 @@ fn accepts_iana_windows_and_offset_zone_names() {
         ("gmt-3:30", "-03:30", "-03:30"),
         ("+0530", "+05:30", "+05:30"),
         ("UTC+00:00", "UTC", "+00:00"),
-        // IANA's `Etc/` zones have the opposite sign.
+        // IANA's `Etc/` zones invert the usual sign: `Etc/GMT+8` is eight hours behind UTC.
         ("Etc/GMT+8", "Etc/GMT+8", "-08:00"),
         ("China Standard Time", "Asia/Shanghai", "+08:00"),
         ("w. europe standard time", "Europe/Berlin", "+01:00"),
@@ -163,8 +163,8 @@ fn dialect_determines_weekday_numbers() {
             ["01-03"]
         );
     }
-    // Spring requires both day fields to match, node-cron either one, and Quartz rejects the
-    // expression.
+    // This expression sets both day-of-month and day-of-week. Spring requires both to match,
+    // node-cron requires either one, and Quartz rejects the expression.
     let thirteenth = "0 0 9 13 * FRI";
     assert_eq!(
         next_dates(&parse_with(thirteenth, by(SixFields::Spring)), 1),

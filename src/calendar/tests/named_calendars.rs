@@ -117,7 +117,8 @@ fn postpones_to_same_time_on_next_allowed_day() {
     let weekend = ("weekend", spec(r#"{"weekdays":["SAT","SUN"]}"#));
     let easter = ("easter", spec(r#"{"dates":["2027-03-26","2027-03-29"]}"#));
     let both = [weekend, easter];
-    // The occurrence is on Good Friday. Clocks change on Sunday, and Monday is also a holiday.
+    // The occurrence falls on Good Friday. The weekend and Easter Monday are excluded too, so it
+    // moves to Tuesday, across Sunday's DST change.
     let once = with_calendars(berlin("30 2 26 3 *"), Then::NextDay, &both);
     let planned = time("2027-03-26T01:30:00Z");
     let ruling = once.ruling(planned).unwrap();
@@ -128,7 +129,8 @@ fn postpones_to_same_time_on_next_allowed_day() {
         (once.next_after(Time(planned.0 - 1)), once.fires_at(planned)),
         (Some(planned), tuesday)
     );
-    // The schedule already runs on Tuesday, so the occurrences are coalesced.
+    // Friday's occurrence would be postponed to Tuesday, when this daily schedule runs anyway, so
+    // the two become one run.
     let daily = with_calendars(berlin("30 9 * * *"), Then::NextDay, &both);
     let friday = time("2027-03-26T08:30:00Z");
     assert_eq!(daily.ruling(friday).unwrap().instead, Instead::Another);
@@ -136,7 +138,7 @@ fn postpones_to_same_time_on_next_allowed_day() {
         daily.next_after(Time(friday.0 - 1)),
         Some(time("2027-03-30T07:30:00Z"))
     );
-    // That time is excluded on every day, so the occurrence cannot be postponed.
+    // The calendar excludes 02:30 on every day, so there is no day to postpone the occurrence to.
     let night = ("night", spec(r#"{"hours":["22:00-06:00"]}"#));
     let never = with_calendars(berlin("30 2 26 3 *"), Then::NextDay, &[night]);
     assert_eq!(never.ruling(planned).unwrap().instead, Instead::Nothing);

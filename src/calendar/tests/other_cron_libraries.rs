@@ -20,8 +20,8 @@ fn has_transition_nearby(tz: &TimeZone, second: i64) -> bool {
     next.is_some_and(|transition| transition.timestamp().as_second() < second + DAY)
 }
 
-/// Expressions in which a day field lists wrapping ranges that together cover every day. Only
-/// croniter treats that as `*`.
+/// Expressions on which horolog and croniter are known to differ. Each has a day field whose
+/// wrap-around ranges together cover every day, which only croniter treats as `*`.
 const KNOWN_CRONITER_DIFFERENCES: [&str; 4] = [
     "4-53/17 2,3,2 8-6,31-3,16-14 * */2,*/3",
     "30-40,31-27,26 12 */4 10 2-5,2/2,3-1",
@@ -29,7 +29,8 @@ const KNOWN_CRONITER_DIFFERENCES: [&str; 4] = [
     "0-48/14 1 */11 2-10,5 1-6/1,4-2",
 ];
 
-/// Uses the DST policy that matches croniter: fire at the end of a gap, and twice in an overlap.
+/// Compares with croniter's recorded results, using the DST policy that croniter has: a skipped
+/// local time fires right after the clock change, and a repeated one fires twice.
 #[test]
 fn matches_croniter_on_10_000_expressions() {
     let fixture = include_str!("fixtures/croniter.txt");
@@ -61,7 +62,8 @@ fn matches_croniter_on_10_000_expressions() {
             let with_seconds = expression.split(' ').count() == 6;
             match KNOWN_CRONITER_DIFFERENCES.contains(&expression) {
                 true => {}
-                // croniter keeps the seconds of an occurrence that it moves to the end of a gap.
+                // Tolerate a difference near a DST change: when croniter moves a skipped time to
+                // just after the change, it keeps the seconds.
                 false if near_transition && with_seconds => at_transitions += 1,
                 false => others.push(format!("{line}: {ours:?} {reference:?}")),
             }
@@ -110,7 +112,8 @@ fn expression() -> impl Strategy<Value = String> {
     let weekday = |low: u8| {
         prop_oneof![
             6 => field(low, low + 6, 3).prop_map(move |text| match low {
-                // Avoid steps: croner extends `n/step` up to 7, which is Sunday again.
+                // Do not generate steps in a Unix weekday field: croner extends `n/step` up to 7,
+                // which is Sunday again.
                 0 if text.contains('/') => "*".to_owned(),
                 _ => text,
             }),
@@ -183,7 +186,7 @@ proptest! {
         let reference = reference.map(|at| at.timestamp().as_second());
         let ours = seconds(plan.next_after(Time(from as u64 * 1_000)));
         let near = ours.into_iter().chain(reference).any(|at| has_transition_nearby(&tz, at));
-        // croner supports years after 2099.
+        // croner may find an occurrence after 2099, where horolog's supported range ends.
         let beyond = ours.is_none() && reference.is_some_and(|at| at > 4_102_000_000);
         prop_assert!(ours == reference || near || beyond, "{}: {:?} {:?}", expression, ours, reference);
     }

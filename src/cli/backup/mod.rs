@@ -33,8 +33,9 @@ pub enum BackupCommand {
         /// a quorum, leaves the directory unchanged, and needs space for a copy of it in TMPDIR.
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
-        /// Accept a missing, stale or corrupt log, and back up everything before the first
-        /// unreadable entry that follows the checkpoint. Acknowledged writes may be lost.
+        /// Proceed even if the node's log is missing, stale or corrupt. The backup then holds the
+        /// last checkpoint plus the log up to its first unreadable entry, so acknowledged writes
+        /// may be lost.
         #[arg(long, requires = "dir")]
         salvage: bool,
     },
@@ -96,7 +97,8 @@ async fn execute(RemoteCommand { verb, remote }: RemoteCommand<BackupCommand>) -
     }
 }
 
-/// Creates a private directory for a copy of the state, which contains credentials.
+/// Creates a temporary directory for a copy of the cluster state. Only the current user can access
+/// it, because the state contains credentials.
 fn scratch_dir(command: &str) -> Result<WorkDir> {
     WorkDir::private(&temp_dir(), command)
         .with_context(|| format!("cannot create a directory ({})", scratch_hint()))

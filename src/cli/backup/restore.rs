@@ -16,7 +16,7 @@ use crate::node::{self, SystemClock};
 use crate::raft::{self, RestoreSummary};
 use crate::state::State;
 
-/// The principal recorded as having paused the applications and schedules of a restored cluster.
+/// The name that is recorded as having paused the applications and schedules of a restored cluster.
 pub const RESTORE_ACTOR: &str = State::RESTORE_ACTOR;
 
 #[derive(Debug, Args)]

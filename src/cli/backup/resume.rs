@@ -29,9 +29,9 @@ pub struct ResumeArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum OverduePolicy {
-    /// Deliver them.
+    /// Deliver the overdue tasks.
     Run,
-    /// Cancel them.
+    /// Cancel the overdue tasks.
     Skip,
 }
 
@@ -39,10 +39,11 @@ enum OverduePolicy {
 const TASK_BUDGET: Span = Span::millis(2);
 /// Estimated time to resume one schedule, which takes one request; see `lead_time`.
 const SCHEDULE_BUDGET: Span = Span::millis(10);
-/// Fixed time allowed for the remaining steps before an application runs; see `lead_time`.
+/// Fixed allowance, added by `lead_time`, for the steps of resuming an application that do not
+/// depend on its number of tasks or schedules.
 const BASE_BUDGET: Span = Span::seconds(2);
-/// `lead_time` adds this multiple of the time that counting the overdue tasks took, to allow for a
-/// slow or distant cluster.
+/// To allow for a slow or distant cluster, the estimate of how long resuming takes (`lead_time`)
+/// includes this multiple of the time that it took to count the overdue tasks.
 const COUNT_TIME_FACTOR: u64 = 4;
 
 pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
@@ -90,15 +91,16 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
             cutoff,
         };
         let by = paused_by.get(app).map(String::as_str);
-        // Only handle overdue tasks of applications that the restore paused. Others are already
-        // live or paused on purpose, so leave them alone, unless the operator names a paused one
-        // with `--overdue skip`.
+        // Run or cancel overdue tasks only if it was the restore that paused the application. Any
+        // other application is already live or was paused on purpose. The exception is a paused
+        // application that the operator names together with `--overdue skip`.
         let cancels = named && by.is_some() && args.overdue == OverduePolicy::Skip;
         let outcome = match by == Some(RESTORE_ACTOR) || cancels {
             true => overdue.handle(args, count).await?,
             false => "overdue tasks left unchanged".to_owned(),
         };
-        // Resume schedules last: their runs would pile up while the application is paused.
+        // Resume the schedules as late as possible, because their runs pile up while the
+        // application is still paused.
         for id in schedules {
             server.post(api_path(["schedules", id, "resume"])).await?;
         }
@@ -127,8 +129,8 @@ struct OverdueBacklog<'a> {
 
 impl OverdueBacklog<'_> {
     /// Cancels, runs or spreads out the overdue tasks according to `--overdue` and `--pace`, and
-    /// describes the result. With `--pace`, the first task is delayed enough to resume `schedules`
-    /// schedules first.
+    /// returns a summary. `schedules` is the number of schedules still to be resumed; with
+    /// `--pace`, the first task is delayed long enough to resume them.
     async fn handle(&self, args: &ResumeArgs, schedules: u64) -> Result<String> {
         if args.overdue == OverduePolicy::Skip {
             let (cancelled, skipped) = self.bulk(|_| json!({ "action": "cancel" })).await?;
@@ -149,8 +151,8 @@ impl OverdueBacklog<'_> {
         let Some(pace) = args.pace else {
             return Ok(format!("{} will run now", overdue_tasks(count)));
         };
-        // Make the first task due only after all have been rescheduled; otherwise some would start
-        // in a burst.
+        // Set the first new due time far enough ahead that every task has been rescheduled by then.
+        // Otherwise the tasks that became due in the meantime would start in a burst.
         let counted = clock.wall();
         let begin = counted.plus(lead_time(count, schedules, counted.since(started)));
         let spread = Span((pace.per.0 / u64::from(pace.count)).max(1));

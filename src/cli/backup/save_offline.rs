@@ -39,8 +39,8 @@ fn copy_data(dir: &Path, scratch: &Path) -> Result<()> {
             copy_entry(name.as_ref())?;
         }
     }
-    // The store (checkpoint file) may be missing. The log alone is enough if none of it was ever
-    // purged.
+    // Copy the checkpoint file only if it exists. Without it, the state can be rebuilt from the
+    // log, provided that no log entries were purged.
     if dir.join(STORE).try_exists()? {
         fs::create_dir(scratch.join("state"))?;
         copy_entry(STORE.as_ref())?;

@@ -65,8 +65,8 @@ pub struct BenchArgs {
     /// measure at each power of ten from 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
-    /// At the end of the `far` (scale-out) benchmark, kill one of the three nodes and replace it
-    /// with a new one.
+    /// At the end of the `far` benchmark, which grows one node to three, kill one of the nodes and
+    /// replace it with a new one.
     #[arg(long)]
     pub replace: bool,
     /// How many times `failover` repeats each fault.

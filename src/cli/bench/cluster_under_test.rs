@@ -16,7 +16,7 @@ use super::wait_until::poll_until;
 use super::webhook_receiver::BenchReceiver;
 use crate::api::models::{ClusterDto, NodeDto, TaskStats};
 use crate::cli::api_client::{ApiClient, ClientArgs};
-use crate::cli::local_cluster::{LocalCluster, PEER_PORT_OFFSET};
+use crate::cli::spawn_local_nodes::{LocalCluster, PEER_PORT_OFFSET};
 use crate::cli::terminal_output::plural;
 use crate::model::{Span, Stage};
 
@@ -98,7 +98,8 @@ impl BenchCluster {
         Ok(())
     }
 
-    /// Returns a load that submits tasks of `app` with the target `url`. See [`Load::new`].
+    /// Returns a load generator configuration that submits tasks of application `app`, to be
+    /// delivered to `url`. See [`Load::new`].
     pub fn load(&self, app: &str, url: &str) -> Load {
         let spec = RequestSpec::new(app, url, self.token.clone());
         Load::new(self.servers.clone(), spec)
@@ -137,8 +138,8 @@ impl BenchCluster {
         poll_until(timeout, done).await.map(drop)
     }
 
-    /// Waits until all submitted tasks have arrived and are done. The last one is due `due_to_ms`
-    /// after the submits.
+    /// Waits until all submitted tasks have reached the benchmark's webhook receiver and are
+    /// recorded as done. The last task is due `due_to_ms` milliseconds after it was submitted.
     pub async fn wait_for_completion(
         &self,
         accounting: &TaskAccounting,
@@ -163,21 +164,22 @@ impl BenchCluster {
         request.extend_timeout(CHECKPOINT_TIMEOUT).await.map(drop)
     }
 
-    /// Returns the total CPU time of the nodes, or `None` for an external cluster.
+    /// Returns the total CPU time of the nodes, or `None` if the benchmark did not start them.
     pub fn cpu_time_used(&self) -> Option<Duration> {
         let handles = self.nodes.as_ref()?.handles();
         handles.iter().map(|node| cpu_time(node.pid?)).sum()
     }
 
-    /// Returns the total resource usage of the nodes, or `None` for an external cluster.
+    /// Returns the total resource usage of the nodes, or `None` if the benchmark did not start
+    /// them.
     pub fn usage(&self) -> Option<ResourceUsage> {
         let handles = self.nodes.as_ref()?.handles();
         let usage = handles.iter().map(|node| ResourceUsage::of(node.pid?));
         usage.reduce(|one, other| Some(one?.plus(other?)))?
     }
 
-    /// Returns the process id and data directory of the first node, or `None` for an external
-    /// cluster.
+    /// Returns the process id and data directory of the first node, or `None` if the benchmark did
+    /// not start it.
     pub fn first_node(&self) -> Option<(u32, PathBuf)> {
         let node = self.nodes.as_ref()?.handles().into_iter().next()?;
         Some((node.pid?, node.dir))

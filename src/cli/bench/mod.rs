@@ -154,8 +154,8 @@ impl BenchRun {
         }
     }
 
-    /// Returns the cluster sizes to measure. With `--server` the size is not chosen here, so a
-    /// single placeholder is returned.
+    /// Returns the cluster sizes to measure. With `--server` an existing cluster is measured once,
+    /// whatever its size, so this returns the dummy value `[1]`.
     fn nodes(&self, default: &[u16]) -> Vec<u16> {
         match (&self.args.server, &self.args.nodes[..]) {
             (Some(_), _) => vec![1],
@@ -201,14 +201,16 @@ impl BenchRun {
         }
     }
 
-    /// Runs a load, and invalidates the run if the generator could not keep up.
+    /// Runs the load generator, and marks the benchmark as invalid if it could not keep up with its
+    /// target rate.
     async fn run_load(&mut self, label: &str, load: Load) -> Result<LoadStats> {
         let stats = load.run().await?;
         self.report.check_kept_up(label, &stats);
         Ok(stats)
     }
 
-    /// Reconciles the task counts with the server's, and returns the number of unfinished tasks.
+    /// Checks the number of submitted tasks against the server's counts, and returns the number of
+    /// unfinished tasks.
     async fn reconcile(
         &mut self,
         target: &BenchCluster,
@@ -221,7 +223,8 @@ impl BenchRun {
         Ok(pending)
     }
 
-    /// Like `reconcile`, but also invalidates the run if any task is unfinished.
+    /// Checks the number of submitted tasks against the server's counts, and marks the benchmark as
+    /// invalid if any task is unfinished.
     async fn reconcile_finished(
         &mut self,
         target: &BenchCluster,

@@ -21,8 +21,8 @@ use super::wait_until::poll_every;
 use crate::model::Clock;
 use crate::node::SystemClock;
 
-/// How often the arrival count is polled. It is short because some benchmarks measure the wait, and
-/// polling is cheap.
+/// How often the number of received tasks is checked while waiting for them. It is short because
+/// some benchmarks time that wait, and checking is cheap.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
@@ -49,7 +49,8 @@ pub struct Arrivals {
     pub by_node: BTreeMap<usize, u64>,
     seen: Vec<bool>,
     pub window: WindowStats,
-    /// When the latest new task arrived or the observation window started.
+    /// The time from which the current gap between deliveries is measured, in microseconds: the
+    /// latest first delivery of a task, or the last call of `start_window`.
     last_us: u64,
 }
 
@@ -151,14 +152,16 @@ impl BenchReceiver {
         self.lock().clone()
     }
 
-    /// Starts a new observation window.
+    /// Resets the longest gap between deliveries and the maximum lateness, so that they are
+    /// measured from now.
     pub fn start_window(&self) {
         let mut arrivals = self.lock();
         arrivals.window = WindowStats::default();
         arrivals.last_us = SystemClock::default().raw_us();
     }
 
-    /// Returns the worst values since `start_window`.
+    /// Returns the longest gap between deliveries and the maximum lateness since `start_window` was
+    /// called.
     pub fn window(&self) -> WindowStats {
         self.lock().window
     }
@@ -230,7 +233,8 @@ async fn receive(
                 .unwrap_or_else(PoisonError::into_inner)
                 .record(&request, now_us);
             if !response_delay.is_zero() {
-                #[allow(clippy::disallowed_methods)] // The configured response delay.
+                #[allow(clippy::disallowed_methods)]
+                // This sleep is the configured response delay.
                 tokio::time::sleep(response_delay).await;
             }
             stream.write_all(OK_RESPONSE).await?;

@@ -1,15 +1,15 @@
-//! Converts the invocation strings of other schedulers, such as `demoTask.run('C:\new', 500l, 2d,
-//! true)`.
+//! Converts the method-call strings of other schedulers, such as `demoTask.run('C:\new', 500l, 2d,
+//! true)`, to horolog's syntax for calling a handler (an invoke target).
 //!
-//! Their parser has no escapes, accepts `L` and `D` suffixes in either case, and treats anything
-//! else as an integer. The strings are therefore converted instead of being parsed with the invoke
-//! target grammar.
+//! They cannot be used unchanged, because those schedulers parse them differently: strings have no
+//! escapes, the number suffixes `L` and `D` may be in either case, and anything else is read as an
+//! integer.
 
 use anyhow::{Result, anyhow};
 
 use crate::model::{Argument, Invoke};
 
-/// Converts a legacy invocation string to an invoke target.
+/// Converts another scheduler's method-call string to horolog's syntax for calling a handler.
 ///
 /// # Errors
 /// Fails if the string is not a call of a bean or class method.

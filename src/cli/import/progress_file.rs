@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use super::task_reader::{NumberedTask, TaskReader};
 
-/// Maximum number of rejected lines that are recorded. If there are more, the next run resumes at
-/// the first one that was not recorded.
+/// Maximum number of rejected input lines whose numbers are saved for retrying. If more are
+/// rejected, the next run resumes from the first rejected line that was not saved.
 const REJECTED_MAX: usize = 10_000;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -23,8 +23,8 @@ struct ImportProgress {
     lines: u64,
     /// The numbers of the rejected lines up to `lines`, which the next run sends again.
     refused: BTreeSet<u64>,
-    /// Sum of the hashes of the accepted lines; `None` if an earlier version stored only a line
-    /// number.
+    /// Sum of the hashes of the accepted lines, used to detect that the input file has changed.
+    /// `None` if the progress was saved by an earlier release, which stored only a line number.
     taken: Option<u64>,
 }
 
@@ -67,8 +67,9 @@ impl ProgressFile {
         })
     }
 
-    /// Skips the lines that were already accepted. Returns the tasks to send (previously rejected
-    /// ones and the first new one) and the number skipped.
+    /// Reads past the lines that an earlier run processed. Returns the tasks read that still need
+    /// sending (those rejected earlier, and the first new one), and the number of lines skipped as
+    /// already accepted.
     ///
     /// # Errors
     /// Fails if the recorded progress belongs to a different input file.

@@ -20,7 +20,8 @@ use crate::bridge::sql::SqlRow;
 /// Prefix of the Quartz trigger names that an application creates for the rows of its own job table
 /// (`--jobs`).
 const JOB_TRIGGER_PREFIX: &str = "TASK_CLASS_NAME";
-/// Catch-up window for triggers whose misfire policy repeats all missed runs.
+/// For a Quartz trigger that repeats all missed runs, how far back the imported schedule catches up
+/// on missed occurrences.
 const CATCH_UP_WINDOW: &str = "7d";
 
 /// SQL queries for the Quartz tables.
@@ -151,7 +152,8 @@ fn convert_trigger(
     }
     let name = text(trigger, "trigger_name");
     let name = match multiple_schedulers {
-        // Schedulers that share tables may have triggers with the same name.
+        // Put the scheduler's name before the trigger's, because Quartz schedulers that share
+        // tables may have triggers with the same name.
         true => format!("{}:{name}", text(trigger, "sched_name")),
         false => name.to_owned(),
     };
@@ -232,7 +234,8 @@ fn calendar_interval_timing(trigger: &SqlRow) -> Result<TimingFields> {
         "SECOND" => Some(format!("{count}s")),
         "MINUTE" => Some(format!("{count}m")),
         "HOUR" => Some(format!("{count}h")),
-        // Unless the trigger preserves the hour of day across DST, a day is 24 hours.
+        // Quartz treats a day as 24 hours unless `bool_prop_1` (preserve the hour of day across
+        // DST) is set, so a fixed interval is equivalent.
         "DAY" if !is_true(trigger, "bool_prop_1") => Some(format!("{count}d")),
         "WEEK" if !is_true(trigger, "bool_prop_1") => Some(format!("{}d", count * 7)),
         _ => None,

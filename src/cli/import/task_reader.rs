@@ -63,7 +63,8 @@ impl TaskReader {
         })
     }
 
-    /// Returns what the task numbers count, for messages: "task" or "line".
+    /// Returns the word that messages use for a position in the input: "task" if tasks may span
+    /// several lines, otherwise "line".
     pub fn unit(&self) -> &'static str {
         if self.array { "task" } else { "line" }
     }

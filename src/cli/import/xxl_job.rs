@@ -1,4 +1,5 @@
-//! Converts XXL-JOB jobs to schedules. Before version 2.3, its table had only `job_cron`.
+//! Converts XXL-JOB jobs to schedules. Reads the timing from the `schedule_conf` column, or from
+//! `job_cron` before XXL-JOB 2.3.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::{Value, json};
@@ -52,7 +53,8 @@ fn convert_job(
         "CRON" => text("schedule_conf"),
         "FIX_RATE" => {
             let seconds = text("schedule_conf");
-            // Start at the next trigger time, so that a daily job keeps its hour.
+            // Count the interval from the job's next trigger time in XXL-JOB, so that a daily job
+            // keeps its time of day.
             definition["every"] = format!("{seconds}s").into();
             if number("trigger_next_time") > 0 {
                 definition["start"] = number("trigger_next_time").into();
@@ -83,8 +85,8 @@ pub fn default_zone(options: &ConvertOptions) -> Result<Value> {
     options.zone.clone().map(Value::from).context(reason)
 }
 
-/// Builds the invoke target: handler `demoJobHandler` becomes `xxl.demoJobHandler`, with its
-/// parameter as a string argument.
+/// Builds the handler call for an XXL-JOB job. Its handler `demoJobHandler` becomes
+/// `xxl.demoJobHandler`, and the job's parameter is passed as a string argument.
 fn invoke_target(job: &SqlRow) -> Result<String> {
     let handler = job.get("executor_handler").map_or("", String::as_str);
     let param = job.get("executor_param").filter(|param| !param.is_empty());

@@ -57,7 +57,7 @@ fn copy(old: &LogStore, new: &LogStore) -> Result<()> {
     if let Some(vote) = old.vote() {
         write_durably(|done| new.save_vote(vote, done))?;
     }
-    // The commit index is persisted when the log is closed.
+    // Copy the commit index. It is written to disk when the new log is closed.
     new.set_committed(old.committed());
     match new.bounds() == bounds && new.vote() == old.vote() {
         true => Ok(()),

@@ -179,7 +179,8 @@ impl StoppedNode {
 }
 
 impl StoppedNode {
-    /// Checks that identity, log and checkpoint are consistent, as a starting node does.
+    /// Checks that the node's identity file, log and checkpoint are consistent with each other, as
+    /// a node does at startup.
     pub(super) fn check(&self) -> Result<()> {
         check_directory(&self.dir)?;
         let log = self

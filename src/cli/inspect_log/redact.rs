@@ -8,7 +8,8 @@ use serde_json::{Map, Value};
 
 use crate::model::MASK;
 
-/// Fields that hold data sent to or received from a receiver.
+/// Names of the event fields that hold user data sent to or received from a task's target, and so
+/// must be redacted.
 const PAYLOAD_FIELDS: [&str; 5] = ["params", "result", "answer", "spec", "task"];
 
 /// Redacts all payloads in an event.
@@ -61,7 +62,7 @@ fn redact_url(url: &str) -> String {
     format!("{scheme}://{host}{path}{query}")
 }
 
-/// Masks the arguments of an invoke target.
+/// Masks the arguments in a handler call such as `bean.method("secret")`.
 fn redact_invoke(invoke: &str) -> String {
     match invoke.split_once('(') {
         Some((name, _)) => format!("{name}({MASK})"),

@@ -10,7 +10,7 @@ use super::next_occurrences::parse_dst;
 use crate::api::{MergeScope, RawObject, merge};
 use crate::calendar::Dst;
 use crate::cli::UsageError;
-use crate::cli::input_parsing::{parse_pairs, read_input};
+use crate::cli::flag_and_file_input::{parse_pairs, read_input};
 use crate::model::{Span, Time};
 
 /// A schedule definition: a JSON file, or flags for the most common fields.
@@ -22,7 +22,7 @@ pub struct DefinitionArgs {
     /// Cron expression, such as '0 9 * * MON-FRI'; may be repeated.
     #[arg(long, value_name = "EXPR")]
     cron: Vec<String>,
-    /// Fire at this interval: 90s, or '90s phase 10s'.
+    /// Fire at this interval, such as 90s. '90s phase 10s' shifts every occurrence by 10 seconds.
     #[arg(long, value_name = "DURATION")]
     every: Option<String>,
     /// Fire once, at this time.
@@ -72,7 +72,8 @@ pub struct DefinitionArgs {
 }
 
 impl DefinitionArgs {
-    /// Applies the flags on top of `base`. Other fields are kept verbatim.
+    /// Returns the schedule definition `base` (JSON) with the fields that the flags set replaced.
+    /// Other fields are kept verbatim.
     pub fn apply_to<'a>(&self, base: &'a str) -> Result<RawObject<'a>> {
         let mut definition = RawObject::read(base).map_err(|e| anyhow!(e.detail))?;
         let mut set = |name: &str, value: Option<Value>| {
@@ -119,8 +120,8 @@ impl DefinitionArgs {
         Ok(definition)
     }
 
-    /// Returns the merge patch for the target. Headers are preserved, except that the server drops
-    /// secret headers if the host changes.
+    /// Returns the JSON merge patch that applies the flags to the schedule's target. It leaves the
+    /// target's HTTP headers alone, although the server drops secret headers if the host changes.
     fn target_patch(&self, invokes: bool) -> Value {
         match (&self.invoke, &self.url) {
             (None, None) => json!({}),

@@ -11,7 +11,7 @@ use crate::api::models::{SchedulePage, ScheduleProgress};
 use crate::cli::UsageError;
 use crate::cli::api_client::ApiClient;
 use crate::cli::bulk_actions::{api_action, print_counts, print_skipped};
-use crate::cli::input_parsing::parse_pairs;
+use crate::cli::flag_and_file_input::parse_pairs;
 use crate::cli::terminal_output::{cell, print_note, print_rows};
 
 /// Schedules per page; the server's maximum.

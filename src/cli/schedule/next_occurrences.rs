@@ -77,7 +77,8 @@ pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
         dst: args.dst,
         ..PlanSpec::default()
     };
-    // Use the same rules as for a newly created schedule.
+    // Interpret the expression with the cron dialect options that a newly created schedule would
+    // get.
     let reading = Reading {
         dialect: args.dialect,
         day_rule: DayRule::Cron,

@@ -20,12 +20,14 @@ fn task_of(fire: &OccurrenceView) -> String {
     cell(&task.map(|task| format!("{}/{}", task.app, task.id)))
 }
 
-/// Formats a time without zero milliseconds, since schedules fire on whole seconds.
+/// Formats a time, leaving out the milliseconds if they are zero, as they usually are for
+/// schedules.
 fn time_cell(time: impl Into<Option<Time>>) -> String {
     cell(&time.into()).replace(".000Z", "Z")
 }
 
-/// Prints each distinct error. Errors follow the table because they are too long for a column.
+/// Prints each distinct error of the failed runs. They are printed below the run history table,
+/// because they are too long for a column.
 fn print_errors<'a>(fires: impl Iterator<Item = &'a OccurrenceView>, errors: &ErrorsByTask) {
     let mut failed: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for task in fires.map(task_of) {

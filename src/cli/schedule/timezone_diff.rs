@@ -16,8 +16,9 @@ use crate::node::SystemClock;
 
 /// How far ahead to compare. DST rules repeat yearly.
 const HORIZON: Span = Span::days(366);
-/// Minimum time that each page advances for a schedule with many occurrences. Skipping is safe,
-/// because no DST period is shorter than this.
+/// When paging through a frequent schedule's occurrences, each page starts at least this much later
+/// than the previous one. The occurrences skipped cannot hide a change, because no DST period is
+/// shorter than this.
 const STEP: Span = Span::days(7);
 
 /// An occurrence whose time will change after an upgrade to this binary's time zone data.
@@ -85,7 +86,8 @@ fn uses_local_time(plan: &PlanSpec) -> bool {
     plan.crons.iter().any(|cron| !cron.starts_with("@every")) || plan.at.is_some()
 }
 
-/// Returns the first occurrence of a schedule that shifts, and the server's time zone data version.
+/// Returns the first occurrence of a schedule whose local time differs between the server's time
+/// zone data and this binary's, and the version of the server's data.
 async fn first_shifted(
     server: &ApiClient,
     id: &str,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::api::models::TaskView;
 use crate::cli::api_client::{ApiClient, ApiRequest};
-use crate::cli::input_parsing::parse_pairs;
+use crate::cli::flag_and_file_input::parse_pairs;
 use crate::cli::terminal_output::{cell, plural, print_data, print_note, print_rows, stored_cell};
 
 /// Filter that selects tasks.
@@ -67,7 +67,8 @@ impl RawTaskPage {
 }
 
 impl TaskFilterArgs {
-    /// Returns the filters that are set, by API name, excluding labels.
+    /// Returns the name and value of each filter that is set, using the API's parameter names.
+    /// Label filters are not included.
     fn fields(&self) -> impl Iterator<Item = (&'static str, &str)> {
         [
             ("app", &self.app),

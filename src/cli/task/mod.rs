@@ -152,7 +152,7 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
     print_task(&request.await?)
 }
 
-/// Runs a task now. With `--wait`, fails if the task ends up dead or cancelled.
+/// Runs a task now. With `--wait`, fails if the task is dead-lettered or cancelled.
 async fn run_now(server: &ApiClient, args: RunArgs) -> Result<()> {
     let mut request = server
         .post(args.name.sub_path("run"))

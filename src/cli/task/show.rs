@@ -10,7 +10,7 @@ use crate::cli::terminal_output::{cell, escape_inline, print_fields, stored_cell
 
 const NAME_WIDTH: usize = 12;
 
-/// Returns true for the response to a write whose task has already left the state.
+/// Returns true if the response to a write request says that its task has already been purged.
 fn is_purged(response: &ApiResponse) -> bool {
     response.text.trim() == "{}"
 }

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::cli::input_parsing::{parse_pairs, read_input};
+use crate::cli::flag_and_file_input::{parse_pairs, read_input};
 use crate::model::{Placement, Span, Time};
 
 /// The flags that conflict with `--file`.
@@ -101,7 +101,8 @@ pub struct SubmitArgs {
     /// Maximum number of attempts, including the first.
     #[arg(long, value_name = "N")]
     attempts: Option<u32>,
-    /// How long to wait for `task done` after a 202 response.
+    /// If the receiver responds with 202, how long to wait for the outcome to be reported with
+    /// `horolog task done`.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     accept_timeout: Option<Span>,
     /// Mark the task as dead if no attempt has started by this time.

@@ -8,7 +8,8 @@ use crate::api::models::{FeedData, FeedEvent};
 use crate::cli::api_client::{ApiClient, LineStream};
 use crate::cli::terminal_output::{cell, print_note, stored_cell, try_print_data, try_print_line};
 
-/// The server sends its position every 5 s, so a connection that is idle for this long is dead.
+/// A connection that is idle for this long is treated as dead. Even without events, the server
+/// sends its change-feed position every 5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -59,7 +60,7 @@ pub async fn tail(server: &ApiClient, args: &TailArgs) -> Result<()> {
         }
         print_note("connection lost; reconnecting");
         lines = loop {
-            #[allow(clippy::disallowed_methods)] // Reconnect delay.
+            #[allow(clippy::disallowed_methods)] // This sleep is the delay before reconnecting.
             tokio::time::sleep(RECONNECT_INTERVAL).await;
             match connect(server, args, &from).await {
                 Ok(lines) => break lines,

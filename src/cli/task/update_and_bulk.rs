@@ -13,7 +13,7 @@ use crate::api::models::BulkProgress;
 use crate::cli::UsageError;
 use crate::cli::api_client::ApiClient;
 use crate::cli::bulk_actions::{api_action, print_counts, print_skipped};
-use crate::cli::input_parsing::parse_pairs;
+use crate::cli::flag_and_file_input::parse_pairs;
 use crate::cli::terminal_output::print_note;
 use crate::model::{Span, Time};
 

@@ -24,7 +24,8 @@ use terminal::{InputEvent, Screen};
 
 /// Sliding window over which rates are computed.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Interval between the two samples for one-shot output.
+/// When the dashboard is printed only once, rates are computed from two samples taken this far
+/// apart.
 const ONE_SHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum refresh interval. Polling faster would itself load the cluster.
 const INTERVAL_MIN: Span = Span(200);

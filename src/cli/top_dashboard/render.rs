@@ -160,8 +160,9 @@ pub fn footer(order: SortOrder, paused: bool, error: Option<&str>) -> ScreenRow 
     }
 }
 
-/// Distributes the available rows among the tables: a few each, then round-robin until all are
-/// satisfied or no rows remain. A table that gets zero rows is omitted.
+/// Distributes the available screen rows among the tables. Each first gets a few, and the rest go
+/// round-robin until every table has as many as it wants or none remain. A table that gets no rows
+/// is omitted.
 fn allocate_rows(wants: [usize; 4], available: usize) -> [usize; 4] {
     let mut allocated = [0; 4];
     let mut remaining = available;

@@ -57,8 +57,8 @@ impl MetricValues {
         self.0.get(name).copied().unwrap_or_default()
     }
 
-    /// Returns the label value and metric value of each single-label metric whose key starts with
-    /// `prefix`.
+    /// Returns `(label value, metric value)` for each metric that has one label and whose name,
+    /// including the label, starts with `prefix`.
     pub fn labelled<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
         self.0.iter().filter_map(move |(name, value)| {
             let label = name.strip_prefix(prefix)?.strip_suffix("\"}")?;

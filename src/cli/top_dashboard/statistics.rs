@@ -7,8 +7,8 @@ use super::sampler::{ClusterSample, MetricValues};
 use crate::api::models::{AppStats, NodeDto};
 use crate::model::Stage;
 
-/// Attempt results that do not count as failures: successes, attempts still in progress, and those
-/// that made no request.
+/// The attempt results in the nodes' metrics that the dashboard does not count as failures:
+/// successes, attempts still in progress, and attempts that sent no request.
 const NON_FAILURE_RESULTS: [&str; 6] = ["done", "accepted", "stale", "away", "lost", "short"];
 /// Stages of tasks that wait for their due time or a retry.
 pub const WAITING_STAGES: [Stage; 2] = [Stage::Scheduled, Stage::Retrying];
@@ -32,7 +32,7 @@ pub struct Dashboard {
     pub lateness: LatenessQuantiles,
     pub apps: Vec<AppSummary>,
     pub targets: Vec<TargetSummary>,
-    /// Ordered by next fire time.
+    /// The upcoming schedules, ordered by next fire time.
     pub schedules: Vec<UpcomingRun>,
 }
 
@@ -64,7 +64,7 @@ pub struct NodeSummary {
 #[derive(Debug, Default, Serialize)]
 pub struct TaskRates {
     pub submitted: f64,
-    /// Deliveries started.
+    /// Deliveries started per second.
     pub begun: f64,
     pub done: f64,
     pub failed: f64,
@@ -151,8 +151,8 @@ impl Dashboard {
     }
 }
 
-/// Returns the increase of a single-label counter by label value, summed over all nodes. The
-/// counters of a restarted node count from zero.
+/// Returns how much a counter metric with one label grew between two samples, for each label value,
+/// summed over all nodes. If a node restarted in between, its counters are counted from zero.
 fn counter_increase(
     first: &ClusterSample,
     last: &ClusterSample,

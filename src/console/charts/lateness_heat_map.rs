@@ -1,5 +1,5 @@
-//! A heat map of scheduling delay over time, with one row per delay class. Darker cells have more
-//! deliveries.
+//! A heat map of how late deliveries were over time, with one row per range of delay. Darker cells
+//! have more deliveries.
 
 use maud::{Markup, html};
 
@@ -11,7 +11,8 @@ use crate::console::layout::components::{absolute_time, format_count, format_dur
 const ROW_HEIGHT: usize = 16;
 /// Minimum number of time buckets drawn.
 const BUCKETS_MIN: usize = 30;
-/// Number of rows (ranges of delay) that count as on time, which is up to 100 ms.
+/// The heat map's rows are ranges of delay. This many of the shortest ranges, covering delays up to
+/// 100 ms, count as on time.
 const ON_TIME_CLASSES: usize = 2;
 
 /// Renders the response of `GET /v1/lateness`.
@@ -58,7 +59,7 @@ pub fn render(response: &LatenessHistogram) -> Markup {
     };
     let step = buckets.get(1).unwrap_or(last).at.since(first.at);
     let percent = on_time as f64 / all.max(1) as f64 * 100.0;
-    // Round down, so that 100 % means all deliveries.
+    // Round down, so that 100 % is shown only if every delivery was on time.
     let percent = format!("{:.2} %", (percent * 100.0).floor() / 100.0);
     let summary = format!(
         "{}, {percent} within 100 ms, {}",

@@ -130,7 +130,7 @@ impl CalendarScale {
     fn cell(self, at: DateTime) -> (DateTime, i8) {
         let day = at.date();
         match self {
-            // Rows and columns are transposed when this scale is rendered.
+            // The day scale stores one week per row, although it is drawn with one week per column.
             CalendarScale::Day => {
                 let weekday = day.weekday().to_monday_zero_offset();
                 let monday = day.saturating_sub(i64::from(weekday).days());
@@ -141,7 +141,8 @@ impl CalendarScale {
         }
     }
 
-    /// Returns the rows that end at `at`, or that start at `at` if `ahead` is set.
+    /// Returns the start time of each row of the grid. The rows lead up to `at`, or begin at `at`
+    /// if `ahead` is set.
     fn rows(self, at: DateTime, ahead: bool) -> Vec<DateTime> {
         let (at, _) = self.cell(at);
         let (count, step) = match self {
@@ -247,7 +248,8 @@ pub fn render_calendar(data: &CalendarData<'_>, requested: Option<CalendarScale>
         return html! {};
     };
     let next = upcoming.first().and_then(|at| data.wall.local_time(*at));
-    // Include the next occurrence if it is at most one row ahead.
+    // At the day scale, extend the grid towards the schedule's next occurrence, by at most one
+    // week.
     let last = match (scale, next.filter(|_| !data.ahead)) {
         (CalendarScale::Day, Some(next)) => next.min(now.saturating_add(7.days())).max(now),
         _ => now,

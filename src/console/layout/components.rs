@@ -78,7 +78,8 @@ pub fn absolute_time_text(at: &str) -> Markup {
     time_element(at, None, false)
 }
 
-/// Renders an `explain` sentence, marking up its timestamps as times.
+/// Renders a sentence from the API's explanation of a task, wrapping each timestamp in it in the
+/// markup for times.
 pub fn explain_sentence(text: &str) -> Markup {
     /// Length of `2030-01-31T09:00:00.000Z`, and the offset of its `T`.
     const TIMESTAMP_LAYOUT: (usize, usize) = (24, 10);
@@ -175,7 +176,8 @@ pub struct ActionButton<'a> {
     pub call: String,
     /// Fields of the request body.
     pub body: &'a [(&'a str, &'a str)],
-    /// Confirmation text. Without it, the request is sent immediately.
+    /// The question to confirm before the request is sent. If `None`, the request is sent
+    /// immediately.
     pub confirm: Option<String>,
     pub needs: VisitorRole,
     /// The application that the action affects, if it concerns only one.

@@ -1,6 +1,6 @@
-//! The frame shared by all console pages, and the static assets.
+//! The header, navigation and other HTML that surrounds every console page, and the static assets.
 //!
-//! The components used inside the frame are in `components`.
+//! The components used inside pages are in `components`.
 
 pub mod components;
 
@@ -82,7 +82,7 @@ pub fn asset_url(file: &str) -> String {
     format!("/ui/assets/{version}/{file}")
 }
 
-/// Renders a page in the frame, or the error if `body` failed.
+/// Renders a full page with navigation around `body`, or around the error if `body` failed.
 pub fn page(visitor: &Visitor, title: &str, body: PageResult<Markup>) -> Response {
     page_with_heading(visitor, title, &html! { (title) }, body)
 }
@@ -120,7 +120,8 @@ pub fn page_with_heading(
     response
 }
 
-/// Responds to a refresh with the main content, or with 204 if it is unchanged.
+/// Responds to a page's automatic refresh with its main content, or with 204 if that still matches
+/// `previous_hash`.
 fn refresh_response(status: StatusCode, main: Markup, previous_hash: &str) -> Response {
     let main = main.into_string();
     let hash = blake3::hash(main.as_bytes()).to_hex()[..16].to_owned();
@@ -173,12 +174,12 @@ fn with_frame(visitor: &Visitor, title: &str, main: &Markup) -> Html<String> {
     document(title, frame)
 }
 
-/// Renders a page without the frame.
+/// Renders a page without the console's navigation.
 pub fn bare_page(title: &str, body: Markup) -> Response {
     document(title, html! { main { (body) } }).into_response()
 }
 
-/// Renders an error page without the frame.
+/// Renders an error page without the console's navigation.
 pub fn error_page(failure: &ApiFailure) -> Response {
     let body = html! { h1 { "This page cannot be shown" } (error_message(&failure.detail)) };
     let mut response = bare_page("horolog", body);
@@ -197,7 +198,8 @@ fn document(title: &str, body: Markup) -> Html<String> {
                 title { (title) " · horolog" }
                 link rel="icon" href=(asset_url("icon.svg"));
                 link rel="stylesheet" href=(asset_url("style.css"));
-                // Not deferred, so that the theme applies before the first paint.
+                // Load this script without `defer`, so that the colour theme applies before the
+                // first paint.
                 script src=(asset_url("theme.js")) {}
                 script defer src=(asset_url("live.js")) {}
             }

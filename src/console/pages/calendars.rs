@@ -30,7 +30,8 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
             exclusions(&version.calendar),
             html! { @for id in schedules { a href={ "/ui/schedules/" (url_encode(id)) } { (id) } " " } },
             html! { (time_with_relative(version.at)) " by " (display_principal(&version.by)) },
-            // The server rejects deleting a calendar that is in use.
+            // Offer the delete button only if no schedule uses the calendar, because the server
+            // would otherwise reject it.
             html! { @if schedules.is_empty() { (delete.render(visitor)) } },
         ]
     });

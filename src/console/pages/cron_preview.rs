@@ -48,7 +48,8 @@ fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, String> {
     };
     let zone_name = Some(zone).filter(|zone| !zone.is_empty());
     let resolved = spec.kept(zone_name).map_err(|error| error.to_string())?;
-    // Use the same rules as for a newly created schedule.
+    // Interpret the expression with the cron dialect options that a newly created schedule would
+    // get.
     let reading = Reading {
         day_rule: DayRule::Cron,
         ..Reading::default()

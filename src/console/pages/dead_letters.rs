@@ -21,7 +21,8 @@ pub async fn show(visitor: Visitor, Query(query): Query<FormFields>) -> Response
     page(&visitor, "Dead letters", body(&visitor, &query).await)
 }
 
-/// Renders the error of a group, or a placeholder if it has none.
+/// Renders the error that a group of dead-lettered tasks has in common, or a placeholder if it has
+/// none.
 pub fn group_error(group: &ErrorGroupView) -> Markup {
     let error = display_text(&group.error);
     html! { @if error.is_empty() { span.soft { "no error message" } } @else { (error) } }

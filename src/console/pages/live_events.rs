@@ -21,7 +21,8 @@ const FAILURE_KINDS: &str = "retry,dead,expired,redispatched";
 
 /// Number of recent log entries whose events are shown when the page opens.
 const RECENT_ENTRIES: u64 = 50;
-/// Delay between chunks of the feed.
+/// Pause between the chunks of change-feed events sent to the browser, which slows the page to
+/// reading speed.
 const CHUNK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
@@ -42,7 +43,7 @@ fn feed_url(params: &FormFields, more: &[(&str, &str)]) -> String {
 
 async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    // A probe request, to check that the feed is enabled and the filter is valid.
+    // Send a trial request first, to check that the change feed is enabled and the filter is valid.
     let probe_url = feed_url(params, &[("follow", "false")]);
     // Start with the most recent events.
     let stats: TaskStats = visitor.client.get_local("/v1/stats").await?;
@@ -104,10 +105,10 @@ pub async fn stream(visitor: Visitor, Query(params): Query<FormFields>) -> Respo
     }
 }
 
-/// Throttles the stream to reading speed. Backpressure keeps the feed from producing more than is
-/// consumed.
+/// Delays one chunk of events, so that the page updates slowly enough to read. The delay also slows
+/// the reading of the change feed (backpressure).
 async fn throttle<T>(chunk: T) -> T {
-    #[allow(clippy::disallowed_methods)] // Deliberate throttling in the I/O layer.
+    #[allow(clippy::disallowed_methods)] // This sleep throttles the stream on purpose.
     tokio::time::sleep(CHUNK_INTERVAL).await;
     chunk
 }

@@ -116,7 +116,7 @@ fn paused_notice(visitor: &Visitor, app: &AppView) -> Markup {
     }
 }
 
-/// Renders the late tasks, each with its reason from `explain`.
+/// Renders the overdue tasks, each with the API's explanation of why it is late.
 async fn late_tasks(client: &ConsoleClient, tasks: &[TaskView]) -> Markup {
     let reasons = join_all(tasks.iter().map(|task| late_reason(client, task))).await;
     let rows = tasks.iter().zip(reasons).map(|(task, reason)| {

@@ -39,7 +39,8 @@ pub fn schedule_button(visitor: &Visitor, id: &str, name: &str, verb: &str) -> M
     button.render(visitor)
 }
 
-/// Returns the schedule's group, which is the application of its runs.
+/// Returns the group part of a schedule id (`group.name`). The tasks that the schedule creates
+/// belong to the application of that name.
 pub fn group(id: &str) -> &str {
     crate::model::split_schedule_id(id).0
 }

@@ -44,7 +44,7 @@ const FILTER_PARAMS: [&str; 6] = ["find", "app", "stage", "due_from", "due_to", 
 enum SearchTerm<'a> {
     Empty,
     Label(&'a str, &'a str),
-    /// An optional application and an id prefix.
+    /// A search by task id: the application, if one was given, and a prefix of the id.
     Id(Option<&'a str>, &'a str),
 }
 
@@ -72,7 +72,8 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     };
     let client = &visitor.client;
     let stats_url = build_url("/v1/stats", [("app", app), ("apps", APP_SUGGESTIONS)]);
-    // Other tabs need only the number of late tasks.
+    // Fetch a full page of late tasks only for the "late" tab. The other tabs need only their
+    // count.
     let late_rows = if param("stage") == LATE { PAGE_SIZE } else { 1 };
     let late_url = format!("/v1/late?limit={late_rows}");
     let (stats, late) = tokio::try_join!(

@@ -25,8 +25,8 @@ pub struct BreakerSettings {
     /// Minimum number of deliveries in the window before the breaker can open.
     pub least: u32,
     pub window: Duration,
-    /// Initial open time. Doubles, up to `open_max`, each time the breaker reopens without having
-    /// closed.
+    /// How long the breaker stays open the first time. The duration doubles, up to `open_max`, each
+    /// time the breaker reopens without having closed.
     pub open: Duration,
     pub open_max: Duration,
     /// Number of concurrent probes while half-open, and of successes needed to close.
@@ -71,8 +71,8 @@ impl BreakerState {
     }
 }
 
-/// Counts the breaker's state changes. Results of deliveries started in an earlier generation are
-/// ignored.
+/// Counts the circuit breaker's state changes. Each delivery remembers the count at its start, and
+/// its result is ignored if the breaker has changed state since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BreakerGeneration(u32);
 

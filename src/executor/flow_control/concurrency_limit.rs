@@ -19,10 +19,11 @@ use super::TargetFeedback;
 const SHORT_TERM_WEIGHT: f64 = 1.0 / 10.0;
 /// Weight of a new sample in the long-term moving average of latency.
 const LONG_TERM_WEIGHT: f64 = 1.0 / 300.0;
-/// The target counts as slowed down if its short-term latency exceeds the long-term one by this
-/// factor and by `MIN_SLOWDOWN`.
+/// The concurrency limit is reduced if the target's recent average latency exceeds its long-term
+/// average by this factor, and also by at least `MIN_SLOWDOWN`.
 const SLOWDOWN_FACTOR: f64 = 2.0;
-/// Smallest latency increase that counts as a slowdown. Below it, a lower limit gains nothing.
+/// Smallest rise in a target's latency that counts as a slowdown. For a smaller rise, reducing the
+/// concurrency limit would gain nothing.
 const MIN_SLOWDOWN: Duration = Duration::from_millis(20);
 /// Lower bound of the limit, as a fraction of the maximum.
 const MIN_LIMIT_FRACTION: f64 = 1.0 / 8.0;
@@ -144,8 +145,8 @@ mod tests {
             limiter.on_finish(feedback(Some(true), slow), 64, now);
         }
         assert_eq!(limiter.limit(), 64);
-        // A formerly fast receiver that now handles eight at a time: more concurrency only adds
-        // latency.
+        // Simulate a receiver that used to be fast but now handles only eight requests at a time,
+        // so that more concurrency only adds latency.
         let mut limiter = ConcurrencyLimit::new(64);
         let mut min = 64;
         for n in 0..2_000 {

@@ -6,8 +6,8 @@ use super::circuit_breaker::BreakerGeneration;
 use super::{AppFlows, AttemptRef, FlowKey, Flows, TargetFeedback, TargetKey};
 use crate::model::Time;
 
-/// A target may hold at most this many times the number of permits that are still free, so that it
-/// cannot take them all.
+/// One target may hold at most this multiple of the number of delivery permits that are still free,
+/// so that it can never take them all.
 const DYNAMIC_THRESHOLD: usize = 2;
 
 /// Permission to run one delivery. Must be returned with [`Flows::release_permit`].
@@ -21,12 +21,15 @@ pub struct DeliveryPermit {
 /// Which limits a permit counts against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum PermitKind {
-    /// Both the node-wide limit and the target's concurrency limit.
+    /// This node makes the delivery for one of its own attempts, which counts against both the
+    /// node-wide and the target's concurrency limit.
     #[default]
     Local,
-    /// Only the target's concurrency limit, because another node makes the delivery.
+    /// Another node makes the delivery for this one, so it counts only against the target's
+    /// concurrency limit.
     Outbound,
-    /// Only the pool for inbound remote attempts. The owner enforces the target's limit.
+    /// This node makes the delivery for another node, so it counts only against the separate limit
+    /// for such deliveries. That other node enforces the target's concurrency limit.
     Inbound,
 }
 
@@ -65,9 +68,9 @@ impl Flows {
         Some(self.issue_permit(key, reference))
     }
 
-    /// Acquires a permit for an inbound remote attempt that already counts against the target's
-    /// limit on its owner. These use a separate pool, so local and inbound attempts cannot starve
-    /// each other.
+    /// Acquires a permit to deliver an attempt on behalf of another node, which has already counted
+    /// it against the target's concurrency limit. These permits come from a separate pool, so that
+    /// such attempts and this node's own cannot starve each other.
     pub fn try_acquire_inbound(
         &mut self,
         key: &FlowKey,
@@ -98,7 +101,8 @@ impl Flows {
         }
     }
 
-    /// Releases a permit and passes the delivery's feedback to its target.
+    /// Releases a delivery's permit, and reports the delivery's result to the target's circuit
+    /// breaker and adaptive concurrency limit.
     pub fn release_permit(
         &mut self,
         key: &FlowKey,
@@ -121,13 +125,14 @@ impl Flows {
         self.evict_idle(&key.app);
     }
 
-    /// Returns whether the attempt fits within the byte limit. A single delivery always fits.
+    /// Returns whether starting the attempt would stay within the limit on the total size of tasks
+    /// in flight. If nothing is in flight, an attempt of any size fits.
     pub(super) fn fits(&self, reference: AttemptRef) -> bool {
         self.bytes == 0 || self.bytes.saturating_add(reference.bytes) <= self.limits.bytes
     }
 
-    /// Returns whether the target holds its full share of permits, which is a multiple of the
-    /// number still free.
+    /// Returns whether the target already holds as many delivery permits as it may. Its limit is
+    /// `DYNAMIC_THRESHOLD` times the number of permits that are still free.
     pub(super) fn exceeds_fair_share(&self, target: &TargetKey) -> bool {
         let in_flight = self.targets.get(target).map_or(0, |t| t.in_flight);
         in_flight > 0 && in_flight >= self.free_permits().saturating_mul(DYNAMIC_THRESHOLD)

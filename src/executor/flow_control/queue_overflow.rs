@@ -1,11 +1,11 @@
 //! Bounds the memory of the delivery queues. Attempts that do not fit are spilled: dropped from
-//! memory and reloaded from the state later.
+//! memory and reloaded from the replicated state later. Only the position of the earliest spilled
+//! attempt is recorded, and the reload starts there.
 //!
-//! Memory is shared by a dynamic threshold. An application may queue as many attempts as there is
-//! free capacity, up to half of the total. A flow (one application's queue for one target) may
-//! queue as many as its application has left, up to a quarter of the total. Some capacity therefore
-//! remains for healthy targets, however many others are unresponsive. Only the first spilled
-//! position is recorded, and the reload starts there.
+//! Queue limits shrink as memory fills up. An application may queue as many attempts as there is
+//! free capacity, up to half of the total. Each of its queues (one per target) may hold as many as
+//! the application has left, up to a quarter of the total. Some capacity therefore remains for
+//! healthy targets, however many others are unresponsive.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,11 @@ const APP_SHARE_DIVISOR: usize = 2;
 /// One application's queue for one target may use at most a quarter of the total queue capacity.
 const FLOW_SHARE_DIVISOR: usize = 4;
 
-/// A position in due-time order.
+/// An attempt's position when attempts are sorted by due time, then by task sequence number.
 type DuePosition = (Time, Seq);
 
-/// Records that an attempt was dropped from memory: `first` becomes the earliest position of any
-/// dropped attempt.
+/// Records that an attempt was dropped from memory, by lowering `first` to the attempt's position
+/// if that is earlier. The later reload starts at `first`.
 fn spill(first: &mut Option<DuePosition>, reference: AttemptRef) {
     let position = (reference.at, reference.id.0);
     *first = Some(first.map_or(position, |first| first.min(position)));
@@ -79,8 +79,9 @@ impl Flows {
         true
     }
 
-    /// Returns the position from which to reload dropped attempts, once the queue or its
-    /// application has enough free capacity to make a reload worthwhile.
+    /// Attempts that overflow a queue are dropped from memory. Once this queue or its application
+    /// has enough free capacity to make reloading them worthwhile, returns the position to reload
+    /// from.
     pub fn unspill(&mut self, key: &FlowKey) -> Option<DuePosition> {
         let from_app = self.unspill_app(&key.app);
         let from_flow = self.unspill_flow(key);
@@ -109,8 +110,9 @@ impl Flows {
         Some(first)
     }
 
-    /// Returns the position from which to reload dropped attempts, considering all queues, because
-    /// one queue draining may free capacity for another.
+    /// Returns the position from which to reload attempts that were dropped from memory, if any
+    /// queue now has capacity for them. All queues are checked, because they share memory: one
+    /// queue draining may free capacity for another.
     pub fn unspill_all(&mut self) -> Option<DuePosition> {
         let (mut apps, mut flows) = (Vec::new(), Vec::new());
         for (name, app) in &self.apps {
@@ -126,7 +128,8 @@ impl Flows {
         apps.into_iter().chain(flows).min()
     }
 
-    /// Returns the earliest (due time, seq) of any attempt that was dropped from memory.
+    /// Returns the earliest (due time, task sequence number) of any attempt that a full queue
+    /// dropped from memory.
     pub fn first_spilled(&self) -> Option<DuePosition> {
         let of_app = |app: &AppFlows| {
             let flows = app.flows.values().filter_map(|flow| flow.spilled);
@@ -171,8 +174,8 @@ impl Flows {
             app.resumed = Some(wall);
             let first = app.spilled.take();
             if first.is_none() {
-                // The resumed application has nothing to reload, so its entry, including the resume
-                // time, can be evicted.
+                // The resumed application has no attempts to reload, so nothing needs its state any
+                // more, not even the time at which it was resumed. Forget it if it is idle.
                 self.evict_idle(name);
             }
             first

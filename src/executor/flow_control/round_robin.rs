@@ -67,8 +67,8 @@ impl Flows {
         None
     }
 
-    /// Ends the reservation that a queue held at its target, used or not, and passes the free
-    /// concurrency slot to the next waiting queue.
+    /// Releases the concurrency slot that the target had reserved for this queue, whether or not it
+    /// was used, and offers any free slot to the next queue that waits for that target.
     fn end_offer(&mut self, key: &FlowKey) {
         self.join_ring(&key.app);
         self.app(&key.app).flow(&key.target).state = FlowState::Idle;
@@ -77,9 +77,9 @@ impl Flows {
         self.request_capacity(key);
     }
 
-    /// Dequeues an attempt that may run on another node, without a permit, from near the front of
-    /// the queue that has waited longest. Skips targets whose circuit breaker is not closed,
-    /// because another node could not reach them either.
+    /// Dequeues an attempt to send to another node, without taking a local permit. It is picked
+    /// from near the front of the queue that has waited longest. Targets whose circuit breaker is
+    /// not closed are skipped, because another node could not reach them either.
     pub fn dequeue_for_offload(&mut self) -> Option<(FlowKey, AttemptRef)> {
         let mut first: Option<((Time, AttemptId), &App, &TargetKey, usize)> = None;
         for (name, app) in &self.apps {
@@ -107,8 +107,8 @@ impl Flows {
         Some((key, reference))
     }
 
-    /// Removes a queue from the round-robin order and from its target's wait list if removing an
-    /// attempt out of order has emptied it.
+    /// If the queue is now empty, removes it from the round-robin order and from its target's wait
+    /// list. Needed after an attempt has been removed outside the normal round-robin dequeue.
     pub(super) fn deactivate_if_empty(&mut self, key: &FlowKey) {
         let app = self.app(&key.app);
         let flow = app.flow(&key.target);
@@ -132,8 +132,9 @@ impl Flows {
         self.request_capacity(key);
     }
 
-    /// Makes an idle, non-empty queue wait for a concurrency slot at its target. An empty queue is
-    /// removed, unless it has attempts to reload.
+    /// If the queue has attempts and is not yet waiting for its target, puts it on the target's
+    /// wait list for a concurrency slot. If it is empty, deletes it, unless it has attempts that
+    /// were dropped from memory and must be reloaded.
     pub(super) fn request_capacity(&mut self, key: &FlowKey) {
         let Some(app) = self.apps.get_mut(&key.app) else {
             return;

@@ -40,13 +40,15 @@ impl TargetState {
     }
 
     pub fn has_capacity(&self, limits: &FlowLimits) -> bool {
-        // Count reserved slots too, because each will become a delivery.
+        // Slots that are reserved for waiting applications (`offered`) count against the
+        // concurrency limit too, because each will become a delivery.
         self.in_flight + self.offered < self.concurrency.limit()
             && self.breaker.admits(&limits.breaker, self.offered as u32)
     }
 
-    /// Returns whether the target can be evicted, losing only its learned limit and statistics. A
-    /// target with an open breaker cannot, because `open_breakers` refers to it.
+    /// Returns whether the target's state can be discarded, which loses only its adaptive
+    /// concurrency limit and statistics. A target with an open circuit breaker must be kept,
+    /// because `open_breakers` refers to it.
     pub fn is_idle(&self) -> bool {
         let open = matches!(self.breaker.state(), BreakerState::Open { .. });
         self.in_flight == 0 && self.queued == 0 && self.offered == 0 && !open
@@ -89,8 +91,9 @@ impl Flows {
         views
     }
 
-    /// Returns the earliest due time at the head of any queue. Skips targets whose circuit breaker
-    /// is not closed, because offloading would not help them.
+    /// Returns the earliest due time at the head of any queue, to decide whether to move attempts
+    /// to other nodes. Skips targets whose circuit breaker is not closed, because another node
+    /// would not help them.
     pub fn oldest_due(&self) -> Option<Time> {
         let flows = self.apps.values().flat_map(|app| &app.flows);
         let healthy = flows.filter(|(target, _)| !self.is_tripped(target));
@@ -126,8 +129,9 @@ impl Flows {
         any
     }
 
-    /// Dequeues attempts whose deadline passed behind an open circuit breaker, each with a permit.
-    /// Limited by `max` and by the free permits.
+    /// Dequeues attempts whose start deadline passed while their target's circuit breaker was open,
+    /// so that they can be reported as failed. Each takes a permit, so the number is limited by
+    /// both `max` and the free permits.
     pub fn dequeue_overdue(
         &mut self,
         wall: Time,

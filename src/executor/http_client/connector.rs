@@ -170,13 +170,14 @@ impl Connector {
         }
     }
 
-    /// Connects to the proxy. The operator configured it, so the guard does not apply.
+    /// Connects to the proxy. Its address is not checked by the SSRF guard, because the operator
+    /// configured it.
     async fn connect_to_proxy(&self, proxy: &Proxy) -> Result<TcpStream, ConnectError> {
         connect_to_any(&self.resolve(&proxy.host).await?, proxy.port).await
     }
 
-    /// Checks a host that is reached through the proxy. The proxy may pick any of the host's
-    /// addresses, so all must be allowed.
+    /// Checks a host that is reached through the proxy against the SSRF guard. The proxy may pick
+    /// any of the host's addresses, so all must be allowed.
     async fn check_proxied_host(&self, proxy: &Proxy, host: &str) -> Result<(), ConnectError> {
         if proxy.resolves {
             let checked = self.guard.check_host(host);
@@ -215,7 +216,8 @@ async fn connect_to_any(addresses: &[IpAddr], port: u16) -> Result<TcpStream, Co
         };
         match connected {
             Ok(stream) => return Ok(stream),
-            // Out of local resources, so the next address would fail too.
+            // This node is out of file descriptors, ports or memory. Give up, because the next
+            // address would fail too.
             Err(error) if is_connect_exhaustion(&error, address) => {
                 return Err(ConnectError::exhausted(&error));
             }
@@ -274,7 +276,7 @@ impl Connection for Stream {
     }
 }
 
-/// Forwards a call to the inner stream.
+/// Forwards a method call to the stream inside whichever `Stream` variant this is.
 macro_rules! either {
     ($stream:expr, $inner:ident => $call:expr) => {
         match $stream.get_mut() {

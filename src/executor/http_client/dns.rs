@@ -131,7 +131,7 @@ impl Shared {
         if found.is_err() {
             self.lock().remove(&host);
         }
-        // All callers may have gone.
+        // Ignore a send error: it only means that nobody is waiting for this lookup any more.
         let _ = sender.send(Some(found));
     }
 

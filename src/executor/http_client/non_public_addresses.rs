@@ -21,8 +21,9 @@ pub(super) enum AddressKind {
 }
 
 impl AddressKind {
-    /// Returns whether this is a private-network range, which a host name in `callbacks.allow` may
-    /// resolve to.
+    /// Returns whether this kind of address belongs to a private network. These are the only
+    /// non-public addresses that a host name listed in the setting `callbacks.allow` may resolve
+    /// to.
     pub(super) fn is_private_network(self) -> bool {
         use AddressKind::{Private, Shared, SiteLocal, UniqueLocal};
         matches!(self, Private | Shared | SiteLocal | UniqueLocal)
@@ -63,7 +64,8 @@ pub(super) fn classify_address(ip: IpAddr) -> Option<AddressKind> {
 
 fn classify_v4(ip: Ipv4Addr) -> Option<AddressKind> {
     match ip.octets() {
-        // The cloud providers' metadata services; Azure's is a public address.
+        // These are the metadata services of cloud providers. Azure's (168.63.129.16) lies in a
+        // public range, so it must be listed explicitly.
         [169, 254, 169, 254] | [100, 100, 100, 200] | [168, 63, 129, 16] => {
             Some(AddressKind::Metadata)
         }
@@ -93,7 +95,8 @@ fn classify_v6(ip: Ipv6Addr) -> Option<AddressKind> {
         [0xfc00..=0xfdff, ..] => Some(AddressKind::UniqueLocal),
         [0xff00..=0xffff, ..] => Some(AddressKind::Multicast),
         [0x0100, 0, 0, 0, ..] => Some(AddressKind::Discarded),
-        // Local-use NAT64 translates into the operator's own network.
+        // The local-use NAT64 prefix (64:ff9b:1::/48) translates to addresses in the operator's own
+        // network, so treat it as private.
         [0x0064, 0xff9b, 1, ..] => Some(AddressKind::Private),
         _ => None,
     }
@@ -109,17 +112,19 @@ pub(super) fn embedded_ipv4(ip: IpAddr) -> Vec<Ipv4Addr> {
     let v4 = |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
     let last = v4(s[6], s[7]);
     match s {
-        // IPv4-mapped and IPv4-translated.
+        // IPv4-mapped and IPv4-translated addresses hold the IPv4 address in their last 32 bits.
         [0, 0, 0, 0, 0, 0xffff, ..] | [0, 0, 0, 0, 0xffff, 0, ..] => vec![last],
-        // IPv4-compatible, except for `::` and `::1`.
+        // IPv4-compatible addresses hold the IPv4 address in their last 32 bits. `::` and `::1` do
+        // not count.
         [0, 0, 0, 0, 0, 0, ..] if s[6] != 0 || s[7] > 1 => vec![last],
-        // NAT64.
+        // NAT64 addresses hold the IPv4 address in their last 32 bits.
         [0x0064, 0xff9b, 0, 0, 0, 0, ..] | [0x0064, 0xff9b, 1, ..] => vec![last],
-        // 6to4.
+        // 6to4 addresses hold the IPv4 address right after the prefix `2002`.
         [0x2002, high, low, ..] => vec![v4(high, low)],
-        // Teredo: the server, and the client with its bits inverted.
+        // Teredo addresses hold two IPv4 addresses: the server's, and the client's with its bits
+        // inverted.
         [0x2001, 0, high, low, ..] => vec![v4(high, low), v4(!s[6], !s[7])],
-        // ISATAP, under any prefix.
+        // ISATAP addresses can have any prefix, and hold the IPv4 address in their last 32 bits.
         [_, _, _, _, 0 | 0x0200, 0x5efe, ..] => vec![last],
         _ => Vec::new(),
     }

@@ -26,7 +26,8 @@ pub struct Proxy {
     pub(super) port: u16,
     authorization: Option<HeaderValue>,
     bypass: Vec<Rule>,
-    /// Whether only the proxy resolves host names (`callbacks.proxy_resolves`).
+    /// If true, host names are left for the proxy to resolve and are not looked up locally (setting
+    /// `callbacks.proxy_resolves`).
     pub(super) resolves: bool,
 }
 
@@ -58,7 +59,7 @@ impl fmt::Debug for Proxy {
     }
 }
 
-/// Omits the credentials.
+/// Formats the proxy's URL without its user name and password.
 impl fmt::Display for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "http://{}:{}", self.host, self.port)
@@ -158,7 +159,8 @@ impl Proxy {
             }
         }
         let upgraded = hyper::upgrade::on(response).await.map_err(broken)?;
-        // The client speaks first in TLS, so hyper has buffered no tunnel bytes.
+        // Take back the raw TCP stream and discard hyper's read buffer. The buffer is empty,
+        // because a TLS server sends nothing until the client has spoken.
         let parts = upgraded.downcast::<TokioIo<TcpStream>>();
         let parts = parts.map_err(|_| ProxyError::ConnectionLost)?;
         Ok(parts.io.into_inner())

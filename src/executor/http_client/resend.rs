@@ -22,12 +22,12 @@ use super::connector::{HasResponded, find_cause};
 /// back-off applies.
 const MAX_UNPROCESSED_RESENDS: u8 = 3;
 
-/// A reused connection that closes within this time of a request is taken to have been closed as
-/// idle, which shows within a round trip. A later close means that the receiver was already
-/// processing the request.
+/// If a reused connection closes within this time of sending a request, assume that the server was
+/// already closing it as idle; such a close arrives within a round trip. A later close means that
+/// the receiver was already processing the request.
 const CLOSE_RACE_WINDOW: Duration = Duration::from_secs(1);
 
-/// The resends made so far in one attempt.
+/// Tracks how often a request has been resent within one delivery attempt.
 #[derive(Default)]
 pub(super) struct Resends {
     refused: u8,
@@ -60,8 +60,9 @@ impl Resends {
 
 /// Returns whether the server guarantees that the request was not processed, or it was never sent.
 fn is_unprocessed(error: &Error) -> bool {
-    // A remote GOAWAY fails only the requests above its last stream id. The others continue, or
-    // fail when the connection closes.
+    // If the server's HTTP/2 GOAWAY failed this request, the request was not processed: GOAWAY only
+    // fails streams above the last stream id that it names. Earlier streams continue, or fail when
+    // the connection closes.
     let refused = |e: &h2::Error| {
         e.is_remote() && (e.is_go_away() || e.reason() == Some(Reason::REFUSED_STREAM))
     };

@@ -1,8 +1,8 @@
 //! Detects local resource exhaustion (file descriptors, ports, memory), which must not use up a
 //! task's retries.
 //!
-//! The attempt waits briefly and starts again, under the dispatch lease and in queue order, as
-//! often as needed. The receiver has seen nothing, so its health is not affected.
+//! An affected attempt waits briefly and is then queued and started again like any other, as often
+//! as needed. Nothing was sent, so the failure is not held against the receiver's health.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -37,8 +37,8 @@ fn has_route(address: SocketAddr) -> Option<bool> {
     }
 }
 
-/// Returns whether a file can be opened right now. The system resolver does not report descriptor
-/// exhaustion as such.
+/// Returns whether this process can open another file right now. Used to tell whether a DNS lookup
+/// failed for lack of file descriptors, which the system resolver does not report.
 pub(super) fn has_free_descriptors() -> bool {
     !std::fs::File::open("/dev/null").is_err_and(|error| is_exhaustion(&error))
 }

@@ -58,8 +58,9 @@ impl Rule {
         };
         match IpNet::new(base, bits) {
             Ok(range) => range.contains(&ip),
-            // Only a rule built without `parse` can have too long a prefix. It covers its whole
-            // address family, so that a mistake in `deny` does not let traffic through.
+            // The CIDR prefix length is invalid, which `parse` would have rejected. Let the rule
+            // match its whole address family, so that a faulty deny rule does not let traffic
+            // through.
             Err(_) => base.is_ipv4() == ip.is_ipv4(),
         }
     }
@@ -89,11 +90,11 @@ pub(super) enum GuardError {
     NonPublicAddress { ip: IpAddr, kind: AddressKind },
 }
 
-/// A node's allow and deny rules for deliveries.
+/// A node's allow and deny rules for the addresses that deliveries may connect to.
 ///
-/// `deny` always wins. `allow` makes exceptions to the non-public ranges that are denied by
-/// default. An allowed host name opens only private ranges: whoever controls its DNS record must
-/// not be able to point it at this machine.
+/// `deny` always wins. Non-public addresses are denied by default, and `allow` makes exceptions. A
+/// host name in `allow` may resolve to a private network, but not to other non-public addresses
+/// such as loopback: whoever controls its DNS record must not be able to point it at this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Guard {
     pub allow: Vec<Rule>,

@@ -59,9 +59,10 @@ impl TrustStore {
         let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
         // Errors are ignored: the system store is optional, and may be missing or partly malformed.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        // With these variables `load_native_certs` skips the system store. They may have been set
-        // for another program, so they must not remove trust.
-        #[allow(clippy::disallowed_methods)] // A convention of the system, not a horolog setting.
+        // If `SSL_CERT_FILE` or `SSL_CERT_DIR` is set, `load_native_certs` skips the system's CA
+        // store, so load that separately. The variables may have been set for another program, and
+        // must not remove trusted CAs.
+        #[allow(clippy::disallowed_methods)] // These variables are not horolog settings.
         let is_set = |name| std::env::var_os(name).is_some();
         if is_set("SSL_CERT_FILE") || is_set("SSL_CERT_DIR") {
             for dir in SYSTEM_CA_DIRS.map(Path::new) {
@@ -134,7 +135,8 @@ fn describe_certificate_error(reason: &CertificateError, setting: &str) -> Strin
              (basicConstraints=CA:FALSE)"
                 .into()
         }
-        // Includes host name mismatches, for which the message lists the names.
+        // Use rustls's own message for other errors. For a host name mismatch, it lists the
+        // certificate's names.
         other => format!("is not good: {other}"),
     }
 }

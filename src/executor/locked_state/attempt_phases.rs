@@ -1,8 +1,9 @@
-//! Tracks the phase of each attempt on this node: waiting, started, finished or withdrawn.
+//! Tracks the phase of each attempt on this node: waiting, started, finished or withdrawn (held
+//! back while a cancel or update of its task commits).
 //!
-//! A started attempt is tracked until the log closes it, even long after its outcome was sent.
-//! Otherwise a withdrawal could wrongly succeed, or a reload from the state could start the attempt
-//! twice.
+//! A started attempt is tracked until the Raft log records its end ("closes" it), even if that is
+//! long after its outcome was sent. Otherwise a cancel could wrongly succeed, or a reload from the
+//! replicated state could start the attempt twice.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -13,9 +14,9 @@ use crate::model::limits::OUTCOME_GRACE;
 use crate::model::{Fence, NodeId, Seq, Time};
 use crate::state::OpenAttempt;
 
-/// Maximum number of pending withdrawals (attempts held back while a cancel or update commits). The
-/// log normally resolves each within moments. Beyond the limit a withdrawal is rejected, which the
-/// caller sees as "too late".
+/// Maximum number of attempts that can be held back at once while a cancel or update of their task
+/// commits. Each is normally held only for moments. Beyond this limit, the cancel or update is
+/// rejected as "too late".
 const WITHDRAWN_MAX: usize = 1 << 16;
 
 /// The phase of a tracked attempt.
@@ -23,15 +24,17 @@ const WITHDRAWN_MAX: usize = 1 << 16;
 pub enum AttemptPhase {
     /// In the timer heap, not yet due.
     Held,
-    /// Due: being looked up, in its target's queue, or about to begin.
+    /// The attempt is due but has not started: it is being read from the replicated state, waiting
+    /// in its target's queue, or about to start.
     Queued,
-    /// Fell due while withdrawn for a pending cancel or update, and is in no queue.
+    /// The attempt is due, but is kept out of the delivery queues because a cancel or update of its
+    /// task is pending.
     Parked,
-    /// The delivery is in flight. `closed` is set if the log has closed the attempt in the
-    /// meantime.
+    /// The delivery is in flight. `closed` is set if the Raft log has meanwhile recorded the
+    /// attempt as ended.
     Started { closed: bool },
-    /// The outcome was sent at `since` (monotonic clock), but the log has not closed the attempt
-    /// yet.
+    /// The attempt's outcome was sent for proposal at `since` (monotonic clock), but has not been
+    /// applied from the Raft log yet.
     Finished { since: Duration },
 }
 
@@ -45,11 +48,13 @@ pub struct TrackedAttempt {
     pub waited_for_node: bool,
 }
 
-/// The pending withdrawals of one attempt.
+/// Records that an attempt is held back from starting because cancels or updates of its task are
+/// pending.
 struct Withdrawal {
-    /// Time of the latest withdrawal, on the monotonic clock.
+    /// When the most recent cancel or update asked to hold the attempt back, on the monotonic
+    /// clock.
     since: Duration,
-    /// Number of withdrawals not yet undone. Cancels and updates of the same task may overlap.
+    /// Number of pending cancels and updates that hold the attempt back. Several can overlap.
     count: usize,
 }
 
@@ -58,10 +63,10 @@ struct Withdrawal {
 pub struct AttemptTable {
     entries: HashMap<AttemptId, TrackedAttempt>,
     withdrawn: HashMap<AttemptId, Withdrawal>,
-    /// Started attempts in start order. Those that run long enough have their start recorded in the
-    /// log.
+    /// Started attempts whose start has not been recorded in the Raft log, oldest first. A start is
+    /// only recorded if the attempt runs for long enough.
     unreported: VecDeque<(Duration, Time, AttemptId)>,
-    /// The remote executor of each started remote attempt.
+    /// For each started attempt that another node is executing, that node.
     remote_executors: HashMap<AttemptId, NodeId>,
 }
 
@@ -107,8 +112,8 @@ impl AttemptTable {
         self.entries.remove(&id);
     }
 
-    /// Handles the log closing an attempt: removes it, or marks it closed if its delivery is still
-    /// in flight.
+    /// Stops tracking an attempt that the Raft log has recorded as ended. If its delivery is still
+    /// in flight, only marks it as closed.
     pub fn close(&mut self, id: AttemptId) {
         self.withdrawn.remove(&id);
         match self.entries.get_mut(&id) {
@@ -132,7 +137,7 @@ impl AttemptTable {
         self.remote_executors.insert(id, node);
     }
 
-    /// Returns the remote executor of an attempt, if it has one.
+    /// Returns the other node that is executing the attempt, if there is one.
     pub fn remote_executor(&self, id: AttemptId) -> Option<NodeId> {
         self.remote_executors.get(&id).copied()
     }
@@ -169,12 +174,13 @@ impl AttemptTable {
         true
     }
 
-    /// Returns whether the attempt is waiting or in flight, or was withdrawn or finished so
-    /// recently that the log may not reflect it yet.
+    /// Returns whether this node is still handling the attempt: it is waiting or in flight, or it
+    /// finished or was held back for a cancel or update so recently that the Raft log may not
+    /// reflect that yet.
     ///
-    /// An older withdrawal counts as lost, so that the watchdog redispatches the attempt. The
-    /// requester may be gone, and the executor cannot resume the attempt itself, because a cancel
-    /// may still be on its way to the log.
+    /// An attempt that has been held back for longer counts as lost, so that the watchdog
+    /// dispatches it again. Whoever requested the cancel may be gone, but the executor cannot
+    /// resume the attempt itself, because the cancel may still be on its way to the log.
     pub fn is_tracked(&self, id: AttemptId, monotonic: Duration) -> bool {
         let fresh = |since: Duration| monotonic.saturating_sub(since) < OUTCOME_GRACE.std();
         let withdrawn = self.withdrawn.get(&id).is_some_and(|w| fresh(w.since));
@@ -186,7 +192,8 @@ impl AttemptTable {
         withdrawn || self.entries.get(&id).is_some_and(known)
     }
 
-    /// Undoes one withdrawal. The attempt stays withdrawn while others remain.
+    /// Lifts one hold that a pending cancel or update had placed on the attempt. It can only start
+    /// once all holds are lifted.
     pub fn restore(&mut self, id: AttemptId) {
         if let Some(withdrawal) = self.withdrawn.get_mut(&id) {
             withdrawal.count -= 1;
@@ -200,8 +207,9 @@ impl AttemptTable {
         self.withdrawn.contains_key(&id)
     }
 
-    /// Returns the started attempts that the log has not closed and that match `filter` (id and key
-    /// hash). The shard's next owner would otherwise repeat them. Sorted, because the list is
+    /// Returns the started attempts that match `filter` and whose end is not yet in the Raft log. A
+    /// node that takes over their shard must know them, or it would deliver them again. `filter`
+    /// receives the attempt id and the hash of the task key. The result is sorted, because it is
     /// written to the log.
     pub fn started_unclosed(&self, filter: impl Fn(AttemptId, u64) -> bool) -> Vec<AttemptId> {
         let is_started = |entry: &TrackedAttempt| {
@@ -240,13 +248,15 @@ impl AttemptTable {
         long_running
     }
 
-    /// Returns whether any attempt's start may still have to be recorded in the log.
+    /// Returns whether any attempt has started whose start may still have to be recorded in the
+    /// Raft log. That is done only for attempts that keep running for a while.
     pub fn has_unreported(&self) -> bool {
         !self.unreported.is_empty()
     }
 
-    /// Returns up to `max` attempts that finished or were withdrawn before `before` and that the
-    /// log has never closed. Normally there are none.
+    /// Returns up to `max` attempts that finished, or were held back for a cancel or update,
+    /// earlier than `before`, but whose end the Raft log has never recorded. Normally there are
+    /// none.
     pub fn stale(&self, before: Duration, max: usize) -> Vec<AttemptId> {
         let ended = self
             .entries
@@ -309,7 +319,8 @@ mod tests {
         assert!(!attempts.is_withdrawn(ID));
     }
 
-    /// A withdrawal whose requester has died must not block the attempt forever.
+    /// An attempt is held back while a cancel commits. If the node that requested the cancel dies,
+    /// the attempt must not stay blocked forever.
     #[test]
     fn abandoned_withdrawal_expires() {
         let mut attempts = AttemptTable::default();

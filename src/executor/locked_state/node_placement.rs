@@ -1,4 +1,5 @@
-//! Placement: chooses the node that executes an attempt, as a pure function of the cluster view.
+//! Placement: chooses the node that executes an attempt, as a pure function of the live nodes and
+//! their load.
 
 use crate::model::{NodeId, Placement};
 use crate::raft::{LiveNode, LiveNodes};
@@ -8,7 +9,7 @@ use crate::raft::{LiveNode, LiveNodes};
 pub enum NodeChoice {
     Local,
     Remote(NodeId),
-    /// Once on each of these nodes.
+    /// The attempt runs once on each of these nodes.
     Broadcast(Vec<NodeId>),
     /// No node is eligible or available at the moment.
     Unavailable,
@@ -52,7 +53,8 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
         let available: Vec<&LiveNode> = available.copied().collect();
         let node = |peer: Option<&&LiveNode>| peer.map(|peer| peer.node);
         match placement {
-            // The owner lacks the handler, so pick the least loaded node that has it.
+            // The task should run on this node, which owns its shard, but this node lacks the
+            // handler. Pick the least loaded node that has it.
             Placement::Owner if handler.is_some() && !live.iter().any(|s| s.node == self.me) => {
                 self.to_choice(self.least_loaded(&available).map(|(node, _)| node))
             }
@@ -77,7 +79,8 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
             Placement::Random => {
                 self.to_choice(node(available.get((self.random)(available.len()))))
             }
-            // Rendezvous hashing: adding or removing a node moves only that node's share.
+            // Use rendezvous hashing, so that adding or removing a node only moves the tasks that
+            // map to that node.
             Placement::Hash => {
                 let weight = |peer: &&&LiveNode| {
                     xxhash_rust::xxh3::xxh3_64_with_seed(&peer.node.to_le_bytes(), hash)
@@ -111,7 +114,8 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
         })
     }
 
-    /// Chooses the owner, unless it is overloaded and another node is not.
+    /// Chooses this node, which owns the task's shard, unless it is overloaded and another node is
+    /// not.
     fn owner_or_offload(&self, available: &[&LiveNode]) -> NodeChoice {
         let mine = available.iter().find(|peer| peer.node == self.me);
         let mine = mine.and_then(|peer| (self.load)(peer)).unwrap_or(0.0);

@@ -14,16 +14,18 @@ use crate::state::ShardRelease;
 /// The shards in which this node has promised to start no attempts.
 #[derive(Default)]
 pub(super) struct ReleasedShards {
-    /// Keyed by the total number of shards, then by shard: the highest released epoch, and the term
-    /// of the leader that requested the release.
+    /// The released shards, keyed by the total number of shards and then by shard. Each value holds
+    /// the latest epoch (generation of the shard assignment) whose attempts must not start, and the
+    /// Raft term of the leader that asked for the release.
     by_shard_count: BTreeMap<u16, HashMap<Shard, (Epoch, u64)>>,
     /// The term that the log has reached.
     term: u64,
 }
 
 impl ReleasedShards {
-    /// Records a release. Ignores one from a deposed leader: its assignment can never commit, and
-    /// no new term would come to cancel the release.
+    /// Records the leader's request to stop starting attempts in some shards, so that they can be
+    /// moved. A request from a deposed leader is ignored: its move can never commit, and the shards
+    /// would stay stopped until the next Raft term.
     pub fn add(&mut self, release: &ShardRelease) {
         if release.term < self.term {
             return;
@@ -35,8 +37,8 @@ impl ReleasedShards {
         }
     }
 
-    /// Returns whether the attempt, whose task key hashes to `hash`, is in a released shard and
-    /// must not start.
+    /// Returns whether the attempt must not start because its shard is being moved to another node.
+    /// `hash` is the hash of the task's key, which determines the shard.
     pub fn contains(&self, id: AttemptId, hash: u64) -> bool {
         self.by_shard_count.iter().any(|(total, shards)| {
             let promise = shards.get(&Shard::of(hash, *total));
@@ -44,9 +46,9 @@ impl ReleasedShards {
         })
     }
 
-    /// Cancels the releases of terms before `term`, once the log has an entry of that term. Their
-    /// assignments have either been applied or will never commit. Returns whether any release was
-    /// cancelled.
+    /// Forgets the requests to stop shards that leaders made before `term`, and returns whether
+    /// there were any. Call it once the Raft log has an entry of `term`: by then, the shard moves
+    /// behind those requests have either been applied or will never commit.
     pub fn cancel_before(&mut self, term: u64) -> bool {
         self.term = self.term.max(term);
         let mut cancelled = false;
@@ -89,8 +91,8 @@ mod tests {
         assert!(released.cancel_before(4) && !released.contains(id(7), 5));
     }
 
-    /// A leader that resumes after a pause may ask for a release one term too late. Honouring it
-    /// would block the shard's attempts until the next term.
+    /// A deposed leader that was paused may still ask this node to stop working on a shard. Obeying
+    /// it would block the shard's attempts until the next Raft term.
     #[test]
     fn ignores_release_from_stale_leader() {
         let mut released = ReleasedShards::default();

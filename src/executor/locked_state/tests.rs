@@ -1,4 +1,5 @@
-//! Unit tests for the start, lease and release rules of `Core`.
+//! Unit tests for the rules in `Core` that decide whether an attempt may start, including expiry of
+//! the dispatch lease and shards that move to another node.
 
 use super::*;
 use crate::executor::{Guard, Settings};
@@ -67,7 +68,8 @@ fn ignores_attempts_of_earlier_boot() {
     assert_eq!(core.held(), 1);
 }
 
-/// Returns a core with one attempt that is due at time 5 and holds a permit.
+/// Returns executor state with one attempt that is due at time 5 and already holds a concurrency
+/// permit.
 fn about_to_start() -> (Core, FlowKey, AttemptRef, DeliveryPermit) {
     let mut core = Core::new(&Settings::new(1, Guard::open()));
     core.renew_lease(NOW, NOW);

@@ -5,15 +5,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-/// Minimum length of a master key. It is not stretched, so it must be long enough to resist
-/// guessing.
+/// Minimum length of a master key. No slow key derivation is applied to it, so it must itself be
+/// long enough to resist guessing.
 pub const MASTER_CHARS_MIN: usize = 32;
 /// Prefix of an encrypted secret.
 const ENCRYPTED_PREFIX: &str = "sealed_";
 /// Context string for deriving the encryption key from a master key.
 const KDF_CONTEXT: &str = "horolog 2026 secrets of signing keys at rest";
 
-/// The master keys. The first encrypts and all decrypt, which allows rotation.
+/// The master keys that encrypt signing secrets at rest. The first one is used to encrypt and any
+/// of them can decrypt, which allows key rotation.
 #[derive(Default)]
 pub struct MasterKeys(Vec<LessSafeKey>);
 

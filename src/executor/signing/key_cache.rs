@@ -1,9 +1,9 @@
 //! A cache of every application's decrypted signing keys.
 //!
-//! Each attempt is looked up in the state just before delivery, and the version of the metadata
-//! entry that holds its application's keys is checked under the same lock. A request is therefore
-//! signed with keys at least as new as those at submission, and needs no parsing or decryption
-//! unless they have changed.
+//! Each attempt is read from the replicated state just before delivery. Under the same lock, the
+//! cache checks whether the stored keys of the attempt's application have changed. A request is
+//! therefore never signed with keys older than those in place when its task was submitted, and keys
+//! are only parsed and decrypted when they change.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -38,8 +38,9 @@ impl Keyring {
     /// Replaces the master keys.
     pub fn renew(&self, masters: &str) {
         *write_lock(&self.master_keys) = Arc::new(MasterKeys::new(masters));
-        // Force a reload, because keys that could not be decrypted may work now. Keep the entries
-        // until then, so that no request is sent unsigned.
+        // Mark every application's signing keys for reloading, because those that could not be
+        // decrypted may work with the new master keys. Do not clear the cache, or requests would be
+        // sent unsigned in the meantime.
         for cached in write_lock(&self.apps).values_mut() {
             cached.version = 0;
         }
@@ -57,7 +58,8 @@ impl Keyring {
     ) {
         let mut last: Option<&Arc<str>> = None;
         for app in apps {
-            // Attempts that are due together often belong to the same application.
+            // Skip an application that was just checked. Attempts that are due together often
+            // belong to the same one.
             if last.replace(app) == Some(app) {
                 continue;
             }

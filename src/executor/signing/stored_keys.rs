@@ -1,4 +1,4 @@
-//! An application's signing keys, as stored in a replicated metadata entry.
+//! The format in which an application's webhook signing keys are stored in the replicated state.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,9 +6,11 @@ use super::encryption_at_rest::MasterKeys;
 use super::hmac_secret::Secret;
 use crate::model::Time;
 
-/// Maximum number of keys per application. Each adds a signature to the header.
+/// Maximum number of signing keys per application. Each adds a signature to every request's
+/// `webhook-signature` header.
 pub const KEYS_MAX: usize = 4;
-/// Name prefix of the metadata entries that hold signing keys.
+/// An application's signing keys are stored in the replicated state under this prefix followed by
+/// the application's name.
 const MEMO_PREFIX: &str = "keys.";
 
 /// A stored signing key.
@@ -74,18 +76,18 @@ impl Key {
     }
 }
 
-/// Returns the name of the metadata entry that holds an application's keys.
+/// Returns the name under which an application's signing keys are stored in the replicated state.
 pub fn memo_of(app: &str) -> String {
     format!("{MEMO_PREFIX}{app}")
 }
 
-/// Parses an application's keys from the text of their metadata entry.
+/// Parses an application's signing keys from their stored JSON text.
 pub fn parse_keys(text: &str) -> Result<Vec<Key>, serde_json::Error> {
     serde_json::from_str(text)
 }
 
-/// Serialises keys as the text of a metadata entry. Returns `None` if there are no keys, so that no
-/// entry is needed.
+/// Serialises an application's signing keys for the replicated state. Returns `None` if there are
+/// no keys, in which case nothing needs to be stored.
 pub fn serialize_keys(keys: &[Key]) -> Option<String> {
     let text = (!keys.is_empty()).then(|| serde_json::to_string(keys));
     text.and_then(Result::ok)

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::attempt_lookup::target_of;
 use super::delivery_trait::DeliveryResult;
+use super::prepare_attempt::target_of;
 use super::take_handle;
 use crate::model::{Key, NodeId, Spec, TRACEPARENT, Target, TraceParent};
 use crate::state::Dispatch;
@@ -175,7 +175,8 @@ impl Spans {
         let is_error = !(200..300).contains(&delivered.status);
         let status = || is_error.then(|| format!("HTTP {}", delivered.status));
         let span = AttemptSpan {
-            // The wall clock may have gone back.
+            // The wall clock may have gone backwards, so make sure that the span does not end
+            // before it starts.
             end_us: end_us.max(span.start_us),
             status: delivered.status,
             error: failure.map(|failure| failure.text.clone()).or_else(status),

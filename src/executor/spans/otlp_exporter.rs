@@ -171,7 +171,8 @@ impl Collector {
             let Some(wait) = wait.filter(|_| !stop.is_cancelled()) else {
                 return Err(reason);
             };
-            // Waiting here delays only spans, and their queue is bounded.
+            // Wait before retrying. This delays no deliveries, and the queue of spans that builds
+            // up meanwhile is bounded.
             let _ = timeout(wait, stop.cancelled()).await;
         }
     }

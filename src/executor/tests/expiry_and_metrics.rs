@@ -1,5 +1,5 @@
-//! Tests of logging the start of long-running attempts, expiry, metrics and the sweep of stale
-//! attempts.
+//! Tests of recording the start of long-running attempts in the Raft log, task expiry, metrics, and
+//! the clean-up of attempts whose end was never reported.
 
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
@@ -49,8 +49,8 @@ async fn expired_task_is_not_delivered() {
     assert_eq!(failed.verdict, Verdict::Expired);
     assert!(fixture.delivery.started().is_empty());
 
-    // A second attempt runs despite `expires_at`, because the first may already have started
-    // elsewhere.
+    // Attempt number 2 runs even though the task's `expires_at` has passed. Expiry only applies to
+    // tasks that never started, and attempt 1 may have started on another node.
     let change = fixture.state.trigger(2, fence(1, 2), START, &late);
     fixture.executor.on_changes(&[change]);
     assert!(matches!(fixture.outcome().await, Event::Done(_)));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc};
 
-pub use super::timeout::deadline;
+pub use super::shared_test_deadline::deadline;
 use crate::executor::*;
 use crate::model::*;
 pub use crate::raft::ExecutorHooks;
@@ -69,7 +69,7 @@ impl Clock for RealClock {
     }
 }
 
-/// A stand-in for the state machine that holds the open attempts.
+/// A stand-in for the replicated state machine. It only holds the unfinished attempts.
 #[derive(Default)]
 pub struct FakeState {
     open: Mutex<BTreeMap<(Time, Seq), Dispatch>>,
@@ -99,7 +99,8 @@ pub fn spec(url: &str) -> Spec {
 }
 
 impl FakeState {
-    /// Records a triggered attempt and returns the change that announces it.
+    /// Adds an attempt that is due at `at` to the fake state, and returns the notification to pass
+    /// to the executor.
     pub fn trigger(&self, seq: u64, fence: Fence, at: Time, spec: &Spec) -> Change {
         let seq = Seq(seq);
         let dispatch = Dispatch {
@@ -124,7 +125,7 @@ impl FakeState {
         }
     }
 
-    /// Closes an attempt.
+    /// Ends an attempt in the fake state, and returns the notification to pass to the executor.
     pub fn close(&self, seq: Seq, fence: Fence) -> Change {
         let at = self.index.lock().unwrap().remove(&(seq, fence));
         if let Some(at) = at {
@@ -232,7 +233,7 @@ pub fn settings() -> Settings {
 }
 
 impl ExecutorFixture {
-    /// Creates a fixture with a fresh dispatch lease.
+    /// Creates a fixture whose executor has just heard from a leader, and so may start attempts.
     pub fn new(settings: Settings) -> ExecutorFixture {
         let fixture = ExecutorFixture::unleased(settings);
         fixture.renew();
@@ -267,8 +268,8 @@ impl ExecutorFixture {
             delivery.clone(),
             sender,
         );
-        // Assign shards at epoch 0, so that no attempt triggered by a test is taken to predate a
-        // restart.
+        // Report a shard assignment with epoch 0. The executor skips attempts from epochs before
+        // its first assignment as left over from before a restart; this way it skips none.
         executor.on_changes(&[Change::Assigned {
             node: NODE,
             boot: 1,
@@ -287,7 +288,8 @@ impl ExecutorFixture {
         self.executor.renew_lease(self.clock.steady());
     }
 
-    /// Triggers an attempt with fencing token (1, 1).
+    /// Hands the executor an attempt to call `url` at time `at`, with fencing token (epoch 1,
+    /// attempt 1).
     pub fn trigger(&self, seq: u64, at: Time, url: &str) {
         let change = self.state.trigger(seq, fence(1, 1), at, &spec(url));
         self.executor.on_changes(&[change]);
@@ -324,7 +326,8 @@ impl ExecutorFixture {
         assert_eq!(sorted(), seqs);
     }
 
-    /// Returns the next outcome and closes its attempt, as the state machine would.
+    /// Returns the next outcome event, and tells the executor that the attempt has ended, as the
+    /// state machine would.
     pub async fn outcome(&mut self) -> Event {
         let event = tokio::time::timeout(deadline(), self.outcomes.recv());
         let event = event
@@ -344,8 +347,9 @@ impl ExecutorFixture {
         event
     }
 
-    /// Waits until every attempt due so far has started, like [`ExecutorFixture::settle`], but runs
-    /// the barrier attempt locally even if the default placement is remote.
+    /// Waits until every attempt due so far has started, by adding one more attempt and waiting for
+    /// it, like [`ExecutorFixture::settle`]. The extra attempt runs on this node even if attempts
+    /// go to other nodes by default.
     pub async fn settle_locally(&self, seq: u64) {
         let mut spec = spec("http://settle/");
         spec.placement = Some(Placement::Owner);
@@ -355,8 +359,8 @@ impl ExecutorFixture {
         until(|| self.delivery.started().contains(&seq)).await;
     }
 
-    /// A barrier: triggers an attempt that is due now, on its own target, and waits for it. It
-    /// starts after everything that was due earlier.
+    /// Waits until every attempt due so far has started. To do so, it adds an attempt that is due
+    /// now, for a separate target, and waits for that one, which starts after all earlier ones.
     pub async fn settle(&self, seq: u64) {
         let at = self.clock.wall();
         self.trigger(seq, at, "http://settle/");

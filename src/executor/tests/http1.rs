@@ -223,7 +223,8 @@ async fn does_not_follow_redirects() {
 
 #[tokio::test(start_paused = true)]
 async fn timeout_covers_response_body() {
-    // A paused clock jumps to the next timer even while I/O is pending: keep its steps small.
+    // Tokio's paused clock jumps to the next timer even while I/O is pending. Keep a short timer
+    // running, so that time advances in small steps.
     tokio::spawn(async {
         loop {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -362,12 +363,14 @@ async fn replaces_closed_pooled_connection() {
         let delivered = delivery.deliver(call(http(&server.url("/")))).await;
         assert_eq!((delivered.status, delivered.failure), (200, None), "{n}");
         until(|| *server.connections.lock().unwrap() == n).await;
-        // The close arrives with the response or shortly after it.
+        // Give the client time to see the server close the connection, which happens with the
+        // response or shortly after it.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// The server closes an idle connection just as the next request is sent on it.
+/// If the server closes an idle connection just as the next request is sent on it, the request is
+/// resent only if its method is idempotent.
 #[tokio::test]
 async fn resends_only_idempotent_request_after_close_race() {
     for (method, status, requests) in [("PUT", 200, 3), ("POST", 0, 2)] {
@@ -389,7 +392,8 @@ async fn resends_only_idempotent_request_after_close_race() {
     }
 }
 
-/// End to end, from the trigger to the outcome event, over a real socket.
+/// Checks end to end, over a real socket, that each HTTP status from the receiver leads to the
+/// right outcome event.
 #[tokio::test(flavor = "multi_thread")]
 async fn maps_statuses_to_outcome_events() {
     let server = Server::start(|path| match path {

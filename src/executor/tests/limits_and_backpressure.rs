@@ -1,5 +1,5 @@
-//! Tests of isolation between targets, concurrency limits, backpressure, queue overflow, shutdown
-//! and the watchdog query.
+//! Tests of isolation between targets, concurrency limits, backpressure, queue overflow, shutdown,
+//! and the detection of lost attempts.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::SeqCst;
@@ -78,8 +78,9 @@ async fn enforces_per_target_limit() {
 /// Checks that every attempt is delivered exactly once although only a tenth fit into memory.
 async fn overflow(urls: &[&str], ahead: u64) {
     let mut fixture = ExecutorFixture::new(small(4, 8, 100));
-    // The bound allows for attempts that are being looked up or hold a permit: the memory limit
-    // does not count them, and they may return to their queue.
+    // Allow more attempts in memory than the configured limit of 100. The limit does not count
+    // attempts that are being read from the state or hold a permit, and those may return to their
+    // queue.
     let at_most = 2 * 100 + 8;
     let changes: Vec<Change> = (0..1_000)
         .map(|seq| {
@@ -137,7 +138,8 @@ async fn full_outcome_channel_applies_backpressure() {
     for seq in 0..200 {
         fixture.trigger(seq, START, &format!("http://quick:{}/", 1 + seq % 50));
     }
-    // The channel holds 64 outcomes and eight more wait with their permits, so nothing else starts.
+    // Exactly 72 attempts start: 64 outcomes fill the outcome channel, and 8 more deliveries hold
+    // all the concurrency permits while they wait to send theirs.
     until(|| fixture.delivery.started().len() == 72).await;
     until(|| fixture.executor.in_flight() == 8).await;
     assert!((fixture.executor.load() - 1.0).abs() < f64::EPSILON);
@@ -175,7 +177,8 @@ async fn stop_abandons_deliveries_after_grace() {
     assert_eq!(fixture.executor.in_flight(), 0);
 }
 
-/// Dropping the runtime before stopping the executor must not recurse through the whole queue.
+/// If the tokio runtime is dropped before the executor is stopped, the executor must stop.
+/// Otherwise dropping each attempt would spawn the next, recursing through the whole queue.
 #[test]
 fn dropping_runtime_stops_executor() {
     let runtime = || {
@@ -216,7 +219,8 @@ fn tracked(fixture: &ExecutorFixture, seqs: std::ops::Range<u64>) -> Vec<u64> {
     known.map(|(seq, _)| seq).collect()
 }
 
-/// The watchdog must not redispatch queued attempts, however long they wait.
+/// The watchdog dispatches lost attempts again. It must not take a queued attempt for lost, however
+/// long that has waited.
 #[tokio::test(flavor = "multi_thread")]
 async fn watchdog_sees_only_queued_and_running_attempts() {
     let fixture = ExecutorFixture::new(small(2, 16, 1 << 10));
@@ -236,8 +240,8 @@ async fn watchdog_sees_only_queued_and_running_attempts() {
     assert!(!tracked(&fixture, 0..60).contains(&7), "the log closed it");
 }
 
-/// The watchdog must not redispatch attempts that a full queue dropped from memory, even while they
-/// are being reloaded.
+/// The watchdog dispatches lost attempts again. An attempt that a full queue dropped from memory
+/// must not be taken for lost, even while it is being reloaded.
 #[tokio::test(flavor = "multi_thread")]
 async fn watchdog_sees_spilled_attempts() {
     let mut fixture = ExecutorFixture::new(small(1, 8, 40));
@@ -252,7 +256,8 @@ async fn watchdog_sees_spilled_attempts() {
                 .filter(|seq| !tracked_seqs.contains(seq))
                 .collect()
         };
-        // An attempt that finished between the two reads is unknown, but also closed.
+        // Read the unfinished attempts again. An attempt that looked lost is fine if it simply
+        // finished between the two reads above.
         let open = fixture.state.open_seqs();
         assert!(lost.iter().all(|seq| !open.contains(seq)), "{lost:?}");
         fixture.delivery.gate.add_permits(1);
@@ -260,22 +265,23 @@ async fn watchdog_sees_spilled_attempts() {
     }
 }
 
-/// One queue dropping attempts from memory must not hide a lost attempt in another queue.
+/// An attempt that the executor has lost must be detected, even while another queue is so full that
+/// it drops attempts from memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn watchdog_finds_lost_attempt_despite_spill() {
     let fixture = ExecutorFixture::new(small(1, 8, 40));
     for seq in 0..400 {
         fixture.trigger(seq, START, "http://slow/");
     }
-    // Wait until everything has been reloaded once and the excess has been dropped from memory
-    // again.
+    // Wait until the executor has reloaded all attempts that did not fit into memory once, and the
+    // full queue has dropped the excess again.
     let lost = open(900, fence(1, 1));
     until(|| {
         let core = fixture.executor.inner.lock();
         core.held() == 0 && !core.is_tracked(&lost, fixture.clock.steady())
     })
     .await;
-    // The executor never receives the change for this attempt.
+    // Add an attempt to the state without telling the executor, so that it is lost.
     fixture
         .state
         .trigger(900, fence(1, 1), START, &spec("http://quick/"));
@@ -283,7 +289,8 @@ async fn watchdog_finds_lost_attempt_despite_spill() {
     assert_eq!(tracked(&fixture, 0..400), Vec::from_iter(0..400));
 }
 
-/// An outcome that is not committed within the grace period counts as lost.
+/// If an attempt's outcome is not committed within the grace period, the attempt counts as lost, so
+/// that it is dispatched again.
 #[tokio::test(flavor = "multi_thread")]
 async fn uncommitted_outcome_counts_as_lost_after_grace() {
     let mut fixture = ExecutorFixture::new(small(2, 16, 1 << 10));

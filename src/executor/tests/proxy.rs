@@ -11,8 +11,8 @@ use super::fixture::settings;
 use super::tls::{call, trusted_server};
 use crate::executor::*;
 
-/// A documentation address (RFC 5737). The guard treats it as public, but only the test proxy
-/// serves it.
+/// An address reserved for documentation (RFC 5737). The SSRF guard treats it as public, but it can
+/// only be reached through the test proxy.
 const PUBLIC_ADDRESS: &str = "203.0.113.7";
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
@@ -56,7 +56,7 @@ async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Heads) {
                     }
                     let mut server = TcpStream::connect(server).await.unwrap();
                     stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
-                    // Either side may close the tunnel.
+                    // Ignore errors, because either side may close the tunnel.
                     let _ = copy_bidirectional(&mut stream, &mut server).await;
                     return;
                 }

@@ -1,4 +1,4 @@
-//! Tests of outbound and inbound remote attempts.
+//! Tests of attempts that one node executes on behalf of another, from both sides.
 
 use crate::raft::AttemptRejection;
 use futures::FutureExt;
@@ -18,7 +18,8 @@ const OTHER: NodeId = NODE + 1;
 
 type RespondFn = Box<dyn Fn(usize, RemoteAttempt) -> RemoteResult + Send + Sync>;
 
-/// A fake idle peer. `respond` decides its response to the n-th remote attempt.
+/// A fake peer node with no load. `respond` decides its response to the n-th attempt that it is
+/// asked to execute.
 struct FakePeer {
     requests: Mutex<Vec<RemoteAttempt>>,
     gate: tokio::sync::Semaphore,
@@ -91,7 +92,8 @@ fn done(attempt: RemoteAttempt) -> RemoteResult {
     ended(done.into(), true)
 }
 
-/// Returns a completed remote attempt with the given target health.
+/// Returns the response of a peer that executed an attempt, with this outcome event and this report
+/// on the target's health.
 fn ended(event: Event, healthy: bool) -> RemoteResult {
     RemoteResult::Finished(RemoteOutcome {
         event,
@@ -150,7 +152,8 @@ async fn rejected_attempt_is_retried_and_can_be_withdrawn() {
     let (fixture, fake) = fixture_with_peer("leader", |_, _| RemoteResult::Rejected("busy".into()));
     fixture.trigger(1, START, "http://a/");
     until(|| fake.requests().len() == 1 && fixture.executor.withdraw(Seq(1), fence(1, 1))).await;
-    // Advance well past the placement retry delay.
+    // Advance the clock well past the delay after which the executor tries again to find a node for
+    // the attempt.
     fixture.clock.advance(Duration::from_secs(1));
     fixture.renew();
     fixture.set_wall(START.plus(Span::minutes(1)));
@@ -160,8 +163,8 @@ async fn rejected_attempt_is_retried_and_can_be_withdrawn() {
     until(|| fake.requests().len() == 2).await;
 }
 
-/// The remote executor measures only from when it accepts the attempt, so the owner must add the
-/// wait.
+/// When a peer rejects an attempt and accepts it later, the outcome must report the time spent
+/// waiting. The peer measures only from when it accepts, so the sending node must add the wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_attempt_reports_wait_for_node() {
     const LATE: Span = Span::seconds(2);
@@ -230,7 +233,8 @@ async fn handler_runs_on_node_that_has_it() {
         .state
         .trigger(2, fence(1, 1), START, &invokes("nobodys.work(1)"));
     fixture.executor.on_changes(&[change]);
-    // This node must reject an inbound attempt whose handler it lacks.
+    // When another node asks this one to run a handler that it does not have, it must reject the
+    // attempt.
     let rejected = fixture.executor.remote_attempt(RemoteAttempt {
         seq: Seq(2),
         ..fake.requests()[0]
@@ -257,8 +261,8 @@ async fn pause_blocks_remote_attempts() {
     assert_eq!(fake.requests().len(), 1);
 }
 
-/// Remote attempts queue on their owner. If they queued on the remote executor, they would be
-/// rejected for as long as it had a backlog of its own.
+/// Attempts that will run on another node must wait in the sending node's queue. If they waited on
+/// the executing node, it would reject them for as long as it had a backlog of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_attempts_queue_on_owner() {
     let settings = Settings {
@@ -305,7 +309,8 @@ async fn remote_attempts_queue_on_owner() {
     assert!(matches!(fixture.outcome().await, Event::Failed(e) if e.seq == Seq(4)));
 }
 
-/// The round-robin counter advances once per attempt, however often it was examined while queued.
+/// Attempts that are spread over the nodes round-robin must keep that order. Each advances the
+/// round-robin counter exactly once, however often it was examined while queued.
 #[tokio::test(flavor = "multi_thread")]
 async fn queued_attempts_keep_round_robin_order() {
     let settings = Settings {
@@ -347,8 +352,9 @@ async fn lost_attempt_is_redispatched_through_log() {
     assert_eq!(fixture.executor.result_count(AttemptResult::Lost), 1);
 }
 
-/// The shard is released while the remote attempt is pending. The owner has promised to finish the
-/// attempt, so it must not requeue it locally after a rejection.
+/// A peer rejects an attempt after its shard has begun moving to another node. This node has
+/// already reported the attempt as started, so it must have it dispatched again through the Raft
+/// log instead of requeueing it.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejection_after_shard_release_is_redispatched() {
     let (mut fixture, fake) =
@@ -446,7 +452,8 @@ async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
         ..settings()
     };
     let fixture = ExecutorFixture::new(settings);
-    // These attempts are in this node's state, but another node owns them.
+    // Add attempts to this node's copy of the state without telling its executor, as if another
+    // node owned them.
     let _ = fixture
         .state
         .trigger(1, fence(1, 1), START, &spec("http://slow/"));
@@ -492,7 +499,8 @@ async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
         )
         .contains("room")
     );
-    // An attempt that already counts against its owner's limits is not blocked by local ones.
+    // If the sending node has already counted an attempt against the target's limit (`has_permit`),
+    // this node's own limits must not block it.
     let _ = fixture
         .state
         .trigger(4, fence(1, 1), START, &spec("http://a/"));
@@ -523,8 +531,9 @@ async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
     );
 }
 
-/// An inbound attempt aborted by shutdown must not be reported as rejected. The owner could then
-/// withdraw or restart it without a log entry, although it may have been delivered.
+/// If this node shuts down while executing an attempt for another node, it must not report the
+/// attempt as rejected. The other node would take that to mean "never started", and could cancel or
+/// restart an attempt that may have been delivered.
 #[tokio::test(flavor = "multi_thread")]
 async fn inbound_attempt_aborted_by_shutdown_is_not_rejected() {
     let fixture = ExecutorFixture::new(settings());

@@ -1,4 +1,5 @@
-//! Tests that an attempt is either started or withdrawn, never both and never neither.
+//! Tests the race between starting an attempt and holding it back for a cancel or update
+//! ("withdrawing" it). Exactly one of the two must succeed.
 
 use super::fixture::*;
 use crate::executor::AttemptResult;
@@ -111,7 +112,8 @@ async fn stale_attempt_is_not_delivered() {
 async fn released_shard_starts_no_attempts() {
     let fixture = ExecutorFixture::new(settings());
     let at = START.plus(Span(50));
-    // The fixture uses the sequence number as the hash, so shard 1 of 2 has the odd numbers.
+    // Tell the executor to stop working on shard 1 of 2. The fixture hashes each task to its
+    // sequence number, so this shard holds the odd-numbered tasks.
     let release = ShardRelease {
         term: 1,
         total: 2,
@@ -149,7 +151,8 @@ async fn released_shard_starts_no_attempts() {
         .executor
         .on_changes(&[fixture.state.close(Seq(1), fence(4, 1))]);
     assert_eq!(fixture.executor.release(&release), []);
-    // The leader that requested the release is deposed before its assignment commits.
+    // Start a new Raft term, as if the leader that wanted to move the shard was deposed before the
+    // move committed.
     fixture.executor.on_new_term(1);
     fixture.settle(92).await;
     fixture.expect_started(vec![1, 4, 5, 90, 92]).await;

@@ -27,8 +27,8 @@ impl Delivery for LatencyRecorder {
     }
 }
 
-/// Starts `rate` attempts per second for `seconds`, each triggered 50 ms ahead. Returns the sorted
-/// delays in µs.
+/// Runs `rate` attempts per second for `seconds`, handing each to the executor 50 ms before it is
+/// due. Returns how late they started, sorted, in µs.
 async fn measure(rate: u64, seconds: u64) -> Vec<u64> {
     let clock = Arc::new(RealClock(Instant::now()));
     let log = Arc::new(FakeState::default());

@@ -24,11 +24,11 @@ use super::disk_full_buffer::{BLOCK_BYTES, DiskFullBuffer};
 
 /// Marks a block whose checksum has not been recorded.
 const UNKNOWN: u32 = 0;
-/// Maximum number of bytes written between syncs. A single sync after a large checkpoint would
-/// stall the log's syncs, and with them every submit.
+/// The file is synced whenever this many bytes have been written. One big sync at the end of a
+/// large checkpoint would stall the Raft log's syncs, and with them every submit.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
-/// Number of checksums by which the table grows: enough for 1 GiB of file. Doubling could allocate
-/// twice as many as needed.
+/// The in-memory table of block checksums grows by this many entries at a time, enough for 1 GiB of
+/// file. Doubling could allocate twice as many as needed.
 const CHECKSUM_TABLE_GROWTH: usize = (1 << 30) / BLOCK_BYTES;
 
 /// A file with per-block checksums, usable as a redb storage backend.
@@ -45,15 +45,15 @@ struct SharedFile {
     backend: FileBackend,
     file: File,
     checksums: Mutex<Vec<u32>>,
-    /// Incremented when the file is resized or buffered writes are flushed. A read that overlaps
-    /// such a change is not verified.
+    /// A counter that is incremented when the file is resized or buffered writes are flushed. If it
+    /// changes during a read, that read is not verified against the checksums.
     generation: AtomicU64,
     /// The approximate number of bytes written since the last sync.
     unsynced: AtomicU64,
     /// Writes that are buffered because the disk is full.
     disk_full_buffer: DiskFullBuffer,
-    /// Whether to write one block at a time. Linux caches a large write as one large page, and then
-    /// accounts each later write to it as a write of the whole page.
+    /// Whether to split writes into single blocks. Linux caches a large write as one large page,
+    /// and then counts every later small write to it as a write of the whole page.
     write_per_block: bool,
 }
 
@@ -67,7 +67,7 @@ impl ChecksummedFile {
     }
 
     /// Opens an existing file that is not a redb database. Every sync waits until all earlier
-    /// writes are durable.
+    /// writes are durable, including those buffered in memory while the disk was full.
     ///
     /// # Errors
     /// The file cannot be opened or is empty.
@@ -188,8 +188,9 @@ impl SharedFile {
     fn verify_blocks(&self, offset: u64, bytes: &[u8], generation: u64) -> io::Result<()> {
         let read: Vec<(usize, u32)> = full_block_checksums(offset, bytes).collect();
         let mut checksums = self.checksums();
-        // The order of these checks matters: a flush increments the generation before it marks the
-        // buffer as empty.
+        // Skip verification if writes are buffered in memory or the file changed during the read.
+        // Check the buffer first: a flush increments the generation before it marks the buffer as
+        // empty, so this order cannot miss a concurrent flush.
         if self.disk_full_buffer.has_buffered_blocks() || self.generation() != generation {
             return Ok(());
         }
@@ -202,8 +203,8 @@ impl SharedFile {
             match checksums[block] {
                 UNKNOWN => checksums[block] = checksum,
                 known if known == checksum => {}
-                // The block may have been written since it was read. Re-read it while the lock
-                // excludes writers.
+                // A mismatch may only mean that the block was written after it was read. Read it
+                // again, now that the lock excludes writers, before reporting corruption.
                 known if self.checksum_on_disk(block)? == known => {}
                 _ => return Err(self.corruption_error(block)),
             }
@@ -262,7 +263,8 @@ impl StorageBackend for ChecksummedFile {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         let mut checksums = self.0.checksums();
-        // New blocks are zeroed. Their checksums are recorded on the first read or write.
+        // Drop the checksums of blocks beyond the new length. If the file grows, the checksums of
+        // its new blocks are recorded on their first read or write.
         checksums.truncate((length / BLOCK_BYTES as u64) as usize);
         self.0.generation.fetch_add(1, Ordering::SeqCst);
         self.0.disk_full_buffer.truncate(length);

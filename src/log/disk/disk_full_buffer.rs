@@ -16,16 +16,17 @@ use super::atomic_files::is_disk_full;
 
 /// The size of a file block. Equal to redb's page size.
 pub const BLOCK_BYTES: usize = 4_096;
-/// Maximum size of the buffer. Larger than what redb writes before a commit, but small enough to be
-/// safe to hold in memory.
+/// Maximum size of the writes held in memory while the disk is full. Larger than what redb writes
+/// before a commit, but small enough to be safe to hold in memory.
 const MAX_BUFFERED_BYTES: usize = 128 << 20;
 /// Interval between write retries while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 static FAIL_WHEN_FULL: AtomicBool = AtomicBool::new(false);
 
-/// Makes every log and store of this process fail on a full disk instead of waiting for space.
-/// For one-shot commands. It is process-wide because opening a file already writes to it.
+/// Makes every log and state store in this process fail on a full disk instead of waiting for free
+/// space. Meant for CLI commands that run once and exit. The setting is process-wide because it
+/// must already apply while a file is being opened, which writes to it.
 pub(crate) fn fail_when_disk_is_full() {
     FAIL_WHEN_FULL.store(true, Ordering::SeqCst);
 }
@@ -39,8 +40,8 @@ pub(super) struct DiskFullBuffer {
     buffered: Mutex<BTreeMap<u64, Box<[u8]>>>,
     /// Whether any block is buffered. Lets the common path skip the lock.
     non_empty: AtomicBool,
-    /// Whether the header was written since the last sync. The header may refer to buffered blocks,
-    /// so the next sync must persist them.
+    /// Whether the file's header was written since the last sync. The header may refer to blocks
+    /// that are still buffered in memory, so the next sync must wait until they are on disk.
     header_written: AtomicBool,
     /// Whether syncs fail on a full disk instead of waiting.
     closing: AtomicBool,
@@ -100,7 +101,8 @@ impl DiskFullBuffer {
         }
     }
 
-    /// Copies buffered blocks over the bytes that were read from the file.
+    /// Patches `out`, which was read from the file at `offset`, with any newer blocks that are
+    /// still buffered in memory.
     pub(super) fn overlay(&self, offset: u64, out: &mut [u8]) {
         if !self.has_buffered_blocks() {
             return;
@@ -149,8 +151,8 @@ impl DiskFullBuffer {
                 Err(error) => return Err(error),
             };
             if !self.header_written.load(Ordering::SeqCst) {
-                // This sync only has to persist the file's length: no header refers to the buffered
-                // blocks yet.
+                // Succeed although the disk is still full: the file's header does not refer to the
+                // buffered blocks yet, so this sync only has to persist the file's length.
                 return Ok(());
             }
             if self.closing.load(Ordering::SeqCst) {
@@ -233,7 +235,7 @@ mod tests {
         buffer.overlay(3 * PAGE + 7, &mut part);
         assert_eq!(part, [3; 10]);
 
-        // Without a header write, a sync does not wait for the buffered blocks.
+        // The file's header has not been written, so a sync need not wait for the buffered blocks.
         let flushed = Cell::new(false);
         let on_flushed = || flushed.set(true);
         buffer.flush("a", &write, &on_flushed).unwrap();

@@ -17,7 +17,7 @@ use redb::Database;
 enum GuardScope {
     Outside,
     Inside,
-    /// Unwinding from this panic.
+    /// The storage engine call has panicked with this error, and the thread is unwinding.
     Unwinding(EnginePanic),
 }
 
@@ -37,7 +37,7 @@ pub fn catch_engine_panic<T>(work: impl FnOnce() -> T) -> Result<T, EnginePanic>
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the storage engine aborted: {}", .message.as_deref().unwrap_or("no reason given"))]
 pub struct EnginePanic {
-    /// `None` if the panic's payload is not text.
+    /// The panic's message, or `None` if its payload is not text.
     message: Option<String>,
 }
 

@@ -5,7 +5,7 @@ pub(super) mod atomic_files;
 mod block_checksums;
 mod disk_full_buffer;
 mod engine_panic_guard;
-mod high_water_mark;
+mod last_durable_frame_marker;
 mod node_identity;
 mod ring_file;
 pub mod sim_disk;
@@ -16,6 +16,6 @@ pub(crate) use disk_full_buffer::fail_when_disk_is_full;
 pub use engine_panic_guard::{
     EnginePanic, GuardedDatabase, catch_engine_panic, install_engine_panic_hook,
 };
-pub(super) use high_water_mark::HighWaterMark;
+pub(super) use last_durable_frame_marker::HighWaterMark;
 pub use node_identity::{DirLock, Identity};
 pub(super) use ring_file::Ring;

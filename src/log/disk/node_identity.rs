@@ -39,7 +39,8 @@ pub struct Identity {
     /// The cluster id, or 0 until the node has formed or joined a cluster.
     pub cluster: u128,
     pub node: u64,
-    /// A random value chosen when the directory was created.
+    /// A random value chosen when the data directory was created. It lets other nodes detect that
+    /// this node's directory was wiped or replaced.
     pub incarnation: u128,
     /// The number of times that a node has started on this directory.
     pub boot: u64,

@@ -40,13 +40,15 @@ const SLOT_MAGIC: [u8; 4] = *b"hlgs";
 const SLOT_HEADER_BYTES: usize = 32;
 const RECORD_HEADER_BYTES: usize = 16;
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Number of free slots to keep for reuse before the file is truncated.
+/// The file is divided into fixed-size slots. This many free ones are kept for reuse before the
+/// file is truncated.
 const SPARE_SLOTS: usize = 2;
 /// Maximum size of the write buffer that is kept between appends. Reusing it avoids a costly
 /// allocation.
 const MAX_RETAINED_BUFFER_BYTES: usize = 1 << 20;
 
-/// The header at the start of a slot.
+/// The header of a slot, a fixed-size region of the ring file. It records which chunk of the record
+/// stream the slot holds.
 #[derive(Clone, Copy, Debug, Default)]
 struct SlotHeader {
     chunk: u64,
@@ -96,7 +98,7 @@ pub struct Ring {
 
 #[derive(Debug, Default)]
 struct AppendState {
-    /// The header of the newest chunk that has a slot.
+    /// The header of the most recently assigned slot (fixed-size region of the file).
     newest: SlotHeader,
     /// The position after the last record.
     end: u64,
@@ -126,10 +128,11 @@ impl Ring {
     /// Size of a record header, in bytes.
     pub const HEADER_BYTES: u64 = RECORD_HEADER_BYTES as u64;
 
-    /// Size of a slot, including its header, in format 1. Only tests use another size.
+    /// Size of each slot (fixed-size region of the file), including its header. It is part of the
+    /// file format; only tests use another size.
     pub const SLOT_BYTES: u64 = 4 << 20;
 
-    /// Creates a ring whose slot table is not loaded yet.
+    /// Creates a `Ring` that has not yet read which parts of the file hold which records.
     fn new(backend: Box<dyn StorageBackend>, slot_bytes: u64) -> Ring {
         Ring {
             backend,
@@ -146,7 +149,8 @@ impl Ring {
         Ok(SlotHeader::decode(&header))
     }
 
-    /// Returns the number of stream bytes that one slot holds.
+    /// Returns how many bytes of records fit in one slot (fixed-size region of the file), after its
+    /// header.
     fn chunk_bytes(&self) -> u64 {
         self.slot_bytes - BLOCK
     }
@@ -156,7 +160,8 @@ impl Ring {
         BLOCK + slot * self.slot_bytes
     }
 
-    /// Returns whether every chunk of `position..position + length` has a slot.
+    /// Returns whether the range `position..position + length` of the record stream is entirely
+    /// stored in the file.
     fn contains_range(&self, position: u64, length: u64) -> bool {
         let last = position.saturating_add(length - 1) / self.chunk_bytes();
         let slots = lock(&self.slots);
@@ -181,7 +186,8 @@ impl Ring {
         Ok((header == encode_record_header(position, &bytes)).then_some(bytes))
     }
 
-    /// Maps a stream position to its file offset and the number of bytes left in its chunk.
+    /// Converts a position in the record stream to a file offset. Also returns how many bytes can
+    /// be accessed there before the stream continues elsewhere in the file.
     fn locate(&self, position: u64) -> io::Result<(u64, usize)> {
         let (chunk, from) = (position / self.chunk_bytes(), position % self.chunk_bytes());
         let slot = lock(&self.slots).by_chunk.get(&chunk).copied();
@@ -193,8 +199,8 @@ impl Ring {
         ))
     }
 
-    /// Reads bytes from the stream. If the range is released concurrently, the bytes are
-    /// unspecified.
+    /// Reads bytes from the record stream. If [`Ring::release`] frees the range concurrently, its
+    /// space may be reused and the bytes read are unspecified.
     ///
     /// # Errors
     /// The read fails, or the position is not in the file.
@@ -227,8 +233,8 @@ impl Ring {
         let (position, partial_bytes) = (writer.end, (writer.end % BLOCK) as usize);
         let end = position + (RECORD_HEADER_BYTES + length) as u64;
         let from = position - partial_bytes as u64;
-        // Also write a zeroed record header, which marks the end of the stream, but do not extend
-        // beyond the record's last chunk.
+        // Write zeroes where the next record's header would go, to mark the end of the stream. Stop
+        // at the end of the chunk in which this record ends.
         let upto = (end + RECORD_HEADER_BYTES as u64).next_multiple_of(BLOCK);
         let upto = upto.min(end.next_multiple_of(self.chunk_bytes()));
         let mut bytes = std::mem::take(&mut writer.buffer);
@@ -271,7 +277,8 @@ impl Ring {
         Ok(position)
     }
 
-    /// Assigns a slot to a chunk, and syncs the slot header before any data is written to the slot.
+    /// Assigns a slot (fixed-size region of the file) to hold the given chunk of the record stream.
+    /// Syncs the slot's header before any data is written to the slot.
     fn assign_slot(&self, writer: &mut AppendState, chunk: u64, next: u64) -> io::Result<()> {
         let existing = lock(&self.slots).by_chunk.get(&chunk).copied();
         let free = || lock(&self.slots).free.pop_first();
@@ -299,8 +306,8 @@ impl Ring {
         self.backend.sync_data()
     }
 
-    /// Adds a slot to the file and zero-fills it. That allocates its blocks now, so later syncs
-    /// need no metadata updates.
+    /// Extends the file by one slot (fixed-size region) and fills it with zeroes. That allocates
+    /// its disk blocks now, so later syncs need no file system metadata updates.
     fn grow(&self) -> io::Result<u64> {
         let slot = lock(&self.slots).total;
         self.backend.set_len(self.slot_offset(slot + 1))?;
@@ -310,7 +317,8 @@ impl Ring {
         Ok(slot)
     }
 
-    /// Releases the stream before position `before`, so that its slots can be reused.
+    /// Discards the records before position `before`, so that their space in the file can be
+    /// reused.
     ///
     /// # Errors
     /// Same as [`Ring::append`].
@@ -326,8 +334,8 @@ impl Ring {
             .get(&writer.newest.chunk)
             .copied();
         self.write_slot_header(newest_slot.unwrap_or_default(), writer.newest)?;
-        // Free the slots only after the header with the new `first` chunk is durable. Until then,
-        // recovery still needs their contents.
+        // Reuse the released space only after the header that records the new start of the stream
+        // is durable. Until then, recovery after a crash would still read it.
         let mut slots = lock(&self.slots);
         let needed = slots.by_chunk.split_off(&first);
         let released = std::mem::replace(&mut slots.by_chunk, needed);
@@ -343,7 +351,7 @@ impl Ring {
         }
     }
 
-    /// Returns the total size of the free slots, in bytes.
+    /// Returns how many bytes of the file are free for reuse.
     pub fn bytes_free(&self) -> u64 {
         lock(&self.slots).free.len() as u64 * self.slot_bytes
     }

@@ -175,8 +175,9 @@ impl SimDisk {
 }
 
 impl DiskImage {
-    /// Applies the injected faults to an operation that adds `bytes` bytes, and mixes `fingerprint`
-    /// into the digest.
+    /// Called before each disk operation. Fails it if an injected fault applies, given that it adds
+    /// `bytes` bytes. Also adds `fingerprint`, which identifies the operation, to the running hash
+    /// of all operations.
     fn begin_operation(&mut self, bytes: usize, fingerprint: u64) -> io::Result<()> {
         if let Some(left) = &mut self.faults.operations_left {
             if *left == 0 {

@@ -97,12 +97,12 @@ impl AppendEngine {
         AppendEngine::open_ring(backend, Ring::SLOT_BYTES, Some(blocks))
     }
 
-    /// Opens a copy of a corrupt log for reading, and returns it with the highest index in the
-    /// file.
+    /// Opens a copy of a corrupt log for reading, and returns it with the highest log index found
+    /// in the file.
     ///
-    /// Only the newest unbroken sequence of write batches (frames) that contains entry `first` is
-    /// loaded. A lost frame may have truncated the log, so entries from before and after it must
-    /// not be combined.
+    /// Corruption splits the file into unbroken sequences of writes. Only the newest sequence that
+    /// contains entry `first` is loaded. A lost write may have truncated the log, so entries from
+    /// before and after it must not be combined.
     pub(in crate::log) fn salvage(
         copy: &Path,
         first: u64,
@@ -148,8 +148,8 @@ impl AppendEngine {
         AppendEngine::open_ring(backend, Ring::SLOT_BYTES, None)
     }
 
-    /// Opens a log whose ring file has tiny slots (one data block each), so that short tests cross,
-    /// reuse and drop slots.
+    /// Opens a log whose ring file is divided into tiny slots (one data block each), so that even
+    /// short tests write across slot boundaries, and reuse and remove slots.
     #[cfg(test)]
     pub(crate) fn with_small_slots(backend: impl StorageBackend) -> Result<AppendEngine, LogFault> {
         AppendEngine::open_ring(backend, 2 * crate::log::BLOCK_BYTES as u64, None)
@@ -192,7 +192,8 @@ fn classify_error(operation: &'static str, error: io::Error) -> LogFault {
 }
 
 impl EntryIndex {
-    /// Applies a frame read from the file to the index. Returns `None` if the frame is malformed.
+    /// Updates the in-memory index with one frame (atomic batch of changes) read from the file.
+    /// Returns `None` if the frame is malformed.
     fn replay_frame(&mut self, position: u64, frame: &[u8]) -> Option<()> {
         let mut rest = frame;
         let length = rest.try_get_u32_le().ok()? as usize;
@@ -243,7 +244,8 @@ impl EntryIndex {
         self.rows.partition_point(|row| row.index < index)
     }
 
-    /// Returns the stream position of the oldest frame that is still needed.
+    /// Returns the ring file position of the oldest write batch (frame) that is still needed. The
+    /// space before it can be reused.
     fn oldest_needed_frame(&self) -> u64 {
         let frames = self.rows.front().map(|row| row.frame);
         frames.map_or(self.last, |first| first.min(self.last))
@@ -290,8 +292,8 @@ impl Engine for AppendEngine {
                 Ok((row.index, Bytes::from(bytes)))
             };
             let read: io::Result<Vec<_>> = wanted.iter().map(read).collect();
-            // If the entries were removed concurrently, their bytes may have been overwritten, so
-            // read again.
+            // Return the result only if the entries are still in the log. If they were removed
+            // concurrently, their bytes may have been overwritten, so loop and read again.
             let first = wanted.first().map_or(u64::MAX, |row| row.frame);
             if first >= self.rows().oldest_needed_frame() || wanted.is_empty() {
                 return read.map_err(|error| classify_error("reading entries", error));

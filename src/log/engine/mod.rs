@@ -23,8 +23,8 @@ pub use self::redb::{RedbEngine, page_bytes};
 #[cfg(feature = "sled")]
 pub use self::sled::SledEngine;
 
-/// Number of purged entries that each write deletes from disk. Small enough not to delay the new
-/// entries in the same write, and large enough to keep up with any append rate.
+/// Purged entries are deleted from disk gradually, this many with each write. Small enough not to
+/// delay the new entries in the same write, and large enough to keep up with any append rate.
 pub const SWEEP_ROWS: u64 = 1_024;
 
 /// A change to the stored log entries, as part of one atomic write.

@@ -37,14 +37,14 @@ const TEMP_FILE: &str = "log.redb.new";
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("entries");
 const HEAD: TableDefinition<(), &[u8]> = TableDefinition::new("head");
 
-/// Size of redb's page cache. The tail cache serves most reads, so this one only needs to cover
-/// inner B-tree pages and followers that are far behind.
+/// Size of redb's page cache. The log's own cache of recent entries serves most reads, so this one
+/// only needs to cover inner B-tree pages and reads for followers that are far behind.
 const CACHE_BYTES: usize = 16 << 20;
 
 /// A log engine backed by a redb file.
 pub struct RedbEngine {
     db: GuardedDatabase,
-    /// Used to measure the size on disk. `None` on a simulated disk.
+    /// The database file, used to measure its size on disk. `None` on a simulated disk.
     file: Option<fs::File>,
     blocks: Option<BlockChecker>,
 }

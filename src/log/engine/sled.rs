@@ -35,8 +35,8 @@ const HEAD_KEY: &[u8] = b"";
 
 const CACHE_BYTES: u64 = 32 << 20;
 
-/// Number of attempts to acquire a lock that is being released. With `LOCK_RETRY_INTERVAL`, one
-/// second in total.
+/// How many times to try opening the database while a dropped sled instance still holds its file
+/// lock. With `LOCK_RETRY_INTERVAL`, this is one second in total.
 const LOCK_ATTEMPTS: u32 = 50;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -164,7 +164,7 @@ fn open_db(folder: &Path) -> Result<sled::Db, LogFault> {
     let config = sled::Config::new()
         .path(folder)
         .cache_capacity(CACHE_BYTES)
-        // Disable background flushes: the writer flushes each frame itself.
+        // Disable sled's background flushes, because the log writer flushes after every write.
         .flush_every_ms(None);
     let open = || guarded("opening the log's folder", || config.open());
     for _ in 0..LOCK_ATTEMPTS {
@@ -187,7 +187,8 @@ fn is_locked(fault: &LogFault) -> bool {
 struct SledFiles {
     db: File,
     blobs: PathBuf,
-    /// Blobs already synced. A blob is written once and never changed.
+    /// The blob files (in which sled stores large values) that have already been fsynced. sled
+    /// never changes a blob, so one sync is enough.
     synced: Mutex<BTreeSet<PathBuf>>,
 }
 
@@ -202,7 +203,8 @@ impl SledFiles {
             blobs: folder.join("blobs"),
             synced: Mutex::new(BTreeSet::new()),
         };
-        // sled writes `conf` only once, when it creates the folder.
+        // sled writes its `conf` file only when it creates the folder, so syncing it once here is
+        // enough.
         let conf = open("conf")?;
         conf.sync_all()
             .and_then(|()| files.sync())
@@ -224,7 +226,8 @@ impl SledFiles {
                 new = true;
                 match File::open(&path) {
                     Ok(file) => file.sync_all()?,
-                    // sled removes a blob that it has rewritten.
+                    // Skip a blob file that has disappeared: sled removes a blob after rewriting
+                    // its contents.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => return Err(error),
                 }

@@ -34,7 +34,7 @@ pub const PAYLOAD_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     pub term: u64,
-    /// The leader's node id. (term, node) identifies a leader.
+    /// The id of the leader that wrote the entry. Together, the term and this id identify a leader.
     pub node: u64,
     pub index: u64,
 }

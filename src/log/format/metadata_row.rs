@@ -1,9 +1,9 @@
-//! The head row, which holds the log's metadata and is written with every frame.
+//! The log's metadata row (the *head*), which is saved as part of every write.
 //!
-//! The bounds, the vote and the committed position share one row and one checksum. Row checksums
-//! cannot reveal that a row is *missing*, but the head can. If the engine loses the last entry, the
-//! vote or a whole commit, the head and the rows disagree and the log fails to open. Otherwise the
-//! node could vote twice or serve a shorter log.
+//! The bounds, the vote and the committed position share one row and one checksum. An entry's own
+//! checksum cannot reveal that the entry is *missing*, but the head can. If the storage engine
+//! loses the last entry, the vote or a whole commit, the head and the entries disagree and the log
+//! fails to open. Otherwise the node could vote twice or serve a shorter log.
 //!
 //! Format 1, little-endian: `"hlgh"`, format u8, flags u8 (1 purged, 2 last, 4 committed, 8 vote),
 //! frame number u64, swept u64, three positions of 24 bytes (zero if absent), vote length u32,
@@ -11,8 +11,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::bounds::LogBounds;
 use super::entry::LogPosition;
+use super::first_and_last_positions::LogBounds;
 use crate::log::error::LogFault;
 
 const MAGIC: [u8; 4] = *b"hlgh";
@@ -26,8 +26,8 @@ pub struct LogHead {
     /// The write counter. Increases by one with each atomic write (frame).
     pub frame: u64,
     pub bounds: LogBounds,
-    /// Entries below this index have been deleted from disk. Purged entries from here on are still
-    /// to be deleted.
+    /// Purged entries are deleted from disk gradually. All entries below this index have been
+    /// deleted so far.
     pub swept: u64,
     pub committed: Option<LogPosition>,
     pub vote: Option<Bytes>,

@@ -178,8 +178,8 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Flips random bits in one file of a log that was not closed, as after a kill. Returns how many
-/// flips made opening fail.
+/// Flips random bits in one file of a log that was not closed, as if its process had been killed.
+/// Returns how many of the flips made opening the log fail.
 fn count_detected_flips_after_kill(kind: EngineKind, file: &str, flips: usize) -> usize {
     let source = tempfile::tempdir().unwrap();
     let store = LogStore::open(source.path(), kind).unwrap();

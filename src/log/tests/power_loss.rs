@@ -31,7 +31,8 @@ struct WriteHistory {
 }
 
 impl WriteHistory {
-    /// Applies random changes for 30 writer steps, or until the power fails.
+    /// Runs 30 rounds, each of which queues a few random changes and lets the log writer write
+    /// them. Stops early if the simulated power fails.
     fn run_workload(
         store: &LogStore,
         writer: &mut LogWriter,
@@ -105,8 +106,9 @@ fn run_power_loss_cycles(
         disk.power_off_after(rng.below(80));
         let history = WriteHistory::run_workload(&store, &mut writer, model, &mut rng);
         if rng.below(4) == 0 {
-            // First simulate a process crash without power loss. The restarted process treats
-            // everything in the page cache as acknowledged.
+            // Simulate a process crash before the power loss. The restarted process also sees
+            // unsynced writes in the page cache, and whatever it recovers must then survive the
+            // power loss.
             disk = disk.after_process_crash();
             let restarted = open(&disk).map_err(|fault| with_context(fault.to_string()))?;
             let found = LogModel::from_store(&restarted.0);
@@ -158,8 +160,8 @@ fn nothing_acknowledged_is_lost_after_power_cuts() {
     println!("{} cuts of the log", count * POWER_CUTS_PER_LOG);
 }
 
-/// Cuts the power at each disk operation in turn, while the log appends, votes, truncates, purges,
-/// sweeps and closes.
+/// Cuts the power at each disk operation in turn, while the log appends, saves votes, truncates,
+/// purges, deletes purged entries from disk and closes.
 #[test]
 fn power_cut_at_every_operation_loses_nothing() {
     let changes = |model: &LogModel, n: u64| match n {
@@ -209,7 +211,8 @@ fn power_cut_at_every_operation_loses_nothing() {
 /// Cuts the power at every disk operation while the ring grows, reuses slots and shrinks.
 #[test]
 fn cuts_during_slot_reuse_and_shrinking_lose_nothing() {
-    // Returns the history, and whether the file shrank.
+    // This closure runs the workload, and returns the states that the log went through and whether
+    // its file shrank.
     let run = |disk: &SimDisk, steps: u64, term: u64| {
         let (store, mut writer) = SMALL_SLOTS(disk).unwrap();
         let mut history = WriteHistory {
@@ -248,7 +251,8 @@ fn cuts_during_slot_reuse_and_shrinking_lose_nothing() {
                 );
                 (after, rng.below(100))
             };
-            // The second run writes over the remains of the first.
+            // Recover, then run the workload again, so that new writes land on whatever the
+            // interrupted run left in the file.
             let (after, more) = recover(&disk, &history);
             recover(&after, &run(&after, more, 2).0);
         }

@@ -1,4 +1,4 @@
-//! Salvage of a corrupt append log.
+//! Tests of reading the intact entries from a corrupt log of the `append` storage engine.
 
 use super::*;
 use crate::log::sim_disk::SimDisk;
@@ -23,7 +23,8 @@ fn puts(term: u64, range: std::ops::Range<u64>) -> impl Iterator<Item = Vec<RowO
     range.map(move |index| vec![RowOp::Put(entry(term, index))])
 }
 
-/// The salvaged entries from `FIRST` on, and the highest index found.
+/// Opens `bytes` as a corrupt log. Returns the entries that are readable from index `FIRST` on, and
+/// the highest index found.
 fn salvage(bytes: Vec<u8>) -> (Vec<Entry>, Option<u64>) {
     let disk = SimDisk::from_bytes(bytes);
     let (engine, last) = AppendEngine::salvage_from(disk, SLOT_BYTES as u64, FIRST).unwrap();

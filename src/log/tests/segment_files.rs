@@ -127,8 +127,9 @@ proptest! {
         prop_assert!(read_all(dir.path()) == records(0..kept.len() + more));
     }
 
-    /// Corruption in an earlier file either fails the read of that record or discards all earlier
-    /// records. It never leaves a gap.
+    /// A flipped bit in a file other than the newest must either make reading the affected record
+    /// fail, or cause all records before it to be discarded. Records must never silently go missing
+    /// from the middle.
     #[test]
     fn bit_flip_never_leaves_a_gap(choice: prop::sample::Index, bit in 0u8..8) {
         let dir = tempfile::tempdir().unwrap();

@@ -20,7 +20,8 @@ pub struct AssignV1 {
     pub shards: Vec<Shard>,
     pub node: NodeId,
     pub boot: Boot,
-    /// A one-word reason: `start`, `lease`, `drain` or `balance`.
+    /// Why the shards are assigned, as one word: `start` (a node started), `lease` (the previous
+    /// owner missed its heartbeats), `drain` or `balance`.
     pub cause: Arc<str>,
     /// Attempts that the previous owner has started and will finish itself.
     pub kept: Vec<(Seq, Fence)>,
@@ -31,11 +32,13 @@ pub struct AssignV1 {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AgainV1 {
     pub attempts: Vec<(Seq, Fence)>,
-    /// A one-word reason: `watchdog`, `start` or `lease`.
+    /// Why the attempts are considered lost, as one word: `watchdog` (they were overdue), `start`
+    /// (their node restarted) or `lease` (their node missed its heartbeats).
     pub cause: Arc<str>,
 }
 
-/// Raises the cluster's feature level. Later entries may contain events of that level.
+/// Raises the cluster's feature level, which keeps new features off until every node supports them.
+/// Later log entries may contain the event kinds that the new level adds.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RaiseV1 {
     pub level: Level,
@@ -48,7 +51,8 @@ pub struct RetireV1 {
     pub finished_up_to: Time,
     /// Purges dead tasks that finished up to this time.
     pub dead_up_to: Time,
-    /// Purges completions that were recorded up to this time and whose task was never submitted.
+    /// Purges completion reports for tasks that were never submitted, if they were recorded at or
+    /// before this time.
     pub marks_up_to: Time,
     /// Deletes the histories of purged tasks that finished up to this time. Never decreases.
     pub history_up_to: Time,
@@ -93,8 +97,9 @@ pub struct MakeSetV1 {
     pub by: By,
 }
 
-/// Starts a round of handing task partitions to consumers, in one shard set or, if `name` is
-/// `None`, in all. The round covers the tasks that are due within `window`.
+/// Makes every partition of a shard set (a partitioning of tasks for external consumers) available
+/// to consumers again, covering the tasks due within `window`. Applies to all sets if `name` is
+/// `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FillSetsV1 {
     pub name: Option<Arc<str>>,
@@ -102,7 +107,8 @@ pub struct FillSetsV1 {
     pub by: By,
 }
 
-/// Hands a consumer the next task partition of a shard set's current round.
+/// Gives an external consumer the next task partition of a shard set that has not been taken since
+/// the last [`FillSetsV1`] event.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct PopShardV1 {
     pub name: Arc<str>,

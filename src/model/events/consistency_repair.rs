@@ -12,9 +12,11 @@ use crate::model::primitives::ids::Seq;
 pub enum Repair {
     /// Stops a schedule from waiting for a run that has finished or no longer exists.
     Run { schedule: Arc<str>, seq: Seq },
-    /// Detaches a task from a schedule that does not list it as a run.
+    /// Removes a task from the task-to-schedule index, because its schedule does not list it as a
+    /// run.
     Stray { seq: Seq },
-    /// Marks a run history entry as missed if it is recorded as queued but is not in the queue.
+    /// Marks a schedule occurrence as missed, because the run history shows it as queued although
+    /// it is not in the schedule's queue. `line` is its entry number in the run history.
     Line { schedule: Arc<str>, line: u64 },
     /// Reschedules a task that is still waiting although it should already have been triggered.
     Wake { seq: Seq },

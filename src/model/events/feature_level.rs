@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use super::event::Event;
 
-/// The feature level that a node supports or that a cluster has enabled.
+/// A version number for the set of cluster features. Each node supports levels up to some maximum,
+/// and the cluster enables a level only once every node supports it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize,
 )]
@@ -22,12 +23,14 @@ impl Level {
     pub const TASKS: Level = Level(1);
     /// Adds schedules, task partitions for consumers (shard sets) and pausing applications.
     pub const SCHEDULES: Level = Level(2);
-    /// Adds signed frames on peer connections, and rewinding schedules that were planned with a
-    /// wrong clock.
+    /// Adds signed frames on connections between nodes, and undoing schedule occurrences that were
+    /// processed too early because a clock was ahead.
     pub const GUARDED: Level = Level(3);
-    /// Revised defaults and rules for tasks and schedules.
+    /// Changes defaults and rules for tasks and schedules, such as how cron expressions are
+    /// interpreted, and lets a submit replace a finished task.
     pub const DEFAULTS: Level = Level(4);
-    /// Adds metadata entries, in which bridges store their offsets.
+    /// Adds small replicated key-value entries (metadata entries), in which, for example, bridges
+    /// to message brokers store their offsets.
     pub const MEMOS: Level = Level(5);
     /// Adds named calendars for schedules.
     pub const CALENDARS: Level = Level(6);

@@ -17,8 +17,8 @@ use samples::{events, full_spec};
 
 mod samples;
 
-/// Asserts that each sample matches its `name hex` line in a fixture file. Also used by the state's
-/// format tests.
+/// Asserts that each named sample has exactly the bytes recorded for it in a fixture file, whose
+/// lines have the form `name hex`. Also used by the format tests in `state`.
 pub(crate) fn assert_frozen(file: &str, samples: &[(&str, Vec<u8>)]) {
     let path = format!("{}/src/{file}", env!("CARGO_MANIFEST_DIR"));
     let frozen = std::fs::read_to_string(&path);

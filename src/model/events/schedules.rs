@@ -53,7 +53,8 @@ pub struct RunScheduleV1 {
     pub by: By,
 }
 
-/// All occurrences of one schedule in a time range, as computed by the planner.
+/// All occurrences of one schedule within a time range. The leader computes them, because the state
+/// machine does no calendar arithmetic.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Stretch {
     pub id: Arc<str>,
@@ -72,7 +73,8 @@ pub struct Stretch {
     pub next: Option<Time>,
 }
 
-/// Processes planned occurrences of schedules.
+/// Carries schedule occurrences that the leader has computed. Applying it runs, queues or skips
+/// each one.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FireV1 {
     /// The time at which the planner computed the occurrences.
@@ -86,7 +88,8 @@ pub struct FireV1 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub enum Instead {
     Nothing,
-    /// The occurrence is coalesced with another occurrence of the schedule.
+    /// The excluded occurrence gets no run of its own, because another occurrence of the schedule
+    /// stands in for it.
     Another,
     /// The occurrence is postponed to this time.
     Later(Time),
@@ -100,18 +103,21 @@ pub struct Excluded {
     pub instead: Instead,
 }
 
-/// A range of occurrences together with its calendar exclusions.
+/// A schedule's occurrences within a time range, together with those of them that the schedule's
+/// calendars exclude.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Observed {
     pub stretch: Stretch,
-    /// The metadata entries of the calendars that the planner read, with their versions (0 if
-    /// missing). The range is rejected if any of them has changed since.
+    /// The calendars from which the exclusions were computed, as (name of the metadata entry that
+    /// stores the calendar, its version or 0 if missing). The occurrences are rejected if any of
+    /// these calendars has changed since.
     pub memos: Vec<(Arc<str>, u64)>,
     /// The excluded occurrences, in order.
     pub excluded: Vec<Excluded>,
 }
 
-/// Like [`FireV1`], with calendar exclusions.
+/// Carries schedule occurrences that the leader has computed, like [`FireV1`], and also says which
+/// of them a calendar excludes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct FireV2 {
     pub now: Time,
@@ -134,7 +140,8 @@ impl From<FireV1> for FireV2 {
     }
 }
 
-/// A schedule that was planned too far ahead because the leader's clock was fast.
+/// A schedule whose occurrences were processed too far into the future because the leader's clock
+/// was fast.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Ahead {
     pub id: Arc<str>,
@@ -144,13 +151,14 @@ pub struct Ahead {
     /// The time up to which the schedule had been processed. The rewind is skipped if that has
     /// changed.
     pub after: Time,
-    /// The occurrences to undo, between the correct time and `after`, as (schedule version, count,
-    /// sum of hashes).
+    /// The occurrences to undo: those between the corrected current time and `after`. Each element
+    /// summarises them for one schedule version, as (version number, number of occurrences, sum of
+    /// the hashes of their times).
     pub taken: Vec<(u32, u64, u64)>,
 }
 
-/// Rewinds schedules after a fast clock has been corrected. Occurrences that are still in the
-/// future are undone, so that they are planned again.
+/// Undoes schedule occurrences that were processed too early by a fast clock, now that the clock
+/// has been corrected. They are processed again when their real time comes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RewindV1 {
     /// The correct current time.

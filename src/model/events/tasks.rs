@@ -37,7 +37,8 @@ pub type IfMatch = Option<(Seq, u32)>;
 pub struct CancelV1 {
     pub key: Key,
     pub if_match: IfMatch,
-    /// The attempt that the owner withdrew before it started, if any.
+    /// If the task was already dispatched, the fencing token of the pending attempt that its owner
+    /// node withdrew so that it cannot start.
     pub withdrawn: Option<Fence>,
     pub by: By,
 }
@@ -72,9 +73,10 @@ pub struct CompleteV1 {
     pub key: Key,
     /// If set, the fencing token of the attempt to complete.
     pub fence: Option<u64>,
-    /// The attempt that the proposer asked the owner about. The owner has either withdrawn or
-    /// already started it, so no delivery can start after the client gets its response. Valid only
-    /// while it is the task's current attempt.
+    /// The fencing token of the attempt that the task's owner node was asked to withdraw before
+    /// this event was proposed. The owner has either withdrawn or already started that attempt, so
+    /// no delivery can start after the client gets its response. Valid only while that is still the
+    /// task's current attempt.
     pub asked: Option<Fence>,
     pub ok: bool,
     pub error: Option<Arc<str>>,
@@ -108,14 +110,16 @@ pub struct TriggerV1 {
     pub max: u32,
 }
 
-/// Records the start times of attempts that have been running for a while.
+/// Records that attempts have started, and when. It is written only for attempts that have been
+/// running for a while; a quick attempt reports only its result.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct StartedV1 {
     pub node: NodeId,
     pub attempts: Vec<(Seq, Fence, Time)>,
 }
 
-/// Leases queue tasks to a worker, one attempt each. Tasks that are no longer ready are skipped.
+/// Leases tasks from a worker queue to one worker, for one attempt each. Skips tasks that are no
+/// longer waiting for a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct LeaseV1 {
     /// The node that grants the lease. The event is ignored unless this node still owns the queue.
@@ -157,7 +161,8 @@ pub struct DoneV1 {
 pub enum Verdict {
     /// Retry if the policy allows, after at least this delay.
     Retry { not_before: Span },
-    /// Permanent failure (410 or 489): do not retry.
+    /// The failure is permanent, for example because the receiver responded with HTTP status 410
+    /// or 489. The task is not retried.
     Final,
     /// The attempt did not start before `expires_at`.
     Expired,

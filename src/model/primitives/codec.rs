@@ -17,8 +17,9 @@ pub enum CodecError {
     Malformed(String),
 }
 
-/// Returns the bincode configuration. The limit does not affect the encoding. It stops a corrupt
-/// length prefix from causing a huge allocation, which would abort the process.
+/// Returns the bincode configuration, with a limit on the memory that decoding may allocate. The
+/// limit does not affect the encoding. It stops a corrupt length prefix from causing a huge
+/// allocation, which would abort the process.
 fn config() -> impl bincode::config::Config {
     bincode::config::legacy().with_limit::<DECODE_BYTES_MAX>()
 }

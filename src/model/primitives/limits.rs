@@ -28,9 +28,11 @@ pub const LABEL_BYTES_MAX: usize = 128;
 pub const BACKOFF_LIST_MAX: usize = 64;
 /// Maximum number of attempts in a retry policy.
 pub const ATTEMPTS_MAX: u32 = 10_000;
-/// Maximum timeout of one delivery. Bounds the work that is duplicated when a shard changes owner.
+/// Maximum timeout of one delivery. It bounds the duplicated work when a shard changes owner and
+/// deliveries that are still in flight are repeated.
 pub const TIMEOUT_MAX: Span = Span::minutes(15);
-/// Maximum delay, retry delay, accept timeout or age: about a century.
+/// Upper limit on a task's durations: its delay, its retry delays, its wait for completion after a
+/// 202 response, and its maximum age. About a century.
 pub const SPAN_MAX: Span = Span::days(36_525);
 /// Default timeout of one delivery.
 pub const TIMEOUT_DEFAULT: Span = Span::seconds(10);
@@ -43,7 +45,9 @@ pub const WORK_TIMEOUT_DEFAULT: Span = Span::hours(1);
 pub const PRIORITY_MAX: u8 = 9;
 /// Default priority of a queue task.
 pub const PRIORITY_DEFAULT: u8 = 5;
-/// Waiting time that is equivalent to one priority level. This ageing prevents starvation.
+/// In a worker queue, each priority level ranks a task as if it had already waited this much
+/// longer. A low-priority task therefore eventually overtakes newer high-priority ones and cannot
+/// starve.
 pub const PRIORITY_STEP: Span = Span::hours(1);
 /// Maximum size of a worker's progress report, in bytes of JSON. Reports are stored in the log and
 /// in the task history.
@@ -54,14 +58,16 @@ pub const WORKER_BYTES_MAX: usize = 128;
 pub const FETCH_MAX: usize = 1_000;
 /// Default time to wait for a completion after a 202 response.
 pub const ACCEPT_TIMEOUT_DEFAULT: Span = Span::hours(1);
-/// Maximum number of attempts, including the first, for a stored task whose retry policy sets none.
+/// The attempt limit, including the first attempt, for a stored task whose retry policy has none,
+/// such as a task stored by an older version. Newly submitted tasks get [`ATTEMPTS_NEW`] written
+/// into their policy instead.
 pub const ATTEMPTS_DEFAULT: u32 = 3;
 /// The attempt limit that a new task gets if it sets none. With the default back-off the attempts
 /// span 8½ minutes, longer than most deployments.
 pub const ATTEMPTS_NEW: u32 = 10;
-/// Deduplication window for submits that replace a finished task. If a task with the same content
-/// was submitted within this window and has run, the submit is treated as a retry after a lost
-/// response.
+/// A submit may ask to replace a finished task with the same key. If that task has the same
+/// content, was submitted within this time and has run, the submit is instead treated as a resend
+/// after a lost response, and replaces nothing.
 pub const REPLACE_REPEATED_WITHIN: Span = Span::minutes(5);
 /// Default retry jitter, in thousandths of the delay.
 pub const JITTER_DEFAULT_MILLI: u32 = 100;
@@ -74,8 +80,8 @@ pub const ASSIGN_MAX: usize = 8_192;
 /// Maximum number of finished tasks that one `Retire` event purges. Bounds how long the state is
 /// locked.
 pub const RETIRE_MAX: u32 = 4_096;
-/// Maximum number of earlier tasks with the same id whose histories one response includes, newest
-/// first. Without a limit, a frequently reused id would make the response unbounded.
+/// A task id can be reused after its task is purged. This is the maximum number of such earlier
+/// tasks, newest first, whose histories one response includes.
 pub const PAST_SHOWN_MAX: usize = 16;
 /// Maximum number of events per log entry. Bounds how long applying an entry locks the state.
 pub const BATCH_EVENTS_MAX: usize = 1_024;
@@ -94,15 +100,16 @@ pub const ANSWER_READ_BYTES: usize = 64 << 10;
 pub const ERROR_BYTES_MAX: usize = 512;
 /// Number of shards in a new cluster. Enough to balance a dozen nodes evenly.
 pub const SHARDS_DEFAULT: u16 = 64;
-/// Maximum number of shard sets (task partitionings for external consumers) besides `default`.
-/// Every replica stores each set's name and size.
+/// Maximum number of shard sets (task partitionings for external consumers), not counting the
+/// built-in set `default`. Limited because every replica stores each set's name and size.
 pub const SHARD_SETS_MAX: usize = 64;
 /// Maximum length of a shard set name, in bytes.
 pub const SHARD_SET_BYTES_MAX: usize = 64;
-/// Maximum number of partitions in a shard set: four each for a thousand consumers.
+/// Maximum number of partitions in a shard set (a partitioning of tasks for external consumers).
+/// Enough to give a thousand consumers four each.
 pub const SHARD_SET_TOTAL_MAX: u16 = 4_096;
-/// Default look-ahead when task partitions are handed to consumers: a round covers the tasks that
-/// are due within this time.
+/// When external consumers take task partitions, those by default cover the tasks that are due
+/// within this time from now.
 pub const SHARD_FILL_WINDOW: Span = Span::minutes(2);
 /// Interval, in log entries, at which replicas compare their state hashes.
 pub const HASH_EVERY: u64 = 256;
@@ -119,17 +126,18 @@ pub const PAGE_EXAMINED_MAX: usize = 20_000;
 pub const AROUND_EXAMINED_MAX: usize = 20_000;
 /// Grace period after a delivery's timeout before the cluster stops waiting for its outcome.
 pub const OUTCOME_GRACE: Span = Span::seconds(30);
-/// To track up to which log index a shard's tasks have finished, unfinished tasks are counted in
-/// buckets of 2^N log indexes. This is the initial N, which balances precision against the number
-/// of buckets.
+/// Each shard counts its unfinished tasks in buckets, by the log index at which they were
+/// submitted, to know up to which index all have finished. A bucket initially spans 2^N log
+/// indexes, where N is this value. Narrower buckets are more precise, but more of them are needed.
 pub const PROGRESS_BUCKET_BITS: u32 = 10;
 /// Maximum number of buckets in which a shard's unfinished tasks are counted by log index. Keeps
 /// the counts of 64 shards within 100 kB, which hashes in well under a millisecond.
 pub const PROGRESS_BUCKETS_MAX: usize = 64;
-/// Maximum number of metadata entries in the cluster. Each bridge uses one.
+/// Maximum number of metadata entries (small replicated key-value records) in the cluster. Each
+/// bridge to a message broker uses one for its offsets.
 pub const MEMOS_MAX: usize = 1_000;
-/// Maximum size of a metadata entry, in bytes. Fits a bridge's offsets for several hundred
-/// partitions.
+/// Maximum size of a metadata entry (a small replicated key-value record), in bytes. Enough for a
+/// message broker bridge to store its offsets for several hundred partitions.
 pub const MEMO_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of paused applications. Every node keeps the set in memory, hashes it, and sends
 /// all of it to its executor on each change.
@@ -144,20 +152,23 @@ pub const EXPRESSIONS_MAX: usize = 32;
 pub const EXCLUDED_DATES_MAX: usize = 2_000;
 /// Maximum number of named calendars in the cluster.
 pub const CALENDARS_MAX: usize = 200;
-/// Maximum size of a calendar, in bytes. Its metadata entry must also fit a few earlier versions.
+/// Maximum size of a calendar, in bytes. Only half of [`MEMO_BYTES_MAX`], because the metadata
+/// entry that stores the calendar also holds a few of its earlier versions.
 pub const CALENDAR_BYTES_MAX: usize = MEMO_BYTES_MAX / 2;
-/// Maximum number of time-of-day ranges, and of freeze periods, per calendar. Each is checked for
-/// every occurrence.
+/// Maximum number of excluded time-of-day ranges in one calendar, and likewise of its freeze
+/// periods (one-off intervals in which nothing runs). Limited because each is checked for every
+/// occurrence.
 pub const CALENDAR_SPANS_MAX: usize = 100;
-/// Maximum number of calendars that one schedule observes.
+/// Maximum number of calendars that one schedule can use to exclude occurrences.
 pub const CALENDARS_OBSERVED_MAX: usize = 8;
 /// Maximum number of days by which a calendar can postpone an occurrence.
 pub const NEXT_DAY_WITHIN: i64 = 366;
-/// Maximum number of runs per day for a schedule whose occurrences a calendar can postpone. Bounds
-/// the cost of checking each postponed run against the runs of its new day.
+/// A schedule can postpone occurrences that a calendar excludes to the next allowed day only if it
+/// runs at most this many times a day. This bounds the cost of checking each postponed run against
+/// that day's regular runs.
 pub const NEXT_DAY_RUNS_MAX: usize = 24;
-/// Maximum number of excluded occurrences that a preview skips before it gives up: a year of hourly
-/// runs.
+/// The search for a schedule's next occurrence gives up after skipping this many excluded ones.
+/// That is about a year of hourly runs.
 pub const PASSED_OVER_MAX: usize = 10_000;
 /// Minimum period of `@every`. Equal to the resolution of a cron expression.
 pub const EVERY_MIN: Span = Span::seconds(1);
@@ -168,19 +179,22 @@ pub const SCHEDULE_JITTER_MAX: Span = Span::days(1);
 pub const OCCURRENCES_ENUMERATED_MAX: u64 = 1_000_000;
 /// Maximum number of occurrences listed in one response.
 pub const OCCURRENCES_LISTED_MAX: usize = 1_000;
-/// Maximum length of an invoke target, in bytes.
+/// Maximum length of an invoke target (a handler call such as `bean.method("a", 2L)`), in bytes.
 pub const INVOKE_BYTES_MAX: usize = 4 << 10;
-/// Maximum number of follow-up tasks of one task, counted transitively.
+/// Maximum number of follow-up tasks that one task can define, including the follow-ups of its
+/// follow-ups.
 pub const TEMPLATES_MAX: usize = 16;
 /// Maximum number of tasks in a group.
 pub const GROUP_TASKS_MAX: u32 = 100_000;
-/// Maximum number of handlers per node. Their names are sent in heartbeats.
+/// Maximum number of task handler functions that an embedding program can register on one node.
+/// Limited because the node's heartbeats carry their names.
 pub const HANDLERS_MAX: usize = 256;
 /// Maximum length of a handler name, in bytes.
 pub const HANDLER_BYTES_MAX: usize = 128;
-/// Maximum number of arguments of an invoke target.
+/// Maximum number of arguments in an invoke target (a handler call such as `bean.method("a", 2L)`).
 pub const INVOKE_ARGS_MAX: usize = 64;
-/// Group of a schedule whose id has no group part, as in Quartz.
+/// Schedule ids have the form `group.name`. This group is assumed if an id gives only a name, as in
+/// the Quartz scheduler.
 pub const SCHEDULE_GROUP_DEFAULT: &str = "DEFAULT";
 /// Maximum length of a schedule name, in bytes. A run's task id must fit the name, a version and a
 /// timestamp.
@@ -199,25 +213,32 @@ pub const SCHEDULE_BYTES_MAX: usize = 64 << 10;
 pub const SCHEDULES_BYTES_MAX: usize = 128 << 20;
 /// Number of versions retained per schedule.
 pub const VERSIONS_KEPT: usize = 30;
-/// Maximum number of versions per schedule that the planner has not finished processing.
+/// Maximum number of versions that a schedule can accumulate, since an old version is kept until
+/// all its occurrences have been processed. At this limit, updates to the schedule are rejected.
 pub const VERSIONS_WAITING_MAX: usize = 60;
-/// Approximate total number of run history entries retained across all schedules (32 MB). Evicted
-/// entries can still be audited through their count and the sum of their hashes.
+/// Approximate total number of run history entries kept across all schedules (32 MB). Older entries
+/// are evicted, but each schedule keeps a count and a checksum of its occurrences, so an audit can
+/// still verify that none was lost.
 pub const FIRES_KEPT: usize = 500_000;
-/// Lower bound on the number of run history entries that one schedule may retain.
+/// Each schedule can keep at least this many run history entries, however small its share of
+/// [`FIRES_KEPT`] is.
 pub const FIRES_KEPT_LEAST: usize = 50;
-/// Upper bound on the number of run history entries that one schedule may retain.
+/// Each schedule keeps at most this many run history entries, however large its share of
+/// [`FIRES_KEPT`] is.
 pub const FIRES_KEPT_MOST: usize = 5_000;
 /// Maximum number of occurrences per `Fire` event. Bounds how long the state is locked.
 pub const FIRE_MAX: usize = 1_024;
-/// Maximum number of occurrences per schedule that can be queued behind a run in progress. Also
-/// limits one catch-up or backfill.
+/// Maximum number of a schedule's occurrences that can be queued until its current run finishes.
+/// Also the maximum number of runs in one backfill, or in one catch-up of missed occurrences.
 pub const QUEUE_MAX: usize = 1_000;
-/// Maximum number of unfinished runs that a schedule tracks individually.
+/// Maximum number of unfinished runs that a schedule keeps in its list of running tasks. Further
+/// runs still start, but are not added to the list.
 pub const RUNNING_MAX: usize = 1_000;
-/// Maximum number of queued occurrences started while applying one event.
+/// Maximum number of a schedule's queued occurrences (those that waited for an earlier run to
+/// finish) that are started while applying one event.
 pub const START_MAX: usize = 64;
-/// Default misfire threshold: how late an occurrence may start. Same as in Quartz.
+/// By default, a schedule occurrence that is more than this late counts as missed (a misfire), and
+/// the catch-up policy decides whether it runs. Same as in the Quartz scheduler.
 pub const MISFIRE_DEFAULT: Span = Span::minutes(1);
 /// Start delay above which an occurrence is recorded as late.
 pub const LATE_AFTER: Span = Span::seconds(1);

@@ -23,7 +23,8 @@ pub fn unmarked(bytes: &[u8]) -> Result<&[u8], String> {
         .find(|(magic, _)| bytes.starts_with(magic));
     match (signature, bytes) {
         (Some((_, description)), _) => Err(format!("the input is {description}")),
-        // UTF-16 without a byte order mark: every second byte of ASCII text is zero.
+        // Detect UTF-16 that has no byte order mark: ASCII text in UTF-16 has a zero in every
+        // second byte.
         (None, [0, _, ..] | [_, 0, ..]) => {
             Err(format!("the input is {}", NON_UTF8_SIGNATURES[0].1))
         }

@@ -35,27 +35,31 @@ pub enum CatchUp {
     /// Coalesce the missed occurrences into one run.
     #[default]
     Once,
-    /// Run the newest `max` missed occurrences that were planned within `window`, `pace` apart.
+    /// Run the missed occurrences one by one, `pace` apart. Only the newest `max` are run, and only
+    /// those that are at most `window` old.
     All { window: Span, max: u32, pace: Span },
 }
 
 /// The user-defined part of a schedule: when it fires and what it runs.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Definition {
-    /// The timing rules, as the JSON of a `calendar::PlanSpec`. Opaque to the state machine.
+    /// When the schedule runs, as the JSON of a `calendar::PlanSpec`. The state machine stores it
+    /// without interpreting it.
     pub plan: Arc<str>,
     /// The encoded `Spec` of the task that each run creates.
     #[serde(serialize_with = "crate::model::task_spec::redacted_json::spec")]
     pub task: Arc<[u8]>,
-    /// The invoke target as submitted, if any.
+    /// The handler call that each run makes, such as `bean.method("a", 2L)`, exactly as the user
+    /// submitted it. `None` if the schedule has no such call.
     pub invoke: Option<Arc<str>>,
-    /// The parameters as submitted: a JSON object.
+    /// The parameters for the schedule's runs, as the JSON object that the user submitted.
     pub params: Option<Arc<str>>,
     pub overlap: OverlapPolicy,
     /// Maximum number of queued occurrences under [`OverlapPolicy::QueueAll`].
     pub queue_max: u32,
     pub catch_up: CatchUp,
-    /// The misfire threshold. An occurrence that is later than this is handled by `catch_up`.
+    /// An occurrence that is overdue by more than this counts as missed (a misfire), and `catch_up`
+    /// decides whether it runs.
     pub misfire: Span,
     /// Maximum number of runs.
     pub max_runs: Option<u64>,
@@ -86,7 +90,8 @@ pub struct Version {
     pub digest: Digest,
     /// The exclusive start of the period in which this version applies.
     pub from: Time,
-    /// The inclusive end of the period. Set when a newer version is added or the last run starts.
+    /// The inclusive end of the period in which this version of the schedule applies. Set when a
+    /// newer version is added, or when the last run allowed by `max_runs` starts.
     pub until: Option<Time>,
     /// The time at which this version was created.
     pub at: Time,
@@ -98,14 +103,16 @@ pub struct Version {
     pub why: Arc<str>,
     /// The number of occurrences processed under this version.
     pub taken: u64,
-    /// The sum of the hashes of the processed occurrences. Together with `taken`, it lets the audit
-    /// verify them even after old run history entries are evicted.
+    /// A checksum of the occurrences processed under this version: the sum of the hashes of their
+    /// times. Together with the count `taken`, it lets an audit verify that each occurrence was
+    /// processed exactly once, even after old run history entries are evicted.
     pub proof: u64,
     /// The number of runs under this version that count towards `max_runs`.
     pub runs: u64,
 }
 
-/// Adds the hash of an occurrence's planned time to the checksum `proof`; see [`Version::proof`].
+/// Returns the checksum `proof` with the occurrence at time `planned` added to it. The checksum is
+/// the sum of the hashes of all processed occurrences; see [`Version::proof`].
 pub fn proof_with(proof: u64, planned: Time) -> u64 {
     proof.wrapping_add(xxhash_rust::xxh3::xxh3_64(&planned.0.to_le_bytes()))
 }

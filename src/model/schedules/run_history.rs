@@ -20,11 +20,11 @@ pub enum Fate {
     SkippedOverlap,
     SkippedPaused,
     SkippedCatchUp,
-    /// Merged into another occurrence.
+    /// The occurrence got no run of its own, because it was merged into another occurrence's run.
     Coalesced,
     /// Not run, because a task with the same id already existed.
     Missed,
-    /// Was still queued when the schedule was deleted.
+    /// The occurrence never ran: for example, it was still queued when the schedule was deleted.
     Cancelled,
 }
 
@@ -74,8 +74,8 @@ pub struct Fire {
     pub decided: Time,
     /// The log index at which the outcome was decided.
     pub index: u64,
-    /// The idempotency key of the manual run or backfill request. For a planned occurrence, the
-    /// calendar that excluded or postponed it.
+    /// For a manual run or backfill, the idempotency key of the request. For a regular occurrence,
+    /// the name of the calendar that excluded or postponed it, if any.
     pub tag: Option<Arc<str>>,
     /// The task that was created for the occurrence.
     pub seq: Option<Seq>,

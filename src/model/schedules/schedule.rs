@@ -57,25 +57,32 @@ pub struct Schedule {
     /// All occurrences up to this time have been processed.
     pub watermark: Time,
     pub paused: Option<SchedulePause>,
-    /// The start and end of past pauses whose occurrences have not all been processed yet.
+    /// The (start, end) times of past pauses. Each is kept until all occurrences up to its end have
+    /// been processed, so that those within it are still skipped.
     pub pauses: Vec<(Time, Time)>,
     pub deleted: Option<(Time, By)>,
-    /// The number of planned occurrences per outcome, indexed by [`Fate`](crate::model::Fate).
+    /// How many of the schedule's regular (not manual) occurrences had each outcome, indexed by
+    /// [`Fate`](crate::model::Fate).
     pub totals: [u64; 9],
     /// The first unprocessed occurrence, as last computed by the planner. An update of the
     /// time-zone database may move it.
     pub next: Option<Time>,
     pub running: Vec<Running>,
     pub queue: VecDeque<Queued>,
-    /// Occurrences up to this time are handled by the catch-up policy.
+    /// The time at which the schedule was last found to have missed an occurrence. All occurrences
+    /// due up to then count as missed, and the catch-up policy decides which of them run.
     pub catch_until: Time,
-    /// Catch-up candidates as (version, planned time), held until all missed occurrences are known.
+    /// Missed occurrences that may still be run, as (schedule version, planned time). They wait
+    /// here until all missed occurrences are known, because only then can the catch-up policy
+    /// choose among them.
     pub held: VecDeque<(u32, Time)>,
     /// The run history. The oldest entries are evicted.
     pub fires: VecDeque<Fire>,
-    /// The entry number of `fires[0]`.
+    /// Run history entries are numbered consecutively. This is the number of the oldest one still
+    /// kept, `fires[0]`.
     pub first: u64,
-    /// The latest planned time among evicted entries. The run history is complete after this time.
+    /// The planned time of the latest occurrence that was evicted from the run history. The history
+    /// is complete for all later occurrences.
     pub lost: Time,
     /// A running hash of every write to the run history.
     pub chain: u64,
@@ -91,8 +98,9 @@ impl Schedule {
         self.versions.iter().find(|v| v.number == number)
     }
 
-    /// Returns the version to plan next and the time after which its remaining occurrences lie, or
-    /// `None` if there will be no more occurrences.
+    /// Returns the oldest version of the schedule that may still have unprocessed occurrences, and
+    /// the time after which to look for them. Returns `None` if the schedule will have no more
+    /// occurrences.
     pub fn due_version(&self) -> Option<(&Version, Time)> {
         let mut spans = self
             .versions
@@ -136,8 +144,9 @@ impl Schedule {
             .get(usize::try_from(number.checked_sub(self.first)?).ok()?)
     }
 
-    /// Appends a run history entry and returns its number. The cluster-wide limit on entries is
-    /// divided among `schedules` schedules, and old entries beyond this one's share are evicted.
+    /// Appends an entry to the run history and returns its number. Evicts the oldest entries beyond
+    /// this schedule's share of the cluster-wide limit, where `schedules` is the number of
+    /// schedules that share it.
     pub fn write(&mut self, fire: Fire, schedules: usize) -> u64 {
         self.update_chain_hash(&fire);
         let number = self.first + self.fires.len() as u64;
@@ -199,19 +208,21 @@ impl Schedule {
     }
 }
 
-/// Separates the name from a group that contains dots: `com.acme@nightly`. Stored ids never contain
-/// it below feature level 8.
+/// Separates the group from the name in a schedule id whose group contains dots, as in
+/// `com.acme@nightly`. Other ids use `group.name`. Stored ids contain this character only from
+/// cluster feature level 8.
 pub(crate) const GROUP_SEPARATOR: char = '@';
 
-/// Splits a schedule id into its group, which is the application of its runs, and its name.
+/// Splits a schedule id such as `group.name` into its group and its name. The group is also the
+/// application in which the schedule's tasks are created.
 pub(crate) fn split_schedule_id(id: &str) -> (&str, &str) {
     id.split_once(GROUP_SEPARATOR)
         .or_else(|| id.split_once('.'))
         .unwrap_or((SCHEDULE_GROUP_DEFAULT, id))
 }
 
-/// Checks `group.name`, `group@name`, or `name` in the default group. Returns the canonical id, which has
-/// `@` only if the group contains a dot.
+/// Validates a schedule id written as `group.name`, `group@name`, or just `name` for the default
+/// group. Returns its canonical form, which uses `@` only if the group contains a dot.
 ///
 /// # Errors
 /// A part is empty, too long, or has characters that an id may not have.

@@ -30,7 +30,7 @@ pub struct Template {
 pub struct Next {
     /// Submitted when the task is done.
     pub on_success: Option<Template>,
-    /// Submitted when the task is dead.
+    /// The follow-up task to submit when this task fails permanently (is dead-lettered).
     pub on_failure: Option<Template>,
     /// The id of the group task, in the same application, that waits for this task.
     pub part_of: Option<String>,
@@ -79,7 +79,8 @@ impl Next {
         }
     }
 
-    /// Clears flag bits that other parts of the spec store in its last byte.
+    /// Clears the given bits from this struct's flag byte. That byte is the last of an encoded
+    /// spec, so other parts of the spec also use it to store their own flags.
     pub(super) fn clear_flags(&mut self, flags: u8) {
         self.bits &= !flags;
     }
@@ -89,7 +90,8 @@ impl Next {
         Key::new(&key.app, self.part_of.as_deref()?).ok()
     }
 
-    /// Returns the follow-up task for the final stage `end`.
+    /// Returns the follow-up task to submit when this task finishes in the stage `end`, if there is
+    /// one.
     pub fn after(&self, end: Stage) -> Option<&Template> {
         match end {
             Stage::Done => self.on_success.as_ref(),
@@ -167,7 +169,8 @@ impl Next {
     }
 }
 
-/// The error message for a group task that would be due immediately.
+/// The error message for a group task that is submitted without a future due time. Such a task
+/// would run immediately instead of waiting for its members.
 pub const NEEDS_DELAY: &str =
     "requires `delay` or `due_at`, which sets how long the group waits for its tasks at most";
 
@@ -204,7 +207,8 @@ fn derive_child_id(parent: &str, end: &str) -> String {
 pub fn all_that_follow(key: &Key, spec: &[u8]) -> Vec<Key> {
     let (mut found, mut todo) = (Vec::new(), vec![(key.clone(), Arc::<[u8]>::from(spec))]);
     while let Some((key, spec)) = todo.pop() {
-        // Each follow-up task can add one group key, hence the factor of 2.
+        // Stop at a task that has no follow-ups and no group, or once more keys are found than a
+        // valid spec can have. That bound is two per follow-up task: its own key and its group's.
         if !Spec::concerns_others(&spec) || found.len() > 2 * TEMPLATES_MAX {
             continue;
         }

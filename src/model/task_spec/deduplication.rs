@@ -30,7 +30,8 @@ use crate::model::primitives::limits::{
 };
 use crate::model::tasks::task::Task;
 
-/// Length of one half of a digest, in bytes. Two different contents collide in a half with
+/// A task's content digest consists of two hashes: of the spec as submitted, and of its normalised
+/// form. This is the length of each, in bytes. Two different contents have the same hash with
 /// probability 2^-64.
 const HALF_DIGEST_BYTES: usize = size_of::<Digest>() / 2;
 /// Maximum nesting depth at which JSON fields are sorted. Bounds the work that a request body can
@@ -38,7 +39,8 @@ const HALF_DIGEST_BYTES: usize = size_of::<Digest>() / 2;
 const MAX_CANONICAL_DEPTH: usize = 16;
 
 impl Spec {
-    /// Returns the content digest for a newly submitted spec.
+    /// Returns the digest by which a repeat of this submit is recognised. Its first half hashes the
+    /// spec as submitted, and its second half hashes the spec's normalised form.
     pub fn content(&self, when: When) -> Digest {
         let mut digest = self.encode_and_digest(when);
         let (normal, normal_when) = self.clone().normal_form(when);
@@ -60,13 +62,15 @@ impl Spec {
         if stored.0 == sent || stored.1 == normal {
             return true;
         }
-        // Neither half of the digest matched. The task may still have a digest from before
-        // normalisation existed: if its spec was never updated, normalise it now and compare.
+        // The digests do not match, but the task may have been stored by an older version whose
+        // digests did not cover the normalised spec. If the task's spec is unchanged since its
+        // submit, normalise it now and compare that instead.
         if task.digest != Spec::digest(&task.spec, when) {
             return false;
         }
-        // If the stored spec sets no attempt count, a duplicate either omits it too or sets the old
-        // default.
+        // Compare with the stored spec in two forms: as it is, and with the old default attempt
+        // limit filled in. If the stored spec has no limit, a duplicate submit may either omit it
+        // too or state that default.
         let matches_normal_form = |spec: Spec| {
             let (spec, when) = spec.normal_form(when);
             spec.encode_and_digest(when)[..HALF_DIGEST_BYTES] == *normal
@@ -77,10 +81,12 @@ impl Spec {
         })
     }
 
-    /// Returns whether this submitted spec is equivalent to `stored`.
+    /// Returns whether this submitted spec means the same as `stored`, ignoring differences such as
+    /// explicit default values.
     ///
-    /// A stored spec either has an explicit attempt count, or comes from an older version in which
-    /// an unset count meant [`ATTEMPTS_DEFAULT`].
+    /// An unset attempt limit in the submitted spec matches the current default. In `stored` it
+    /// matches the old default, [`ATTEMPTS_DEFAULT`], because only older versions stored specs
+    /// without a limit.
     pub fn says_the_same(&self, stored: &Spec) -> bool {
         let same = |sent: Spec, stored: Spec| sent.normalise() == stored.normalise();
         let (sent, stored) = (|| self.clone(), || stored.clone());
@@ -136,8 +142,9 @@ impl Spec {
         self
     }
 
-    /// Returns the normal form that is hashed. An unset attempt count equals [`ATTEMPTS_NEW`], and
-    /// a zero delay equals `When::Now`.
+    /// Returns a canonical form of the spec and its due time, so that equivalent submits get the
+    /// same hash. For example, an unset attempt limit is treated like the default [`ATTEMPTS_NEW`],
+    /// and a zero delay like `When::Now`.
     fn normal_form(self, when: When) -> (Spec, When) {
         let when = match when {
             When::After(Span::ZERO) => When::Now,

@@ -7,13 +7,15 @@ use super::spec::Spec;
 use super::target::Target;
 use crate::model::tasks::task::Task;
 
-/// Words that contain digits are masked if they are longer than this. Such words (order numbers,
-/// ports, durations) vary between tasks with the same error.
+/// When errors are grouped, a word that contains a digit is replaced by a placeholder if it is
+/// longer than this. Such words (order numbers, ports, durations) vary between tasks that failed
+/// for the same reason.
 const MAX_UNMASKED_WORD_BYTES: usize = 4;
 /// Number of leading characters of an error that are compared.
 const ERROR_CHARS_MAX: usize = 300;
 
-/// An error group: the key shared by tasks that failed in the same way.
+/// An error group: the application, target and error text shared by tasks that failed in the same
+/// way.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mistake {
     pub app: Arc<str>,
@@ -30,7 +32,8 @@ impl Mistake {
             Err(_) => String::new(),
             Ok(Target::Http(http)) => {
                 let url = http.url.split(['?', '#']).next().unwrap_or_default();
-                // Mask only the path. Digits in the host are significant.
+                // Replace ids with placeholders only in the URL's path. The host is kept as it is,
+                // because its digits distinguish one server from another.
                 let path = url
                     .match_indices('/')
                     .nth(2)

@@ -14,7 +14,7 @@ use crate::model::primitives::limits::LABEL_BYTES_MAX;
 /// `label:NAME=VALUE`. In a task's JSON, a label is written `{ "label": "NAME=VALUE" }`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Placement {
-    /// The shard's owner, or the least loaded node if the owner is overloaded.
+    /// The node that owns the task's shard, or the least loaded node if that node is overloaded.
     #[default]
     Owner,
     /// Each live node in turn.

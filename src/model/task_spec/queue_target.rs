@@ -19,7 +19,8 @@ pub(super) const FLAG_QUEUE_TARGET: u8 = 4;
 /// A queue target: the work item that a worker fetches.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Work {
-    // These three fields must come first, so that [`Ticket`] can decode them without the rest.
+    // `queue`, `key` and `priority` must be the first fields, so that [`Ticket`] can decode them
+    // without decoding the rest.
     pub queue: String,
     /// The fairness key, such as a tenant. Keys are served round-robin and can have their own
     /// limits.
@@ -103,7 +104,8 @@ pub fn check_lane(key: &str) -> Result<(), String> {
     }
 }
 
-/// The fields that determine a task's position in its queue, borrowed from the encoded spec.
+/// A queued task's queue name, fairness key and priority, which determine when a worker gets it.
+/// Borrowed from the encoded spec, to avoid decoding all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket<'a> {
     pub queue: &'a str,
@@ -130,8 +132,8 @@ impl<'a> Ticket<'a> {
         })
     }
 
-    /// Returns the hash of the queue name. It selects the shard whose owner leases the queue's
-    /// tasks.
+    /// Returns the hash of the queue's name. It maps the queue to a shard, and the node that owns
+    /// this shard leases the queue's tasks to workers.
     pub fn hash(&self) -> u64 {
         queue_hash(self.queue)
     }

@@ -50,7 +50,8 @@ const CREDENTIAL_SUBSTRINGS: [&str; 9] = [
     "signature",
     "token",
 ];
-/// This header is not masked: its name contains "key", but it only identifies a request.
+/// This header's value is shown unmasked. Its name contains "key", which normally marks a
+/// credential, but it only identifies a request.
 const IDEMPOTENCY_HEADER: &str = "idempotency-key";
 
 /// Returns whether the header name suggests a credential. Such values are masked in output and are

@@ -84,7 +84,8 @@ fn exponential_delay(first: Span, factor_milli: u32, max: Span, steps: u32) -> S
 /// A task's retry policy as submitted. Unset fields use their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Retry {
-    /// Maximum number of attempts, including the first. Only attempts that end count.
+    /// Maximum number of attempts, including the first. An attempt counts only once it has a result
+    /// or has timed out, so one that is lost and redispatched does not.
     pub attempts: Option<u32>,
     pub backoff: Option<Backoff>,
     /// Jitter in thousandths: each delay is multiplied by a factor between 1 and `1 + jitter_milli

@@ -56,9 +56,10 @@ pub struct Spec {
     pub target: Target,
     pub retry: Option<Retry>,
     pub accept_timeout: Option<Span>,
-    /// The task becomes dead if no attempt has started by this time.
+    /// If no attempt has started by this time, the task expires and is dead-lettered.
     pub expires_at: Option<Time>,
-    /// Defaults to the placement configured on the owner node.
+    /// Which node executes the task's attempts. Defaults to the policy configured on the node that
+    /// owns the task's shard.
     pub placement: Option<Placement>,
     /// Follow-up tasks and group membership. Must be encoded last, because
     /// [`Spec::concerns_others`] reads its flags from the spec's last byte.
@@ -188,7 +189,8 @@ impl Spec {
         self.check_with_budget(&mut remaining)
     }
 
-    /// Validates the spec, allowing at most `remaining` follow-up tasks.
+    /// Validates the spec and its follow-up tasks. `remaining` is the number of follow-up tasks
+    /// still allowed, and is reduced by each one found.
     pub(super) fn check_with_budget(&self, remaining: &mut usize) -> Result<(), SpecError> {
         self.next.check(remaining)?;
         self.target.check()?;

@@ -1,8 +1,8 @@
 //! Validation and percent-encoding of target URLs.
 //!
-//! A task stores its URL verbatim, so that duplicate detection does not depend on the version that
-//! stored it. Disallowed characters are percent-encoded only when the URL is requested or
-//! displayed.
+//! A task stores its URL verbatim, so that detecting a duplicate submit does not depend on which
+//! horolog version stored the task. Disallowed characters are percent-encoded only when the URL is
+//! requested or displayed.
 
 use std::borrow::Cow;
 

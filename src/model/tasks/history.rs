@@ -8,27 +8,30 @@ use crate::model::primitives::duration::Span;
 use crate::model::primitives::ids::{By, Fence, NodeId};
 use crate::model::primitives::time::Time;
 
-/// The reason why a due attempt was delayed on its owner.
+/// The reason why an attempt had to wait on its owner node after it became due.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// Waiting for a concurrency permit, or for its turn at the target or among applications.
+    /// It waited for a free concurrency slot, or behind other attempts to the same target or from
+    /// other applications.
     #[default]
     Turn,
     /// The target's circuit breaker was open.
     Breaker,
     /// The application was paused.
     Paused,
-    /// No node matched the task's placement or had its handler.
+    /// No node was able to run it: none satisfied the task's placement policy or had its handler
+    /// registered.
     Node,
 }
 
 /// The timing and result of a finished attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct AttemptEnd {
-    /// The time at which the request was written.
+    /// The time at which the attempt started. For an HTTP target, that is when the request was
+    /// sent.
     pub started: Time,
     pub ended: Time,
     /// How long the attempt was queued after it became due.
@@ -120,7 +123,7 @@ pub struct Row {
     pub at: Time,
     pub kind: RowKind,
     pub fence: Fence,
-    /// The owner, or the node that reported the event. 0 if there is none.
+    /// The node that owned the task or that reported this event, or 0 if no node was involved.
     pub node: NodeId,
     /// The time that this event set for the task: its due time, next retry or deadline.
     pub until: Time,

@@ -2,7 +2,7 @@
 //! partitions in which consumers read them.
 
 pub(crate) mod app_pause;
-pub(crate) mod consumer_partitions;
+pub(crate) mod consumer_shard_sets;
 pub(crate) mod history;
 pub(crate) mod stage;
 #[cfg(test)]

@@ -9,9 +9,11 @@ use std::fmt;
 pub enum Stage {
     /// Waiting for its due time.
     Scheduled,
-    /// Due or almost due, and dispatched to its owner.
+    /// The task is due or almost due, and an attempt has been dispatched to the node that owns its
+    /// shard.
     Triggered,
-    /// An attempt has been in flight for a while.
+    /// An attempt has been reported as started. Quick attempts skip this stage, because they report
+    /// only their result.
     Running,
     /// The receiver responded with 202, and the task awaits its completion.
     Accepted,
@@ -67,7 +69,7 @@ impl Stage {
         matches!(self, Stage::Scheduled | Stage::Retrying)
     }
 
-    /// Returns whether an attempt is in flight on an owner.
+    /// Returns whether the task has an attempt that was dispatched and has no result yet.
     pub const fn is_open(self) -> bool {
         matches!(self, Stage::Triggered | Stage::Running)
     }
@@ -79,7 +81,8 @@ impl fmt::Display for Stage {
     }
 }
 
-/// An input to the transition table in [`Stage::decide`].
+/// A command or event that can change a task's stage. [`Stage::decide`] says what each does in each
+/// stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     Cancel,
@@ -90,7 +93,8 @@ pub enum Verb {
     Accepted,
     Done,
     Failed,
-    /// The attempt's owner lost its shard.
+    /// The attempt is replaced by a new one, for example because its node no longer owns the task's
+    /// shard.
     Redispatch,
     /// The attempt or the wait for its completion timed out.
     Deadline,
@@ -129,8 +133,8 @@ pub enum Decision {
     /// The task is already in the requested state. The request succeeds and changes nothing
     /// (idempotent).
     Same,
-    /// The task moves to this stage once the owner has withdrawn the attempt, which must not have
-    /// started.
+    /// The task moves to this stage, but only after its owner node has withdrawn the pending
+    /// attempt. That is possible only if the attempt has not started.
     Withdraw(Stage),
     /// The task moves to this stage only if the request explicitly asks to run it again.
     Again(Stage),
@@ -183,9 +187,10 @@ impl Stage {
 }
 
 impl Stage {
-    /// Returns whether the owner must be contacted before `verb` is applied. The verb succeeds
-    /// either way, but the owner first withdraws an attempt that has not started, so that no
-    /// delivery starts after the response.
+    /// Returns whether the node that owns the task must be contacted before the command `verb` is
+    /// applied in this stage. That node withdraws the pending attempt if it has not started, so
+    /// that no delivery starts after the client gets its response. The command succeeds whether or
+    /// not the attempt had started.
     pub const fn asks_owner(self, verb: Verb) -> bool {
         matches!(
             (verb, self),

@@ -19,7 +19,8 @@ const PAGE_HEADER: &str = "# Task state transitions\n\nThis page is generated fr
      leaves them. Permanent failures (410, 489) move the task\nto `dead` regardless of the retry \
      policy.\n\n";
 
-/// Returns the verb's row label in the table.
+/// Returns the text that names `verb`, a command or event on a task, in the documentation's table
+/// of stage transitions.
 fn verb_label(verb: Verb) -> &'static str {
     match verb {
         Verb::Cancel => "cancel",

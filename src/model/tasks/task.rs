@@ -49,7 +49,8 @@ pub struct Task {
     pub error: Option<Arc<str>>,
     /// Whether the task has reached a final stage at least once.
     pub ended: bool,
-    /// The progress of the members, if this is a group task.
+    /// If this is a group task (one that waits for other tasks), how many of its members have
+    /// finished.
     pub group: Option<Group>,
 }
 
@@ -87,9 +88,10 @@ impl Group {
         }
     }
 
-    /// Marks a finished member as pending again. If the member was re-run, its first outcome is
-    /// unknown and the counter for `end` may be zero. Another counter is then decremented, so that
-    /// the pending count stays correct.
+    /// Removes one member that finished in stage `end` from the counts, so that the group waits for
+    /// it again. If the member was run again, it may have been counted under a different stage, and
+    /// the counter for `end` may be zero. Another counter is then decremented, so that the number
+    /// of unfinished members stays correct.
     pub fn take_back(&mut self, end: Stage) {
         let (done, dead, cancelled) = (&mut self.done, &mut self.dead, &mut self.cancelled);
         let counts = match end {

@@ -1,4 +1,5 @@
-//! Writes a file under a temporary name of its own and renames it when it is complete.
+//! Writes a file atomically: under a unique temporary name first, which is renamed when the file is
+//! complete.
 //!
 //! The writer locks the temporary file before its first write. A non-empty temporary file that is
 //! not locked was therefore abandoned by a process that has died.

@@ -1,9 +1,10 @@
-//! Scheduled backups, made by each node that has a backup location configured.
+//! Scheduled backups, made by each node that has a backup directory or bucket configured.
 //!
-//! The time of the last backup is read from the location, so a restart does not cause an extra one.
+//! The time of the last backup is taken from the backups already stored there, so a restart does
+//! not cause an extra one.
 
 mod atomic_file;
-mod catalog;
+mod list_backups;
 mod restore_staging;
 mod storage_location;
 
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::model::{Clock, Span, Time};
 use crate::raft::Cluster;
 use crate::state::BackupEncoder;
-use catalog::Catalog;
+use list_backups::Catalog;
 
 pub(crate) use restore_staging::RestoreStaging;
 pub use storage_location::Place;

@@ -17,7 +17,7 @@ use crate::node::file_permissions;
 const STAGING: &str = ".restoring";
 const IDENTITY: &str = "identity";
 const LOCK: &str = "LOCK";
-/// Entries that an otherwise empty data directory may have.
+/// Files and directories that are ignored when checking that the data directory is empty.
 const IGNORED: [&str; 4] = ["lost+found", ".snapshot", LOCK, STAGING];
 
 /// A restore in progress. Dropping it before [`RestoreStaging::commit`] removes what it has written.
@@ -34,7 +34,8 @@ impl RestoreStaging {
         if created_dir {
             file_permissions::create_private_dir(dir).with_context(context)?;
         }
-        // Check before locking, so that no lock file is left in an unrelated directory.
+        // Check that the directory holds no unrelated files before locking it, so that no lock file
+        // is left behind in the wrong directory.
         leftovers(dir).with_context(context)?;
         let lock = DirLock::acquire(dir)?;
         roll_back(dir).with_context(context)?;
@@ -81,8 +82,8 @@ impl RestoreStaging {
 
 impl Drop for RestoreStaging {
     fn drop(&mut self) {
-        // After a commit, `roll_back` fails because the directory is not empty, so nothing is
-        // removed.
+        // Remove the files of an unfinished restore. After a successful restore, `roll_back` fails
+        // because the directory holds a node's data, and nothing is removed.
         if roll_back(&self.dir).is_ok() {
             let _ = fs::remove_file(self.dir.join(LOCK));
             if self.created_dir {

@@ -136,7 +136,7 @@ struct HyperConnector;
 impl HttpConnector for HyperConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         #[allow(clippy::disallowed_methods)]
-        // Read from the environment like the other `AWS_` settings.
+        // Read the CA file's path from the environment, like the other `AWS_` settings.
         let trust = TrustStore::new(
             CA_BUNDLE_VAR,
             std::env::var(CA_BUNDLE_VAR).ok().map(Into::into),

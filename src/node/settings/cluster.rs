@@ -62,7 +62,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<NodeId, String>,
     pub join: Option<String>,
     pub tls: ClusterTls,
-    /// Pins the feature level. 0 means the newest level of this version.
+    /// Caps the feature level (cluster protocol version) that this node offers. 0 means the newest
+    /// level that this release supports.
     pub feature_level: u16,
 }
 

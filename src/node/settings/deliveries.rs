@@ -134,10 +134,10 @@ pub struct PlacementSettings {
 }
 
 impl PlacementSettings {
-    /// Returns the default placement, for tasks that specify none.
+    /// Returns the default rule for which node executes a task, for tasks that specify none.
     ///
     /// # Errors
-    /// The error lists the valid forms.
+    /// Fails if the setting is invalid. The error lists the valid forms.
     pub fn placement(&self) -> Result<Placement, String> {
         let placement = self.default.parse();
         placement.map_err(|e| format!("placement.default: {e}"))

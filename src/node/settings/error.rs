@@ -45,7 +45,8 @@ pub(in crate::node) enum InvalidSetting {
     },
 }
 
-/// For the public API, which reports errors as text.
+/// Converts the error into its message, because the public settings functions return errors as
+/// strings.
 impl From<InvalidSetting> for String {
     fn from(error: InvalidSetting) -> String {
         error.to_string()

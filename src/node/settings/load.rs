@@ -103,7 +103,8 @@ struct MergedSettings {
     table: Table,
     origin: BTreeMap<&'static str, (SourceLayer, String)>,
     layer: SourceLayer,
-    /// The name of a proxy variable that is set but ignored.
+    /// The name of an environment variable such as `HTTPS_PROXY` that is set, but that horolog
+    /// ignores.
     ignored_proxy: Option<String>,
 }
 
@@ -116,8 +117,9 @@ enum SourceLayer {
     Flags,
 }
 
-/// Pairs of a secret and its `_file` alternative. Setting either one overrides the other from a
-/// source of lower precedence.
+/// Pairs of a secret setting `X` and its alternative `X_file`, which names a file that holds the
+/// secret. Setting either of them also overrides the other, if that came from a source of lower
+/// precedence.
 const SECRET_ALTERNATIVES: [(&str, &str); 5] = [
     ("cluster.secret", "cluster.secret_file"),
     ("api.token", "api.token_file"),
@@ -143,7 +145,8 @@ impl MergedSettings {
                 format!("{prefix}.{field}")
             };
             match (find(&path), value) {
-                // Parse strings like environment variables, which are always text.
+                // Parse a string in the config file in the same way as the value of an environment
+                // variable.
                 (Some(key), Value::String(text)) => self.set(key, name, &text)?,
                 (Some(key), Value::Integer(number)) if key.kind == Kind::Span => {
                     self.put(key, name, Value::String(number.to_string()));
@@ -228,7 +231,8 @@ impl MergedSettings {
         };
     }
 
-    /// Returns the value of a key and the name of its source.
+    /// Returns a setting's merged value, and the name of the file, environment variable or flag
+    /// that it came from.
     fn lookup(&self, key: &Key) -> Option<(&Value, &str)> {
         let (_, origin) = self.origin.get(key.path)?;
         let (first, rest) = key.path.split_once('.').unwrap_or((key.path, ""));

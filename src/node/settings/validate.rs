@@ -129,8 +129,9 @@ impl Settings {
         self.callbacks.check_master_key().map_err(|e| e.to_string())
     }
 
-    /// Requires credentials if any listener is reachable from other machines. There are no default
-    /// credentials that could be left unchanged.
+    /// Requires both `cluster.secret` and `api.token` if the node listens on an address that other
+    /// machines can reach. They have no defaults, so that a default credential cannot be left in
+    /// use.
     fn check_loopback(&self) -> Result<(), String> {
         if self.is_loopback()? {
             return Ok(());

@@ -8,7 +8,8 @@ use super::error::InvalidSetting;
 use super::keys::{KEYS, Key, Kind};
 use crate::model::Span;
 
-/// The conventional proxy variables, which horolog ignores.
+/// The conventional HTTP proxy environment variables. horolog ignores them, and takes its proxy
+/// only from its own settings.
 const PROXY_VARIABLES: [&str; 6] = [
     "HTTPS_PROXY",
     "https_proxy",
@@ -37,8 +38,9 @@ pub(super) fn ignored_proxy_warning(variable: &str) -> String {
     )
 }
 
-/// Returns whether a variable was injected for a service whose name starts with `horolog`.
-/// Kubernetes sets these in every pod of the namespace, and Docker in linked containers.
+/// Returns whether an environment variable only looks like a horolog setting, because Kubernetes or
+/// Docker generated it for a service whose name starts with `horolog`. Kubernetes sets such
+/// variables in every pod of the namespace, and Docker in linked containers.
 pub(super) fn is_service_variable(name: &str, value: &str) -> bool {
     let parts: Vec<&str> = name.split('_').skip(1).collect();
     let is_port = |text: &str| text.parse::<u16>().is_ok();

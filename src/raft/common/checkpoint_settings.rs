@@ -8,17 +8,19 @@ use crate::model::Span;
 pub struct Cadence {
     /// Checkpoint after this many log entries.
     pub entries: u64,
-    /// Checkpoint after this many tasks have been changed, read or archived.
+    /// Start a checkpoint once this many tasks have been changed, read or archived since the last
+    /// one.
     pub tasks: u64,
-    /// Checkpoint after this many bytes of events.
+    /// Start a checkpoint once this many bytes of events have been applied since the last one.
     pub bytes: u64,
-    /// Checkpoint after this long, if anything has changed.
+    /// Start a checkpoint this long after the last one, if anything has changed.
     pub age: Span,
-    /// Log entries retained before the checkpoint, for followers that lag slightly.
+    /// How many log entries to keep although a checkpoint already covers them, so that a follower
+    /// that lags slightly can catch up without a snapshot.
     pub kept: u64,
-    /// Size limit, in bytes, of the log entries retained before the checkpoint.
+    /// The most bytes of log entries to keep once a checkpoint covers them.
     pub kept_bytes: u64,
-    /// Tasks due within this time are prefetched into memory.
+    /// Tasks that fall due within this time from now are loaded from disk into memory in advance.
     pub window: Span,
     /// Memory budget for prefetched tasks.
     pub window_bytes: u64,

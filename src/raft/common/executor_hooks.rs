@@ -13,34 +13,37 @@ use crate::state::{OpenAttempt, ShardRelease};
 /// The names of the handlers registered on a node.
 pub type HandlerNames = Arc<BTreeSet<String>>;
 
-/// An attempt that the shard's owner has started and another node is to deliver.
+/// A task attempt that the node owning the task's shard has started and asks another node to
+/// deliver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteAttempt {
     pub seq: Seq,
     pub fence: Fence,
     /// The earliest wall-clock time at which delivery may start.
     pub at: Time,
-    /// The end of the owner's dispatch lease, on the local monotonic clock. Delivery must start
-    /// before it.
+    /// When the shard owner's right to start attempts (its dispatch lease) expires, on the local
+    /// monotonic clock. Delivery must start before then.
     pub lease_end: Duration,
     /// Only the leader may deliver the attempt.
     pub leader_only: bool,
-    /// The owner already holds a concurrency permit for the target, so the remote executor need not
-    /// queue the attempt.
+    /// Whether the shard's owner has already counted this attempt against the target's concurrency
+    /// limit. If so, the delivering node starts it without queueing it again.
     pub has_permit: bool,
     /// The delivery timeout.
     pub timeout: Span,
 }
 
-/// The result of a remote attempt that ran to completion.
+/// The result of a task attempt that another node delivered to completion on behalf of the shard's
+/// owner.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RemoteOutcome {
-    /// The outcome event, which the owner proposes.
+    /// The event that records how the attempt ended. The shard's owner proposes it to the Raft log.
     pub event: Event,
     pub health: TargetHealth,
 }
 
-/// Why a node did not start a remote attempt. Delivery has certainly not begun.
+/// Why a node declined to deliver a task attempt on behalf of the shard's owner. Delivery has
+/// certainly not begun.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AttemptRejection {
     #[error("this node has restarted")]
@@ -65,7 +68,8 @@ pub enum AttemptRejection {
     ClockBehind,
     #[error("the lease under which it was to begin has run out")]
     LeaseExpired,
-    /// A local resource is exhausted. Holds the delivery's failure text, which names it.
+    /// The node has run out of a local resource. The string is the delivery's error message, which
+    /// names the resource.
     #[error("{0}")]
     ResourceExhausted(String),
 }
@@ -83,8 +87,8 @@ pub struct TargetHealth {
 /// Callbacks into the executor. A trait, because the executor is in a higher layer than this
 /// module.
 pub trait ExecutorHooks: Send + Sync + 'static {
-    /// Receives the effects of one log entry, in log order. Runs on the apply path, so it must not
-    /// block.
+    /// Receives the changes that applying one log entry produced, in log order. Called while the
+    /// entry is being applied, so it must not block.
     fn on_changes(&self, changes: &[Change]);
     /// Takes back a dispatched attempt unless it has started. If this returns `true`, the attempt
     /// will not start until [`ExecutorHooks::restore`] is called.
@@ -92,17 +96,19 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     /// Lets a withdrawn attempt start again, because the event for which it was withdrawn (such as
     /// a cancel) was rejected.
     fn restore(&self, seq: Seq, fence: Fence);
-    /// Stops starting attempts in the given shards. Returns the attempts there that are running or
-    /// whose outcome is not yet committed.
+    /// Stops starting attempts in the shards that `release` names, so that they can move to another
+    /// node. Returns the attempts in those shards that are still running or whose outcome is not
+    /// yet committed.
     fn release(&self, release: &ShardRelease) -> Vec<(Seq, Fence)>;
     /// Reports that an entry of a new term was applied. The executor resumes any shards that an
     /// earlier leader asked it to release but never reassigned.
     fn on_new_term(&self, term: u64);
-    /// Returns, for each attempt, whether it is queued, running, or has an outcome awaiting commit.
-    /// Must return `true` when in doubt.
+    /// Returns, for each attempt in `open`, whether the executor still knows of it: it is queued,
+    /// is running, or has an outcome awaiting commit. Must return `true` when in doubt.
     fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool>;
-    /// Renews the dispatch lease from `contact`, the monotonic time at which the leader was last
-    /// known to have a quorum.
+    /// Extends this node's time-limited right to start attempts (its dispatch lease). The lease
+    /// counts from `contact`, the monotonic time at which the leader was last known to have a
+    /// quorum.
     fn renew_lease(&self, contact: Duration);
     /// Delivers an attempt on behalf of its owner. An error means that delivery did not start;
     /// `Ok(None)` means that it may have started but has no outcome.

@@ -22,7 +22,8 @@ use tokio::time::Instant;
 pub enum MaintenanceJob {
     /// Prefetches tasks that are due soon from the store into the timing wheel.
     Load,
-    /// Redispatches overdue attempts that no executor holds.
+    /// Dispatches overdue attempts again if they were lost, that is, if no node has them queued or
+    /// running.
     Watchdog,
     /// Purges finished tasks whose retention has expired.
     Retire,
@@ -64,7 +65,8 @@ impl MaintenanceJob {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JobCounts {
     pub(crate) examined: u64,
-    /// Tasks prefetched, redispatched, purged or written.
+    /// How many tasks the job acted on: depending on the job, it prefetched, redispatched or purged
+    /// them, or wrote them to the store.
     pub(crate) processed: u64,
 }
 

@@ -37,7 +37,8 @@ impl NodeContext {
         (self.fault)(reason.to_string());
     }
 
-    /// Returns the value that was read. On a store error, fails the node and returns `None`.
+    /// Unwraps the result of a store read. On an error, stops the node with a fatal error and
+    /// returns `None`.
     pub(crate) fn ok_or_fail<T>(&self, read: Result<T, StoreFault>) -> Option<T> {
         read.map_err(|e| self.fail(e)).ok()
     }

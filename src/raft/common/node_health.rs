@@ -12,12 +12,12 @@ use crate::model::Time;
 pub struct ScrubStats {
     /// Number of passes that found no corruption.
     pub passes: u64,
-    /// When the last clean pass finished; zero if there has been none.
+    /// When the last scan that found no corruption finished; zero if there has been none.
     pub finished: Time,
     /// Number of corruptions found. Peers rarely see a non-zero value, because a finding stops the
     /// node.
     pub findings: u64,
-    /// Bytes read in the current or most recent pass.
+    /// Bytes read by the current or most recent corruption scan.
     pub bytes: u64,
 }
 
@@ -99,7 +99,8 @@ impl LocalStatus {
             .await;
     }
 
-    /// Waits until the stall state meets a condition.
+    /// Waits until `condition` returns `true` for this node's current stall (`None` if it is
+    /// keeping up with the log).
     pub(crate) async fn wait_for_stall(&self, condition: fn(&Option<Stall>) -> bool) {
         // Cannot fail: `self` holds the sender.
         let _ = self.stall.subscribe().wait_for(condition).await;
@@ -109,13 +110,14 @@ impl LocalStatus {
         self.probation.store(probation, Ordering::SeqCst);
     }
 
-    /// Whether the node has recovered from a stall too recently to ask for shards.
+    /// Returns whether the node is on probation: it recovered from a disk or state-machine stall so
+    /// recently that it must not be given shards yet.
     pub(crate) fn is_on_probation(&self) -> bool {
         self.probation.load(Ordering::SeqCst)
     }
 
-    /// Records whether the clock is skewed against the other nodes. Returns whether the flag
-    /// changed.
+    /// Records whether this node's clock differs too much from those of the other nodes. Returns
+    /// whether the flag changed.
     pub(crate) fn set_clock_skewed(&self, skewed: bool) -> bool {
         self.clock_skewed.swap(skewed, Ordering::SeqCst) != skewed
     }

@@ -4,12 +4,13 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Trades failover speed against tolerance of network and scheduling delays.
+/// A timing profile, which trades failover speed against tolerance of network and scheduling
+/// delays.
 ///
 /// A follower starts an election after the leader's lease (the maximum election timeout) plus a
-/// random election timeout: 4.5–6 s for `Steady`, 0.45–0.6 s for `Fast`. The dispatch lease is
-/// shorter than that, so a former owner has stopped starting attempts before its shards can be
-/// reassigned.
+/// random election timeout: 4.5–6 s for `Steady`, 0.45–0.6 s for `Fast`. A shard owner's right to
+/// start attempts (its dispatch lease) expires sooner than that, so a former owner has stopped
+/// starting attempts before its shards can be reassigned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 pub enum Timing {
@@ -24,7 +25,7 @@ impl Timing {
     /// The profile with the shortest lease.
     pub(crate) const FASTEST: Timing = Timing::Fast;
 
-    /// The value of `raft.timing`.
+    /// Returns the profile's name, as written in the `raft.timing` setting.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Timing::Steady => "steady",
@@ -74,7 +75,8 @@ impl Timing {
         }
     }
 
-    /// After this long, a lease has expired on every node's clock.
+    /// Returns the dispatch lease's length plus the allowance for clock drift. After this long, a
+    /// lease has expired on every node's clock.
     pub(crate) fn lease_with_margin(self) -> Duration {
         self.owner_lease() + self.lease_margin()
     }
@@ -112,7 +114,8 @@ impl Timing {
             election_timeout_max: millis(longest),
             install_snapshot_timeout: 60_000,
             max_payload_entries: 1_024,
-            // `disk/checkpoint_scheduler.rs` schedules snapshots and log purges, not openraft.
+            // Turn off openraft's automatic snapshots: `disk/checkpoint_scheduler.rs` decides when
+            // to take snapshots and purge the log.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             replication_lag_threshold: 1 << 20,
             max_in_snapshot_log_to_keep: u64::MAX,

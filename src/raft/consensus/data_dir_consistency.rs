@@ -43,8 +43,8 @@ pub(crate) fn check(
         .map(Vote::from);
     let (last, applied) = (log.bounds().last, checkpoint.applied());
 
-    // A joining node writes an empty frame to its log before it stores the cluster id or starts
-    // Raft, so a member's log always has a frame.
+    // A member whose log has never been written to has lost its log file: a joining node writes an
+    // empty record (frame) to its log before it stores the cluster id or starts Raft.
     if log.frame() == 0 && (identity.cluster != 0 || applied.is_some()) {
         return corrupt("its log is empty, although the node has joined a cluster");
     }

@@ -60,7 +60,9 @@ impl VoteHold {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records an append. Must be called before Raft can acknowledge it.
+    /// Records that an AppendEntries request from the leader of `term` arrived at `now`, which
+    /// extends the time for which this node withholds its votes. Must be called before Raft can
+    /// acknowledge the request.
     pub(crate) fn record_append(&self, term: u64, now: Duration) {
         let mut inner = self.lock();
         if term > inner.term {

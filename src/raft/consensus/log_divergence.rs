@@ -40,7 +40,8 @@ pub(crate) fn check(log: &LogStore, request: &AppendEntriesRequest<Types>) -> Re
     let Some(conflict) = conflict else {
         return Ok(());
     };
-    // A deposed leader may hold uncommitted entries of any term; Raft rejects its append.
+    // A conflict with a deposed leader is not an error: it may hold uncommitted entries of any
+    // term, and Raft will reject its request anyway.
     let vote = log
         .vote()
         .and_then(|bytes| decode::<VoteBytes>(&bytes).ok());

@@ -78,7 +78,7 @@ impl LogStorage {
     ) -> io::Result<()> {
         let (tx, rx) = oneshot::channel();
         submit(Box::new(move |result| {
-            // The receiver is gone if Raft is shutting down.
+            // Ignore a send error: the receiver is gone only if Raft is shutting down.
             let _ = tx.send(result);
         }));
         rx.await

@@ -29,7 +29,8 @@ pub(crate) type Entry = EntryOf<Types>;
 pub(crate) type RaftMembership = StoredMembershipOf<Types>;
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
-/// An encoded `Batch`. The same bytes are stored, replicated and applied.
+/// The payload of a Raft log entry: an encoded `Batch` of events. The same bytes are stored,
+/// replicated and applied.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Payload(pub(crate) Bytes);
 
@@ -45,7 +46,7 @@ impl fmt::Display for Payload {
     }
 }
 
-/// One outcome per event of the entry.
+/// The state machine's response to applying a log entry: one outcome for each event in the entry.
 #[derive(Debug, Default)]
 pub(crate) struct Reply(pub(crate) Vec<Outcome>);
 

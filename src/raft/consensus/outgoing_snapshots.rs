@@ -27,7 +27,8 @@ struct TransferState {
     index: u64,
     /// Bytes transferred so far.
     bytes: u64,
-    /// Deadline for the next chunk or, after the last chunk, for log replication to resume.
+    /// The transfer counts as stalled after this time, unless the next chunk has been sent or,
+    /// after the last chunk, log replication has resumed.
     deadline: Duration,
     ended: bool,
 }

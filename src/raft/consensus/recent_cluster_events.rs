@@ -42,11 +42,12 @@ pub enum ClusterEvent {
 
 #[derive(Default)]
 struct Inner {
-    /// The history is complete from this time on.
+    /// All cluster events from this time on are recorded. `None` until a log entry has been
+    /// applied.
     since: Option<Time>,
     events: VecDeque<(Time, ClusterEvent)>,
-    /// The leader and term number of an election that is not recorded yet. It is recorded with the
-    /// timestamp of the term's first batch.
+    /// The leader and term of the latest election, until it is added to the history. That happens
+    /// when the term's first batch of events is applied and supplies a timestamp.
     new_term: Option<(NodeId, u64)>,
 }
 

@@ -151,8 +151,9 @@ pub(crate) struct SnapshotChunk {
     pub(crate) last: Option<[u8; 32]>,
 }
 
-/// The response to a [`SnapshotChunk`]: continue, restart, or installed (with the receiver's vote).
-/// After the last chunk, `Next` tells the sender to poll with an empty chunk and the same hash.
+/// The response to a [`SnapshotChunk`]: send the next chunk, restart the transfer, or the snapshot
+/// is installed (with the receiver's Raft vote). `Next` after the last chunk means that the install
+/// is still running; the sender then polls by sending empty chunks that carry the snapshot's hash.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum ChunkResponse {
     Next,

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use super::network::CHUNK_TIMEOUT;
+use super::local_replica_handle::Replica;
+use super::openraft_network_adapter::CHUNK_TIMEOUT;
 use super::openraft_types::{Vote, VoteBytes};
-use super::replica::Replica;
 use super::rpc_encoding::{ChunkResponse, SnapshotChunk};
-use super::snapshot_store::{IncomingSnapshot, SnapshotData, SnapshotStore};
+use super::stage_and_install_snapshots::{IncomingSnapshot, SnapshotData, SnapshotStore};
 use crate::raft::common::blocking_runner::blocking;
 use crate::raft::common::node_health::LocalStatus;
 
@@ -27,7 +27,7 @@ const MAX_QUEUED_CHUNKS: usize = 64;
 /// How often to check whether disk space is available again.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// The label of the blocking work that writes the snapshot.
+/// The name by which error messages refer to the background work that writes a received snapshot.
 const INSTALLING: &str = "installing a snapshot";
 
 /// The receiving side of snapshot transfers. Handles one transfer at a time.
@@ -113,8 +113,9 @@ impl SnapshotReceiver {
         let current = self.transfer.lock();
         let mut current = current.unwrap_or_else(PoisonError::into_inner);
         let from: Vote = chunk.vote.into();
-        // Treat the chunk like an append and withhold votes, because the leader may base its lease
-        // on this node's acknowledgement.
+        // Like an AppendEntries request, a chunk makes this node withhold its votes for a while,
+        // because the leader may extend its leader lease on the strength of this node's
+        // acknowledgement.
         self.replica.record_append(from.leader_id().term);
         if chunk.offset == 0 {
             // A deposed leader must not abort a newer leader's transfer.
@@ -236,7 +237,8 @@ impl SnapshotReceiver {
             snapshot: SnapshotData::Received(received.clone()),
         };
         let installed = raft.install_full_snapshot(from, snapshot).await;
-        // Deletes the received store if Raft did not install it.
+        // Dropping the received snapshot deletes its file if Raft did not install it, so do that on
+        // a blocking thread.
         let _ = blocking(runner, "dropping a snapshot", move || drop(received)).await;
         Ok((&installed.map_err(to_message)?.vote).into())
     }

@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::backpressure::{CheckpointGuard, DirtyState};
-use super::feature_level::FeatureLevels;
+use super::cached_feature_level::FeatureLevels;
+use super::dirty_state_backpressure::{CheckpointGuard, DirtyState};
 use super::openraft_types::{
     CheckpointMetadata, Entry, LeaderId, LogId, Member, RaftMembership, Reply, Types,
 };
 use super::recent_cluster_events::ClusterHistory;
 use super::removed_nodes::RemovedNodes;
-use super::snapshot_store::{SnapshotData, SnapshotStore};
+use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
 use crate::bugs::{self, Bug};
 use crate::feed::Feed;
 use crate::model::{Batch, Boot, Change, Epoch, Fence, Level, NodeId, Seq, decode, encode};
@@ -37,16 +37,18 @@ type Meta = SnapshotMeta<LeaderId, u64, Member>;
 pub(crate) struct ApplyContext {
     /// The index of the last applied entry.
     pub(crate) applied: watch::Sender<u64>,
-    /// Wakes the leader's trigger loop when a task may be due before `trigger_horizon`.
+    /// Wakes the leader's loop that triggers due tasks, when a task may fall due before the time
+    /// that the loop is sleeping until (`trigger_horizon`).
     pub(crate) due: Notify,
-    /// The due time, in milliseconds, up to which the trigger loop is sleeping. May change between
-    /// entries.
+    /// The time, in milliseconds, until which the leader's loop that triggers due tasks is
+    /// sleeping. That loop may change it between two applied log entries.
     pub(crate) trigger_horizon: AtomicU64,
     /// Notified when new queue tasks may be available for workers to fetch.
     pub(crate) fetchable: Notify,
-    /// Notified when a metadata entry, such as a token, may have been removed.
+    /// Notified when a replicated metadata entry, such as an API token, may have been deleted.
     pub(crate) memo_removals: Notify,
-    /// Wakes the planner when it must reload a schedule.
+    /// Wakes the planner, which turns recurring schedules into tasks, when it must reload a
+    /// schedule.
     pub(crate) plan: Notify,
     /// Broadcasts each task that reaches a final stage.
     pub(crate) finished: tokio::sync::broadcast::Sender<Seq>,
@@ -55,12 +57,13 @@ pub(crate) struct ApplyContext {
     pub(crate) jobs: JobTracker,
     /// The log index of the latest shard assignment.
     pub(crate) last_assignment: AtomicU64,
-    /// The first shard-ownership epoch in which this node has owned a shard since it started; zero
-    /// if it has owned none.
+    /// The epoch (version number of the shard assignment) in which this process first owned a
+    /// shard; zero if it has owned none since it started.
     owner_since: AtomicU64,
     /// Notified when the leader should re-evaluate shard ownership.
     pub(crate) owners_changed: Notify,
-    /// Notified when the first entry of a term is applied, after which its leader grants leases.
+    /// Notified when the first log entry of a Raft term is applied. Only then may that term's
+    /// leader grant dispatch leases, which let shard owners start attempts.
     pub(crate) new_term: Notify,
     pub(crate) levels: FeatureLevels,
     pub(crate) history: ClusterHistory,
@@ -72,7 +75,8 @@ pub(crate) struct ApplyContext {
     pub(crate) apply_latency: Histogram,
 }
 
-/// Capacity of the `finished` channel. A waiter that lags further must re-read the state.
+/// Capacity of the broadcast channel that announces finished tasks. A subscriber that falls further
+/// behind misses some and must read the state instead.
 const FINISHED_BACKLOG: usize = 4_096;
 
 impl ApplyContext {
@@ -128,8 +132,9 @@ pub(crate) struct StateMachine {
     apply_ctx: Arc<ApplyContext>,
     runner: Arc<dyn BlockingRunner>,
     me: (NodeId, Boot),
-    /// The first shard-ownership epoch in which this process owned a shard. Attempts from older
-    /// epochs predate the restart, so log replay must not pass them to the executor.
+    /// The epoch (version number of the shard assignment) in which this process first owned a
+    /// shard. Attempts from older epochs were meant for this node before its restart, so log replay
+    /// must not pass them to the executor.
     owner_since: Option<Epoch>,
     changes: Vec<Change>,
     /// The term of the last applied entry.
@@ -148,7 +153,8 @@ impl StateMachine {
         apply_ctx.attach_feed(&mut state);
         apply_ctx.levels.update(state.level())?;
         apply_ctx.applied.send_replace(state.applied());
-        // The store does not record the index of the last assignment, so assume the latest.
+        // The store does not record which log entry last assigned shards, so assume that it was the
+        // last one applied.
         apply_ctx
             .last_assignment
             .store(state.applied(), Ordering::SeqCst);
@@ -260,8 +266,8 @@ impl StateMachine {
         Ok(reply)
     }
 
-    /// Passes the effects of applied entries to the executor in log order, except those meant for
-    /// this node before its restart.
+    /// Passes the changes produced by applied log entries to the task executor, in log order. Skips
+    /// replayed changes that were addressed to this node before it restarted.
     fn dispatch_changes(&mut self) {
         for change in &self.changes {
             match *change {
@@ -270,8 +276,8 @@ impl StateMachine {
                     self.apply_ctx
                         .last_assignment
                         .store(index, Ordering::SeqCst);
-                    // A queue's owner is derived from shard ownership, so this node may have new
-                    // queues to serve.
+                    // Shard ownership also decides which node serves each job queue, so wake the
+                    // code that serves workers: this node may have gained queues.
                     self.apply_ctx.fetchable.notify_one();
                     if (node, boot) == self.me {
                         let since = *self.owner_since.get_or_insert(epoch);
@@ -280,7 +286,8 @@ impl StateMachine {
                     }
                 }
                 Change::Finished { seq, .. } => {
-                    // Fails only if nobody is waiting.
+                    // Sending fails only if nobody is waiting for a task to finish, so the error is
+                    // ignored.
                     let _ = self.apply_ctx.finished.send(seq);
                 }
                 Change::Fetchable => self.apply_ctx.fetchable.notify_one(),
@@ -318,8 +325,8 @@ impl StateMachine {
             )
         });
         self.changes.push(paused);
-        // The snapshot may also have replaced the entry that assigned the shards, so report the
-        // assignment too.
+        // Tell the executor about the shard assignment too, because the log entry that made it may
+        // also have been skipped by installing the snapshot.
         self.changes.extend(assigned.map(|epoch| Change::Assigned {
             node: me.0,
             boot: me.1,
@@ -386,8 +393,8 @@ impl RaftStateMachine<Types> for StateMachine {
         builder.checkpoint.is_some().then_some(builder)
     }
 
-    /// Freezes the changes held in memory for a checkpoint to write. Later entries write to a fresh
-    /// in-memory layer.
+    /// Freezes the changes held in memory so that a checkpoint can write them to disk. Changes from
+    /// later log entries are collected separately.
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
         let metadata = encode(&CheckpointMetadata::new(
             self.applied.as_ref(),

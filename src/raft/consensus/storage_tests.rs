@@ -7,13 +7,13 @@ use tempfile::TempDir;
 
 use super::log_storage::LogStorage;
 use super::openraft_types::Types;
-use super::snapshot_store::SnapshotStore;
+use super::stage_and_install_snapshots::SnapshotStore;
 use super::state_machine::{ApplyContext, StateMachine};
 use crate::log::{EngineKind, LogStore};
 use crate::model::Level;
 use crate::raft::common::blocking_runner::TokioRunner;
 use crate::raft::common::checkpoint_settings::Cadence;
-use crate::raft::common::store_dir::FsStoreDir;
+use crate::raft::common::store_directory_trait::FsStoreDir;
 
 struct TestStoreBuilder(EngineKind);
 

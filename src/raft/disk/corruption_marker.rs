@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The marker's file name. Only its existence matters; the content is for operators.
 const MARKER_FILE: &str = "damage.txt";
 
-/// Whether corruption has been found, with no clean scrub pass since.
+/// Whether the background integrity scan has found corruption in this node's files and has not
+/// completed a clean pass since.
 #[derive(Default)]
 pub(crate) struct CorruptionMarker(AtomicBool);
 

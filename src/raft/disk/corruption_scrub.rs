@@ -20,17 +20,18 @@ use crate::state::{StoreFault, StoreScrub};
 
 /// Bytes read per step.
 const STEP_BYTES: usize = 256 << 10;
-/// The minimum scrub rate. A slower scrub would practically never finish a pass.
+/// The lowest rate limit allowed for the background corruption scan (scrub). A slower scan would
+/// practically never finish.
 pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
 /// Throttling pauses shorter than this are added up and slept together, because timers are no more
 /// precise.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
-/// The interval and rate limit of the scrub.
+/// How often, and how fast, the background corruption scan (scrub) reads this node's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ScrubPace {
-    /// Time between passes. Zero means on demand only.
+    /// Time between two full corruption scans. Zero means that scans run only on demand.
     pub every: Span,
     pub bytes_per_second: u64,
 }
@@ -46,7 +47,8 @@ impl Default for ScrubPace {
     }
 }
 
-/// The scrub's current position, and the signal for an on-demand pass.
+/// How far the background corruption scan (scrub) has got, and the signal that starts one on
+/// demand.
 #[derive(Default)]
 pub(super) struct ScrubControl {
     position: Mutex<String>,
@@ -111,7 +113,7 @@ async fn sleep_for(wait: Duration) {
 type ScanStart = Result<Option<ScrubScan>, String>;
 
 impl DiskManager {
-    /// Runs scrub passes until shutdown.
+    /// Scans this node's files for corruption, periodically and on demand, until shutdown.
     pub(crate) async fn run_scrubber(self: Arc<Self>) {
         let every = self.scrub_pace.every.std();
         // The first pass starts immediately, to find corruption that occurred while the node was
@@ -189,8 +191,8 @@ impl DiskManager {
                 if self.ctx.stop.is_cancelled() {
                     return;
                 }
-                // The store cannot reuse pages during its scan, so a throttled scan could fill the
-                // disk.
+                // Do not throttle the scan of the store while disk space is scarce: the store
+                // cannot reuse freed pages until the scan ends, so a slow scan could fill the disk.
                 let pins_space = matches!(scan, ScrubScan::Store(_)) && self.space.is_scarce();
                 if pins_space {
                     pause = Duration::ZERO;
@@ -233,13 +235,15 @@ impl DiskManager {
     fn scan_log(&self) -> ScanStart {
         match self.replica.log.scrub() {
             Ok(scrub) => Ok(Some(ScrubScan::Log(scrub))),
-            // The log is closed, or a write has failed and was already reported.
+            // There is nothing to scan or report: the log is closed, or a write to it has failed
+            // and that was already reported.
             Err(LogFault::Closed | LogFault::Poisoned { .. }) => Ok(None),
             Err(e) => Err(e.to_string()),
         }
     }
 
-    /// Logs the findings, writes the corruption marker and fails the node.
+    /// Logs the corruption found, records it in a marker file that survives a restart, and stops
+    /// the node.
     fn report_corruption(&self, findings: Vec<String>) {
         let part = self.scrub.position();
         let part = part.split(',').next().unwrap_or_default();
@@ -259,7 +263,7 @@ impl DiskManager {
         ));
     }
 
-    /// Starts an unthrottled pass, or unthrottles the pass in progress.
+    /// Starts a corruption scan at full speed, or lifts the rate limit of the scan in progress.
     pub(crate) fn scrub_now(&self) {
         self.scrub.requested.notify_one();
     }

@@ -26,23 +26,28 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// a burst of submits or a checkpoint could fill the disk within a second.
 const NEAR_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const NEAR_FACTOR: u64 = 4;
-/// Minimum bytes of events between two write-triggered free-space checks. Keeps checks rare when
-/// the low-space threshold is tiny or zero.
+/// Free space is also checked after a certain volume of events has been applied. This is the lower
+/// bound on that volume, in bytes, which keeps checks rare when the low-space threshold is tiny or
+/// zero.
 const CHECK_BYTES_MIN: u64 = 256 << 10;
-/// A low-space threshold given in bytes is capped at 1/n of the file system, so that small file
-/// systems are usable.
+/// A low-space threshold given in bytes is capped at the file system's size divided by this number,
+/// so that small file systems remain usable.
 const WATERMARK_CAP_DIVISOR: u64 = 10;
-/// Counting free pages takes at most 1/n of the time.
+/// Limits the time spent counting the database files' free pages to one part in this many of the
+/// elapsed time.
 const COUNT_TIME_DIVISOR: u32 = 20;
 /// Upper bound on the bytes written to log and store per byte of events. Used to estimate the space
 /// consumed since the last measurement.
 const WRITE_AMPLIFICATION: u64 = 4;
-/// The log needs only 1/n of the space that the store does, because it is purged after checkpoints.
+/// How many times more disk space the store is assumed to need than the Raft log, which stays small
+/// because it is purged after checkpoints.
 const STORE_TO_LOG_RATIO: u64 = 4;
-/// The log retained before a checkpoint is capped at 1/n of the file system.
+/// The log entries kept after a checkpoint has covered them may use at most the file system's size
+/// divided by this number.
 const RETAINED_LOG_DIVISOR: u64 = 16;
-/// At least 1/n of the low-space threshold must be free on the file system itself, however many
-/// free pages the database files have, because a file may grow before it reuses them.
+/// The file system itself must have at least the low-space threshold divided by this number free.
+/// Free pages inside the database files do not count towards that, because a file may grow before
+/// it reuses them.
 const MIN_FREE_DIVISOR: u64 = 8;
 /// Hysteresis: a low disk recovers only when free space is this many percent above the threshold.
 const HYSTERESIS_PERCENT: u64 = 10;
@@ -121,7 +126,8 @@ pub(super) struct DiskSpace {
     pages: AtomicU64,
     /// Bytes in the log's free pages when they were last counted.
     log_pages: AtomicU64,
-    /// Total bytes of events applied when the free pages were last counted.
+    /// The running total of event bytes applied, at the time when the database files' free pages
+    /// were last counted. Used to estimate how many of those pages have been filled since.
     counted_at: AtomicU64,
 }
 
@@ -141,9 +147,10 @@ impl DiskSpace {
         (self.total.load(Ordering::Relaxed) > 0).then(|| self.free())
     }
 
-    /// Estimates the bytes that the store can write without growing, given the total bytes of
-    /// events applied. Capped by the space left for the log. Returns 0 while the file system has
-    /// enough space.
+    /// Estimates how many more bytes fit into the store's free pages without growing its file.
+    /// `applied_bytes` is the running total of event bytes applied. The estimate is lowered if the
+    /// Raft log would run out of space first. Returns 0 while the file system has enough space,
+    /// because free pages are not counted then.
     fn reusable(&self, applied_bytes: u64) -> u64 {
         if !self.is_scarce() {
             return 0;
@@ -155,8 +162,8 @@ impl DiskSpace {
         pages.min((log * STORE_TO_LOG_RATIO).saturating_sub(self.free()))
     }
 
-    /// Returns the entries and bytes of log to retain before a checkpoint. Retains no entries while
-    /// the disk is nearly full.
+    /// Returns how much of the Raft log to keep once a checkpoint covers it, as limits in (entries,
+    /// bytes). Keeps no entries while the disk is nearly full.
     pub(super) fn log_retention(&self, cadence: &Cadence) -> (u64, u64) {
         let total = self.total.load(Ordering::Relaxed);
         let bytes = match total {
@@ -192,7 +199,7 @@ impl DiskManager {
             let near = self.check_space();
             self.proposer.reject_submits(self.rejects_submits());
             #[allow(clippy::disallowed_methods)]
-            // There is no notification when a file system fills up.
+            // Poll, because there is no notification when a file system fills up.
             let sleep = tokio::time::sleep(if near {
                 NEAR_CHECK_INTERVAL
             } else {
@@ -209,8 +216,8 @@ impl DiskManager {
         }
     }
 
-    /// Returns the bytes of events after which free space is checked again. On disk they take at
-    /// most half of the low-space threshold.
+    /// Returns how many bytes of events may be applied before free space is checked again. The
+    /// amount is chosen so that storing them takes at most half of the low-space threshold.
     fn check_bytes(&self) -> u64 {
         let mark = self
             .watermark
@@ -254,7 +261,8 @@ impl DiskManager {
     /// Measures free space and updates the low-disk flag. Returns whether space is near the
     /// low-space threshold.
     pub(crate) fn check_space(&self) -> bool {
-        // If the file system is broken, the log will report it soon.
+        // Ignore a failure to measure free space: if the file system is broken, the next Raft log
+        // write will report it.
         let Ok((free, total)) = file_system_space(&self.ctx.dir) else {
             return false;
         };
@@ -273,7 +281,8 @@ impl DiskManager {
             .state
             .read(|state| (state.disk_usage(), state.stats(None).iter().sum::<u64>()));
         if store_bytes > 0 {
-            // Zero means that the store is not on this file system.
+            // A store size of zero means that the store is not on this file system, so limits are
+            // derived from the file system's space only in this branch.
             measured.total.store(total, Ordering::Relaxed);
             let dirty = &self.replica.apply_ctx.dirty;
             dirty.fit_to_disk(free + reusable, store_bytes / tasks.max(1));

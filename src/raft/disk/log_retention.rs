@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 
 use crate::raft::consensus::outgoing_snapshots::LogPin;
 
-/// The retention limits, with samples that map log indexes to cumulative bytes.
+/// Decides how much of the Raft log to keep after a checkpoint. Holds the limits in entries and
+/// bytes, and samples from which the size of a range of entries is estimated.
 pub(crate) struct LogRetention {
     entries: u64,
     bytes: u64,
@@ -17,8 +18,8 @@ pub(crate) struct LogRetention {
     samples: VecDeque<(u64, u64)>,
 }
 
-/// For the receiver of a snapshot, retain up to this multiple of the byte limit, or up to the
-/// snapshot's size if that is larger.
+/// While a follower that is receiving a snapshot needs old log entries, the byte limit on retained
+/// log is multiplied by this factor, or raised to the snapshot's size if that is larger.
 const PINNED_FACTOR: u64 = 8;
 
 /// How many (index, bytes) samples are taken while the log grows by its byte limit. More samples
@@ -92,7 +93,8 @@ impl LogRetention {
         };
         let surplus = up_to.saturating_sub(self.bytes);
         let purgeable = self.samples.iter().take_while(|(_, b)| *b <= surplus);
-        // Entries before the first sample have an unknown size and are purged along with it.
+        // The size of the entries before the first (index, bytes) sample is unknown, so they are
+        // purged only together with that sample's entry.
         let first = self.samples.front().map_or(0, |(_, bytes)| *bytes);
         match surplus > first {
             true => purgeable.last().map_or(0, |(at, _)| *at),
@@ -141,7 +143,8 @@ mod tests {
         let lengths = simulate(2_000, 30_000, 100);
         let max = lengths.iter().max().unwrap();
         let min = lengths[1_000..].iter().min().unwrap();
-        // 300 entries, plus the sampling error, plus the entries after the checkpoint.
+        // The bound is the 300 entries that fit the byte limit, plus an allowance for sizes being
+        // only sampled, plus the 100 entries after the latest checkpoint.
         assert!(*max <= 300 + 2 * 19 + 100, "{max}");
         assert!(*min >= 280, "{min}");
     }

@@ -6,8 +6,8 @@ mod corruption_marker;
 pub(crate) mod corruption_scrub;
 pub(crate) mod free_space;
 mod log_retention;
+mod prefetch_due_tasks;
 mod stall_detection;
-mod task_prefetch;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use crate::raft::common::checkpoint_settings::Cadence;
 use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
-use crate::raft::consensus::replica::Replica;
+use crate::raft::consensus::local_replica_handle::Replica;
 use crate::raft::node_monitoring::Nodes;
 use crate::raft::proposal::proposer::Proposer;
 

@@ -16,14 +16,16 @@ use crate::bugs::{self, Bug};
 use crate::raft::common::node_health::Stall;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
-/// Longest time without a completed log write while one is pending.
+/// The node counts as stalled if log writes are pending and none completes for this long.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest time without an applied entry while one is committed. It exceeds [`APPEND_TIMEOUT`]
-/// because backpressure makes a healthy state machine wait for checkpoints.
+/// The node counts as stalled if committed entries are waiting and none is applied for this long.
+/// Longer than [`APPEND_TIMEOUT`], because backpressure makes a healthy state machine wait for
+/// checkpoints.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A disk is full below this many free bytes: file systems fail writes before they report zero.
 const FULL_BELOW: u64 = 128 << 10;
-/// A full disk stays full until this many bytes are free.
+/// Once a disk counts as full, it keeps counting as full until this many bytes are free, so that
+/// the state does not flap.
 const FULL_UNTIL: u64 = 512 << 10;
 /// A node that lost its shards to a stall must stay healthy this long (its probation) before it
 /// takes new ones.
@@ -31,11 +33,13 @@ const PROBATION_MIN: Duration = Duration::from_secs(5);
 /// Upper bound on the time that a node must stay healthy before it takes shards again. That time
 /// doubles with each repeated stall.
 const PROBATION_MAX: Duration = Duration::from_secs(80);
-/// A stall after this much healthy time counts as a first stall, and does not double the probation.
+/// If a node stalls again within this time of recovering, it must stay healthy twice as long as
+/// before to get shards back. A later stall counts as a first one.
 const RELAPSE_WINDOW: Duration = Duration::from_secs(300);
 
 impl DiskManager {
-    /// Publishes this node's stall state until shutdown.
+    /// Periodically checks whether this node's log or state machine is stuck, and updates its
+    /// health flags, until shutdown.
     pub(crate) async fn monitor_stalls(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -95,7 +99,8 @@ struct Sample {
     free: Option<u64>,
 }
 
-/// Measures how long a counter has stood still below its target.
+/// Measures how long a progress counter, such as the applied index, has not advanced although work
+/// is pending.
 #[derive(Default)]
 struct StuckTimer {
     last: u64,

@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Timeout for a peer to read one page from its disk.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A page of the feed, or the range that is still available.
+/// A page of change-feed events or, if the requested events are gone, the range that is still
+/// available.
 pub(crate) type FeedResponse = Result<FeedChunk, FeedGone>;
 
 impl Forwarder {
@@ -34,7 +35,8 @@ impl Forwarder {
             match response {
                 Ok(Ok(page)) => return Ok(page),
                 Ok(Err(remote)) => gone.oldest = gone.oldest.min(remote.oldest),
-                // The peer is down, has its feed disabled, or runs a release without one.
+                // Skip this peer: it is down, has its change feed disabled, or runs a release that
+                // has no change feed.
                 Err(_) => {}
             }
         }

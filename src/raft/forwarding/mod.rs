@@ -2,8 +2,8 @@
 //! withdrawals (a shard's owner), remote attempts, queries and change-feed reads.
 
 pub(crate) mod change_feed_reads;
-pub(crate) mod peer_state_query;
 pub(crate) mod proposals;
+pub(crate) mod query_peer_memory;
 mod read_barrier;
 pub(crate) mod remote_attempt;
 pub(crate) mod withdraw_attempt;
@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use super::common::executor_hooks::ExecutorHooks;
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
-use super::consensus::replica::Replica;
+use super::consensus::local_replica_handle::Replica;
 use super::disk::DiskManager;
 use super::node_monitoring::Nodes;
 use super::proposal::proposer::Proposer;
@@ -28,7 +28,7 @@ pub(crate) struct Forwarder {
     nodes: Arc<Nodes>,
     disk: Arc<DiskManager>,
     executor: Arc<dyn ExecutorHooks>,
-    query_handler: OnceLock<Arc<dyn peer_state_query::QueryHandler>>,
+    query_handler: OnceLock<Arc<dyn query_peer_memory::QueryHandler>>,
 }
 
 /// A forwarded request that cannot be decoded. It has had no effect.
@@ -64,7 +64,7 @@ impl Forwarder {
     }
 }
 
-/// Encodes events for an RPC, as a batch with unused timestamps.
+/// Encodes events for an RPC by wrapping them in a `Batch`, whose timestamps the receiver ignores.
 fn encode_events(events: Vec<Event>) -> Vec<u8> {
     let batch = Batch {
         stamp: Time(0),

@@ -7,20 +7,21 @@ use std::time::Duration;
 use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
 use crate::model::{Batch, Event, NodeId, Span};
-use crate::raft::common::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::{Busy, CommittedEvent, ProposalResult};
 
-/// The retry delay suggested when only the leader's disk is full. If a majority has space, the
-/// leader is about to transfer leadership.
+/// How soon a client is told to retry when its submit was rejected only because the leader's disk
+/// is full. It is short, because the leader is about to transfer leadership to a node that has
+/// space.
 const RETRY_AFTER_FULL_LEADER: Span = Span::seconds(1);
 
 /// A proposal forwarded to the leader.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct ProposeRequest {
     pub(crate) class: u8,
-    /// An encoded `Batch` with unused timestamps.
+    /// The events to propose, encoded as a `Batch` whose timestamps the leader ignores.
     pub(crate) events: Vec<u8>,
 }
 
@@ -56,8 +57,8 @@ impl Forwarder {
         replies
     }
 
-    /// Sends events to the leader. Retries if they certainly had no effect, or if they are
-    /// idempotent.
+    /// Sends events to the leader. After a failure, retries only if the events were certainly not
+    /// committed or are safe to commit twice.
     pub(super) async fn propose(
         &self,
         class: ProposalClass,
@@ -176,8 +177,8 @@ fn is_idempotent(event: &Event) -> bool {
     match event {
         _ if bugs::on(Bug::BlindRepeat) => true,
         Event::Cancel(_) | Event::Change(_) | Event::Run(_) | Event::Replace(_) => false,
-        // These events hand task partitions to consumers. A repeat would dispatch tasks that no
-        // consumer receives, or that one already holds.
+        // These events dispatch tasks to consumers, so they are not safe to repeat: a repeat would
+        // dispatch tasks that no consumer receives, or that a consumer already holds.
         Event::PopShard(_) | Event::FillSets(_) => false,
         // Repeating a pause or resume could undo the opposite request that another client made in
         // between.

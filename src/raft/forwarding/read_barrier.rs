@@ -5,7 +5,7 @@ use openraft::raft::ReadPolicy;
 
 use super::Forwarder;
 use crate::bugs::{self, Bug};
-use crate::raft::common::retry::{LEADER_TIMEOUT, RetryTimer};
+use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::result::Busy;
 

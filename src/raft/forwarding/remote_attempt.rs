@@ -45,7 +45,8 @@ pub const CAUSE: &str = "performer";
 /// Extra time allowed for the peer's response, beyond the delivery timeout.
 const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
-/// How a remote attempt ended, as seen by its owner.
+/// How a task attempt that was sent to another node for delivery ended, as seen by the shard's
+/// owner that sent it.
 #[derive(Debug)]
 pub enum RemoteResult {
     Finished(RemoteOutcome),
@@ -55,21 +56,22 @@ pub enum RemoteResult {
     Lost(String),
 }
 
-/// The wire form of a remote attempt.
+/// The RPC request in which a shard's owner asks another node to deliver a task attempt.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct RemoteAttemptRequest {
     seq: Seq,
     fence: Fence,
     at: Time,
-    /// The end of the owner's lease, in microseconds on the remote executor's monotonic clock.
-    /// Invalid if that node has restarted, which `boot` detects.
+    /// The deadline for starting delivery: the end of the shard owner's dispatch lease, in
+    /// microseconds on the delivering node's monotonic clock. It is invalid if that node has
+    /// restarted since, which the `boot` field detects.
     lease_end_us: u64,
     boot: Boot,
     leader_only: bool,
     has_permit: bool,
     timeout: Span,
-    /// The owner's applied index. The remote executor must reach it before checking the fencing
-    /// token.
+    /// The last log index that the shard's owner has applied. The delivering node must apply the
+    /// log up to it before checking that the attempt's fencing token is current.
     index: u64,
 }
 
@@ -81,7 +83,8 @@ pub(crate) struct RemoteAttemptRequest {
 type RemoteAttemptResponse = Result<Option<(Vec<u8>, TargetHealth)>, String>;
 
 impl Forwarder {
-    /// Asks `node` to deliver an attempt that this node has started as its owner.
+    /// Asks `node` to deliver a task attempt on behalf of this node, which owns the task's shard
+    /// and has already started the attempt.
     pub(crate) async fn remote_attempt(
         &self,
         node: NodeId,
@@ -122,7 +125,8 @@ impl Forwarder {
         }
     }
 
-    /// Waits until `node` has missed heartbeats for the owner timeout.
+    /// Waits until `node` has missed heartbeats for as long as it takes the leader to reassign a
+    /// silent node's shards (`owner_timeout`).
     async fn wait_until_unreachable(&self, node: NodeId) {
         let timing = self.ctx.timing;
         let lost = |silent: Duration| silent >= timing.owner_timeout();
@@ -137,8 +141,8 @@ impl Forwarder {
         }
     }
 
-    /// Delivers an attempt on behalf of its owner, if the lease is still valid and this node can
-    /// take work.
+    /// Delivers a task attempt on behalf of the shard's owner, provided that the owner's dispatch
+    /// lease has not expired and this node can take work.
     pub(crate) async fn handle_remote_attempt(
         &self,
         request: RemoteAttemptRequest,

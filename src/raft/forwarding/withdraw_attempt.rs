@@ -14,7 +14,7 @@ use super::{Forwarder, MalformedRequest, decode_event, encode_events};
 use crate::model::{
     Cancel, ChangeTask, Complete, Event, Fence, NodeId, Outcome, Refusal, Seq, Stage,
 };
-use crate::raft::common::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
@@ -25,7 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(60);
 /// reassignment normally takes.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks an owner to withdraw an attempt and then propose `event` with its fencing token.
+/// Asks a shard's owner to take back a dispatched attempt that has not started, and then to propose
+/// `event` (such as a cancel) with that attempt's fencing token.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct WithdrawRequest {
     pub(crate) seq: Seq,
@@ -35,9 +36,10 @@ pub(crate) struct WithdrawRequest {
 }
 
 impl Forwarder {
-    /// If `result` says that an attempt must be withdrawn first, asks its owner, and follows the
-    /// task if its shard moves. All events of one request share the `request` timer, so that they
-    /// do not each wait for a whole takeover.
+    /// If `event` was rejected because its task is already dispatched, asks the shard's owner to
+    /// withdraw the attempt and propose the event again. If the shard moves meanwhile, asks the new
+    /// owner. All events of one client request share the `request` timer, so that they do not each
+    /// wait the full time for a shard to be reassigned.
     pub(super) async fn withdraw_if_needed(
         self: &Arc<Self>,
         class: ProposalClass,
@@ -82,7 +84,8 @@ impl Forwarder {
         }
     }
 
-    /// Handles a peer's withdraw request. An error occurs only before anything is withdrawn.
+    /// Handles a peer's request to take back a dispatched attempt and propose an event for its
+    /// task. An error means that nothing was withdrawn.
     pub(crate) async fn handle_withdraw(
         self: &Arc<Self>,
         request: WithdrawRequest,
@@ -93,8 +96,8 @@ impl Forwarder {
             .await)
     }
 
-    /// Withdraws the attempt on its owner, then proposes the event with the fencing token until the
-    /// outcome is known.
+    /// Runs on the shard's owner: takes back the dispatched attempt so that it cannot start, then
+    /// proposes `event` with the attempt's fencing token, retrying until the result is known.
     pub(crate) async fn withdraw_locally(
         self: &Arc<Self>,
         seq: Seq,
@@ -141,8 +144,8 @@ impl Forwarder {
                     if withdrawn {
                         forward.restore(seq, fence, *index).await;
                     }
-                    // After a lost response, the rejected event may be a repeat of one that took
-                    // effect.
+                    // If an earlier response was lost, this rejection proves nothing: the earlier
+                    // try may have taken effect and caused the retry to be rejected.
                     if lost {
                         ProposalResult::Unknown
                     } else {
@@ -172,7 +175,8 @@ impl Forwarder {
             match results.pop() {
                 Some(committed @ ProposalResult::Committed { .. }) => return (committed, lost),
                 Some(ProposalResult::Unknown) | None => {
-                    // The local state may already show a new fencing token or stage.
+                    // Stop retrying if the local state shows that the attempt has ended, that is,
+                    // the task has a new fencing token or stage.
                     let ended = self
                         .replica
                         .state
@@ -191,9 +195,9 @@ impl Forwarder {
         }
     }
 
-    /// Lets a withdrawn attempt proceed after its event was rejected. First applies the log up to
-    /// the rejection, because another event, or an earlier try of this one, may have closed the
-    /// attempt.
+    /// Lets a withdrawn attempt start after all, because the event for which it was withdrawn (such
+    /// as a cancel) was rejected at log index `index`. First waits until that index is applied,
+    /// because another event, or an earlier try of this one, may have ended the attempt.
     async fn restore(&self, seq: Seq, fence: Fence, index: u64) {
         let mut applied = self.replica.apply_ctx.applied.subscribe();
         if applied.wait_for(|at| *at >= index).await.is_ok() {
@@ -202,7 +206,8 @@ impl Forwarder {
     }
 }
 
-/// Returns the attempt that must be withdrawn before the event can apply, and its owner.
+/// If the proposal was rejected because its task is already dispatched, returns the attempt that
+/// must be withdrawn first: the task, the fencing token and the node that owns it.
 fn blocking_attempt(result: &ProposalResult) -> Option<(Seq, Fence, NodeId)> {
     match result {
         ProposalResult::Committed {

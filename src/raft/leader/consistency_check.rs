@@ -11,8 +11,8 @@ use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::Busy;
 use crate::state::{CheckBatch, Inconsistency, SharedState, State, StoreFault};
 
-/// Items checked per acquisition of the state lock, which blocks the state machine for about a
-/// millisecond at most.
+/// How many schedules are checked each time the state lock is taken. Small enough to block the
+/// state machine for about a millisecond at most.
 const SCHEDULES_PER_CHUNK: usize = 16;
 const TASKS_PER_CHUNK: usize = 256;
 /// A check stops after this many findings and leaves the rest to the next one.
@@ -108,7 +108,8 @@ impl Leader {
         ))
     }
 
-    /// Runs one check at the start of a term, then never returns.
+    /// Runs one consistency check at the start of a leader's term, then stays pending forever,
+    /// because the leader's loop ends when any of its tasks returns.
     pub(super) async fn check_once(&self) {
         match self.check().await {
             Ok(report) => tracing::debug!(
@@ -118,7 +119,8 @@ impl Leader {
                 took = ?report.took,
                 "consistency check finished"
             ),
-            // The next leader checks again, and operators can request a check.
+            // Only log the failure: the next leader checks again, and operators can request a
+            // check.
             Err(error) => tracing::warn!("consistency check failed: {error}"),
         }
         std::future::pending().await
@@ -147,7 +149,8 @@ async fn scan<T>(
     Ok(examined)
 }
 
-/// Reports schedules that cannot run because this release cannot parse their plan.
+/// Reports schedules that cannot run because this release cannot parse their recurrence rule, such
+/// as a cron expression.
 fn unparsable_schedules(state: &State, after: Option<&str>) -> Vec<Inconsistency> {
     let agendas = state.planner_inputs_after(after, SCHEDULES_PER_CHUNK);
     let unparsable = agendas

@@ -2,7 +2,7 @@
 
 use super::Leader;
 use crate::model::{Level, Raise};
-use crate::raft::proposal::leader_term::LeaderTerm;
+use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 
 impl Leader {
     /// Sets a new cluster's feature level to that of its first leader.

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use super::{Leader, schedule_planner};
 use crate::raft::common::maintenance_jobs::{MaintenanceJob, run_periodically};
 use crate::raft::node_monitoring::clock_skew::SKEW_MAX_US;
-use crate::raft::proposal::leader_term::{LeaderTerm, RETRY_DELAY};
+use crate::raft::proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
 use crate::raft::shards::assigner::ShardAssigner;
 
 /// How often a leader that is low on disk space looks for a successor that has more.
@@ -42,7 +42,8 @@ impl Leader {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                // If Raft has stopped, the checkpoint loop reports why.
+                // Ignore an error, which means that Raft has stopped: the checkpoint loop reports
+                // why.
                 Ok(()) = metrics.changed() => {}
             }
         }
@@ -61,7 +62,8 @@ impl Leader {
             }
         }
         self.transfer.step_down_and_wait(term).await;
-        // Raft cannot end the term on this node until its disk has persisted the successor's vote.
+        // Wait here after stepping down: Raft on this node cannot end the term until the stalled
+        // disk has persisted the vote for the successor.
         tokio::select! {
             () = term.ended() => {}
             () = self.local.wait_for_stall(Option::is_none) => {}
@@ -97,8 +99,9 @@ impl Leader {
         }
     }
 
-    /// Re-evaluates shard ownership and the feature level until the term ends. Notifies `settled`
-    /// once, when no reassignment is imminent and triggering may start.
+    /// Keeps reassigning shards and raising the cluster's feature level as needed, until the term
+    /// ends. Notifies `settled` once, as soon as no shard is about to move, so that the leader can
+    /// start triggering due tasks.
     async fn run_assigner(
         &self,
         mut assigner: ShardAssigner<'_>,
@@ -117,7 +120,8 @@ impl Leader {
         }
     }
 
-    /// Periodically tries to transfer leadership if only this node's disk is blocking submits.
+    /// Periodically tries to transfer leadership if submits are being rejected only because this
+    /// leader's own disk is low on space.
     async fn step_down_on_low_disk(&self) {
         loop {
             #[allow(clippy::disallowed_methods)]
@@ -133,14 +137,16 @@ impl Leader {
         let Some(raft) = self.replica.raft() else {
             return false;
         };
-        // Raft's metrics lag slightly behind the state machine.
+        // Also watch Raft's metrics, because they are updated slightly later than the state
+        // machine.
         let mut changes = raft.metrics();
         let started = self.ctx.now();
         while term.is_current() {
             let first = raft.metrics().borrow_watched().last_applied;
             let applied = first.is_some_and(|id| id.committed_leader_id().term == term.number);
-            // Step down only after the first entry: the successor needs the membership, which may
-            // date from this term.
+            // A leader with a skewed clock steps down, but only once its term's first entry is
+            // applied: the successor needs the latest membership, which may have been written in
+            // this term.
             if applied && self.local.is_clock_skewed() {
                 self.transfer.step_down_and_wait(term).await;
                 return false;

@@ -17,19 +17,20 @@ use super::trigger_due_tasks::TRIGGER_HORIZON;
 use crate::model::{NodeId, Trigger};
 use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
+use crate::raft::consensus::local_replica_handle::{Replica, acknowledged};
 use crate::raft::consensus::openraft_types::Types;
-use crate::raft::consensus::replica::{Replica, acknowledged};
 use crate::raft::disk::DiskManager;
 use crate::raft::node_monitoring::Nodes;
-use crate::raft::proposal::leader_term::LeaderTerm;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::proposer::Proposer;
 use crate::raft::proposal::result::ProposalResult;
+use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 
-/// How long proposals may be paused while the target catches up. That takes two fsyncs, which can
-/// be slow on a busy machine.
+/// How long the leader may pause proposals while its chosen successor catches up with the log. That
+/// takes two fsyncs, which can be slow on a busy machine.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
-/// How many times to wait for a lagging target. Proposals resume between tries.
+/// How many times a leadership transfer waits for a lagging successor to catch up. Proposals resume
+/// between tries.
 const MAX_TRIES: u32 = 5;
 
 /// Chooses a successor and transfers leadership to it.
@@ -106,7 +107,8 @@ impl LeadershipTransfer {
         self.successors().first().copied()
     }
 
-    /// Returns a successor with free disk space, if only this node's disk is blocking submits.
+    /// Returns a voter with free disk space to take over leadership, if submits are being rejected
+    /// only because this leader's own disk is low on space.
     fn successor_with_space(&self) -> Option<NodeId> {
         let helps = self.local.is_disk_low() && self.disk.majority_has_space();
         let low = self.nodes.registry.low_disk_nodes();
@@ -180,10 +182,11 @@ impl LeadershipTransfer {
         })
     }
 
-    /// Triggers tasks due soon, pauses proposals and waits briefly for `to` to have the whole log.
-    /// No entry is appended while the returned permit is held.
+    /// Prepares to transfer leadership to `to`: triggers the tasks due soon, pauses proposals and
+    /// waits briefly until `to` has the whole log. No log entry is appended while the returned
+    /// permit is held.
     async fn prepare(&self, to: NodeId) -> Option<OwnedSemaphorePermit> {
-        // Times out only if the log is stuck, in which case the next step fails too.
+        // Ignore a timeout: it happens only if the log is stuck, and then the next step fails too.
         let _ = timeout(MAX_PAUSE, self.trigger_ahead()).await;
         let ready = async {
             let permit = self.proposer.quiesce().await?;

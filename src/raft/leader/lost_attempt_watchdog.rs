@@ -17,21 +17,23 @@ use crate::model::{Again, NodeId, Outcome, Seq, Span, Time};
 use crate::raft::common::executor_hooks::ExecutorHooks;
 use crate::raft::common::maintenance_jobs::{JobCounts, MaintenanceJob};
 use crate::raft::common::node_context::NodeContext;
-use crate::raft::consensus::replica::Replica;
+use crate::raft::consensus::local_replica_handle::Replica;
 use crate::raft::forwarding::Forwarder;
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::{Busy, from_wire};
 use crate::state::OpenAttempt;
 
-/// The redispatch cause recorded for attempts that the watchdog recovers.
+/// The reason stored in the event that dispatches a lost attempt again, when it was this watchdog
+/// that found the attempt.
 pub const CAUSE: &str = "watchdog";
-/// Open attempts read per acquisition of the state lock.
+/// How many unfinished attempts the scan reads each time it takes the state lock.
 const CHUNK_SIZE: usize = 4_096;
 /// Timeout for a peer's scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The watchdog's scan interval and grace period.
+/// Settings of the watchdog that recovers lost attempts: how often it scans, and how overdue an
+/// attempt must be before it is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Watch {
@@ -76,7 +78,8 @@ impl Watchdog {
         }
     }
 
-    /// Runs one scan on every member.
+    /// Asks every member to look for lost attempts among those assigned to it, and to dispatch them
+    /// again.
     ///
     /// # Errors
     /// No node could scan, or a redispatch could not be committed.
@@ -98,8 +101,8 @@ impl Watchdog {
                     sum.examined += counts.examined;
                     sum.processed += counts.processed;
                 }
-                // A node that is down runs no attempts; the next scan asks the new owners of its
-                // shards.
+                // One failed node does not fail the scan. A node that is down runs no attempts, and
+                // the next scan asks the new owners of its shards.
                 Err(busy) => failed = Some(busy),
             }
         }
@@ -148,8 +151,9 @@ impl Watchdog {
         Ok(counts)
     }
 
-    /// Returns a chunk of this node's overdue attempts, after the executor has been notified of all
-    /// of them.
+    /// Returns the next batch of overdue attempts assigned to this node. Returns only once the
+    /// executor has been told of all of them, so that a newly dispatched attempt is not mistaken
+    /// for a lost one.
     async fn overdue(
         &self,
         after: Option<(Time, Seq)>,
@@ -172,9 +176,10 @@ impl Watchdog {
         let unknown: Vec<OpenAttempt> = unknown.map(|(open, _)| *open).collect();
         let me = (self.ctx.node, self.ctx.boot);
         self.replica.state.read(|state| {
-            // Re-check the state, because the executor has also forgotten attempts that have just
-            // finished; the state records that first. Skip attempts from before a restart: they are
-            // redispatched with their shards once the leader notices the restart.
+            // The executor does not know attempts that have just finished either, so check that the
+            // state still shows each one as open; the state is updated before the executor forgets.
+            // Also skip attempts dispatched before this node restarted: the leader redispatches
+            // those once it notices the restart.
             let lost = |open: &OpenAttempt| {
                 let ownership = state.owner_of(open.hash);
                 state.is_unstarted(open) && (ownership.node != me.0 || ownership.boot == me.1)

@@ -4,7 +4,7 @@
 //! leader_loop.rs            runs the tasks below for the length of a term
 //! trigger_due_tasks.rs      triggers due tasks
 //! schedule_planner.rs       plans schedule occurrences
-//! retention.rs              purges expired tasks and history
+//! purge_finished_tasks.rs   purges expired tasks and history
 //! lost_attempt_watchdog.rs  redispatches lost attempts
 //! feature_level_upgrade.rs  raises the cluster's feature level
 //! consistency_check.rs      checks and repairs schedules, runs and tasks
@@ -16,7 +16,7 @@ mod feature_level_upgrade;
 mod leader_loop;
 pub(crate) mod leadership_transfer;
 pub(crate) mod lost_attempt_watchdog;
-pub(crate) mod retention;
+pub(crate) mod purge_finished_tasks;
 mod schedule_planner;
 mod trigger_due_tasks;
 
@@ -24,14 +24,14 @@ use std::sync::Arc;
 
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
-use super::consensus::replica::Replica;
+use super::consensus::local_replica_handle::Replica;
 use super::forwarding::Forwarder;
 use super::node_monitoring::Nodes;
 use super::proposal::proposer::Proposer;
 use super::shards::ShardContext;
 use leadership_transfer::LeadershipTransfer;
 use lost_attempt_watchdog::Watchdog;
-use retention::Purger;
+use purge_finished_tasks::Purger;
 
 /// The components that are active while this node is the leader.
 pub(crate) struct Leader {

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use crate::bugs::{self, Bug};
 use crate::calendar::{Foreseen, moved, tz_version};
 use crate::model::{FireSchedules, Outcome, Time};
-use crate::raft::proposal::leader_term::LeaderTerm;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
+use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 use crate::state::PlannerInput;
 use exclusion_calendars::CalendarCache;
 use timer_queue::{PlanQueue, parse};
@@ -36,19 +36,23 @@ pub(super) fn can_parse(input: &PlannerInput) -> bool {
     parse(input).is_some()
 }
 
-/// The planner's in-memory state for one term.
+/// The in-memory state of the planner, which proposes the upcoming occurrences of recurring
+/// schedules. It lasts for one Raft term on the leader.
 #[derive(Default)]
 struct Planner {
     upcoming: PlanQueue,
     calendars: CalendarCache,
-    /// When the planner last checked for occurrences planned by a clock that ran ahead.
+    /// When the planner last looked for schedules that were planned too far into the future by a
+    /// clock that ran ahead.
     last_rewind_check: Option<Instant>,
 }
 
-/// Plans occurrences until the term ends.
+/// Proposes each schedule's occurrences shortly before they are due, until this node's term as
+/// leader ends.
 pub(super) async fn run(term: &LeaderTerm) {
     let mut planner = Planner::default();
-    // All schedules are loaded here, so pending change notifications are redundant.
+    // This loads every schedule, so discard the pending notifications that individual schedules
+    // have changed.
     let inputs = term.replica.state.write(|state| {
         state.take_replan_ids();
         state.planner_inputs()
@@ -99,8 +103,9 @@ impl Planner {
             .propose(ProposalClass::Trigger, vec![event])
             .await;
         match results.first() {
-            // If the state machine rejected or altered a schedule's range of occurrences, it marks
-            // that schedule for reloading.
+            // The event was committed. If the state machine rejected or altered the occurrences
+            // proposed for a schedule, it has flagged that schedule for the planner to reload, so
+            // that case needs no handling here.
             Some(ProposalResult::Committed {
                 outcome: Outcome::Counted { .. },
                 ..
@@ -109,7 +114,8 @@ impl Planner {
                 ranges.into_iter().for_each(advance);
             }
             _ => {
-                // The event was not committed, or its outcome is unknown: reload from the state.
+                // The event was not committed, or its outcome is unknown, so reload the affected
+                // schedules from the state machine to learn how far they are planned.
                 for id in ranges.iter().map(|range| &range.id) {
                     let input = term.replica.state.read(|state| state.planner_input(id));
                     self.upcoming.update(id, input);

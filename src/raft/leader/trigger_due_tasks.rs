@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use super::Leader;
 use crate::model::{Outcome, Span, Time, Trigger};
-use crate::raft::proposal::leader_term::{LeaderTerm, RETRY_DELAY};
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
+use crate::raft::proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
 
 /// Tasks are triggered this long before they are due and held by their owner, so that replication
 /// adds no delay. Most fsyncs take a millisecond, but some take a hundred.
 const LEAD_TIME: Span = Span::millis(200);
-/// One trigger event covers the tasks due within this time. It exceeds [`LEAD_TIME`] so that a
-/// steady load costs one small entry per 50 ms, but only slightly, because a task held by its owner
-/// is harder to cancel.
+/// Each trigger event dispatches all tasks due within this time from now. It is 50 ms longer than
+/// [`LEAD_TIME`], so a steady load needs only one small log entry every 50 ms. It is no longer than
+/// that, because a task that has been dispatched to its shard's owner is harder to cancel.
 pub(super) const TRIGGER_HORIZON: Span = Span::millis(250);
 /// The longest sleep while nothing is due, in case the wall clock jumps.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
@@ -40,8 +40,8 @@ impl Leader {
     }
 }
 
-/// Triggers the tasks due within the lead time, or sleeps until the next one is. Returns whether
-/// more tasks are due than one trigger can take.
+/// Dispatches the tasks that are about to fall due to their shards' owners or, if there are none,
+/// sleeps until there is one. Returns whether more tasks are due than fit into one trigger event.
 async fn trigger(term: &LeaderTerm) -> bool {
     let (ctx, state) = (&term.replica.ctx, &term.replica.state);
     let apply_ctx = &term.replica.apply_ctx;

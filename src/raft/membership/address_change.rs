@@ -15,7 +15,7 @@ use super::MembershipManager;
 use super::bootstrap::JoinRequest;
 use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
-use crate::raft::common::retry::OUTCOME_TIMEOUT;
+use crate::raft::common::retry_until_deadline::OUTCOME_TIMEOUT;
 use crate::raft::consensus::openraft_types::Member;
 use crate::raft::peer_rpc::{Hello, rpc_kind};
 
@@ -84,7 +84,8 @@ impl MembershipManager {
         ((&join.peer, &join.http) != (&recorded.peer, &recorded.http)).then_some(join)
     }
 
-    /// Returns this node's addresses, keeping the recorded ones in place of wildcard addresses.
+    /// Returns the addresses that this node should announce. A wildcard address such as `0.0.0.0`
+    /// cannot be dialled, so the address in `recorded` is kept instead.
     fn addresses(&self, recorded: Option<&Member>) -> JoinRequest {
         let chosen = |configured: &str, recorded: Option<&String>| match recorded {
             Some(recorded) if !is_dialable(configured) => recorded.clone(),

@@ -55,8 +55,8 @@ impl MembershipManager {
         }
     }
 
-    /// Returns the addresses to probe: the configured and recorded ones that are not already
-    /// dialled for some member.
+    /// Returns the addresses at which to look for unreachable members: those in the configuration
+    /// or the membership, except any that this node already uses to reach a member.
     fn probe_addresses(&self, configured: &[String]) -> Vec<String> {
         let members = self.replica.members();
         if members.is_empty() {

@@ -14,7 +14,7 @@ use super::MembershipManager;
 use super::bootstrap::{JoinRequest, JoinResponse, fetch_status};
 use super::error::{ChangeError, MembershipError, WipedNode};
 use crate::model::NodeId;
-use crate::raft::common::retry::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::consensus::openraft_types::{Member, Raft};
 use crate::raft::peer_rpc::rpc_kind;
 
@@ -38,7 +38,8 @@ pub(crate) enum AdminCommand {
     TransferLeadership { to: Option<NodeId> },
 }
 
-/// The status of a command that was not rejected.
+/// The leader's response to an operator's membership command that it did not reject: done, or to be
+/// sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum CommandStatus {
     Done,
@@ -59,7 +60,8 @@ impl MembershipManager {
         }
         if let Err(error) = self.command(AdminCommand::Remove { id }).await {
             if drained {
-                // Fails only if the node is down, and a restart clears the drain flag anyway.
+                // The removal failed, so undo the drain. An error here can be ignored: it means
+                // that the node is down, and a restart ends the drain anyway.
                 let _ = self.drain(id, false).await;
             }
             return Err(error);
@@ -110,9 +112,9 @@ impl MembershipManager {
         }
     }
 
-    /// Waits briefly until the leader's change is visible on this node, because the caller will
-    /// read from here next. Times out only if this node is partitioned, which its status then
-    /// shows.
+    /// Waits briefly until `condition` shows that a change made by the leader has reached this
+    /// node, because the operator's next read will come here. Times out only if this node is
+    /// partitioned, which its status then shows.
     pub(super) async fn wait_visible(
         &self,
         condition: impl Fn(&MembershipManager) -> bool,
@@ -156,7 +158,8 @@ impl MembershipManager {
             if let AdminCommand::Replace { old, new } = &command
                 && self.replica.leader().is_some()
             {
-                // Catching up has no deadline as long as the new node responds.
+                // Keep waiting for the replacement node to catch up, without a deadline, as long as
+                // it responds.
                 self.wait_reachable(*old, new).await?;
                 retry = RetryTimer::start();
             }
@@ -186,11 +189,11 @@ impl MembershipManager {
         result.map_err(MembershipError::Remote)
     }
 
-    /// Waits until the new node of a replacement responds to a status request.
+    /// Waits until `new`, the node that is to replace `old`, responds to a status request.
     async fn wait_reachable(&self, old: NodeId, new: &JoinRequest) -> Result<(), MembershipError> {
         let retry = RetryTimer::start();
         while let Err(source) = fetch_status(&self.replica.peers, new.id, &new.peer).await {
-            // The node may be restarting.
+            // Retry for a while before giving up, because the new node may be restarting.
             if !retry.wait_to_retry(UNREACHABLE_TIMEOUT).await {
                 return Err(MembershipError::ReplacementUnreachable {
                     old,
@@ -427,7 +430,8 @@ impl MembershipManager {
         }
         let any_target = to.is_none();
         let to = to.or_else(|| self.transfer.successor());
-        // A slow target may have taken over by now. If not, the command is retried.
+        // If the requested node has not taken over yet, tell the caller to send the command again:
+        // the node may only be slow, and otherwise the retry repeats the transfer.
         Ok(match self.transfer_to(to).await? || any_target {
             true => CommandStatus::Done,
             false => CommandStatus::Transferred,

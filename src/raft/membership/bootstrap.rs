@@ -19,7 +19,8 @@ use crate::raft::peer_rpc::{CallError, PeerClient, rpc_kind};
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay between rounds of status requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Progress is logged once per this many rounds.
+/// While a node waits to form or join a cluster, it logs its progress once per this many rounds of
+/// status requests.
 const ROUNDS_PER_LOG: u32 = 50;
 
 /// A node's identity and known membership, available even before the cluster exists.
@@ -61,7 +62,7 @@ pub enum Origin {
 
 /// The result of bootstrapping or joining.
 pub(crate) enum BootstrapResult {
-    /// This node must write the first membership.
+    /// This node was chosen to initialise the new cluster by writing its first Raft membership.
     Initialize {
         cluster: u128,
         members: BTreeMap<NodeId, Member>,

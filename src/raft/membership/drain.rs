@@ -9,7 +9,8 @@ use crate::raft::peer_rpc::rpc_kind;
 
 /// How long to wait for a drain. The node keeps draining after the timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Extra time for a forwarded drain request, so that the drained node times out first.
+/// Added to the timeout of a drain request that is forwarded to another node, so that the node
+/// being drained times out before the sender does.
 const FORWARDING_GRACE: Duration = Duration::from_secs(1);
 
 impl MembershipManager {
@@ -90,8 +91,8 @@ impl MembershipManager {
         let mut applied = self.replica.apply_ctx.applied.subscribe();
         let is_own = |(owner, _): &(NodeId, u64)| *owner == self.ctx.node;
         while self.nodes.current_owners().await.iter().any(is_own) {
-            // Wait with a timeout, because a stalled node applies no entries and so is never
-            // notified.
+            // Wait for the next applied entry, but with a timeout, because a node whose disk or
+            // state machine is stuck applies no entries and would never wake up.
             let _ = tokio::time::timeout(self.ctx.timing.heartbeat(), applied.changed()).await;
         }
     }

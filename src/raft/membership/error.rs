@@ -11,10 +11,11 @@ use crate::raft::peer_rpc::CallError;
 /// openraft's error for a membership change.
 pub(super) type ChangeError = RaftError<Types, ClientWriteError<Types>>;
 
-/// The cluster knows a node under another incarnation.
+/// The cluster knows this node id with a different data directory, typically because the node's
+/// disk was wiped.
 ///
-/// Protocol 1 peers, including older releases, match on "a disk that was wiped must not vote", so
-/// that phrase must not change.
+/// Peers that speak version 1 of the peer protocol, including older releases, recognise this error
+/// by the phrase "a disk that was wiped must not vote", so that phrase must not change.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "node {0} is known with another data directory: a disk that was wiped must not vote under its \
@@ -116,7 +117,7 @@ pub(crate) enum DrainError {
     Timeout,
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The drained node failed with this message.
+    /// The node that was asked to drain returned this error message.
     #[error("{0}")]
     Remote(String),
 }

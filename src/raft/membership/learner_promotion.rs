@@ -17,15 +17,16 @@ use super::admin_commands::is_retryable;
 use super::bootstrap::{JoinRequest, JoinResponse};
 use super::error::MembershipError;
 use crate::model::NodeId;
-use crate::raft::common::retry::POLL_INTERVAL;
+use crate::raft::common::retry_until_deadline::POLL_INTERVAL;
+use crate::raft::consensus::local_replica_handle::acknowledged;
 use crate::raft::consensus::openraft_types::Raft;
-use crate::raft::consensus::replica::acknowledged;
 use crate::raft::peer_rpc::rpc_kind;
 
-/// A learner has caught up if it applies the leader's current log within this time. That bounds how
-/// long the quorum will wait for it.
+/// A learner counts as caught up if it applies everything in the leader's current log within this
+/// time. That limits how long commits can be delayed by waiting for it once it is a voter.
 const MAX_LAG: Duration = Duration::from_secs(1);
-/// How often a learner requests promotion, and the leader reminds it to.
+/// How often a learner asks the leader to make it a voter, and how often the leader reminds the
+/// learner to ask.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The nodes that are waiting to become voters.

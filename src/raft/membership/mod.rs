@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
-use super::consensus::replica::Replica;
+use super::consensus::local_replica_handle::Replica;
 use super::leader::leadership_transfer::LeadershipTransfer;
 use super::node_monitoring::Nodes;
 use super::peer_rpc::NodeIdentity;
@@ -71,8 +71,9 @@ impl MembershipManager {
         *self.me.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Persists the id of the cluster that this node has joined. Called before Raft starts; a node
-    /// that crashes in between bootstraps again and arrives at the same id.
+    /// Persists the id of the cluster that this node has joined. Called before Raft starts. If the
+    /// node crashes between this call and starting Raft, it repeats the bootstrap and arrives at
+    /// the same id.
     ///
     /// # Errors
     /// The identity file cannot be written.

@@ -14,13 +14,14 @@ use serde::Serialize;
 use super::quorum_recovery::BoxError;
 use crate::log::{EngineKind, Entry, Identity, LogEntryKind, LogFault, LogStore, SalvagedLog};
 use crate::model::{Batch, Level, NodeId};
-use crate::raft::common::store_dir::FsStoreDir;
+use crate::raft::common::store_directory_trait::FsStoreDir;
 use crate::raft::consensus::data_dir_consistency;
 use crate::raft::consensus::openraft_types::position;
-use crate::raft::consensus::snapshot_store::SnapshotStore;
+use crate::raft::consensus::stage_and_install_snapshots::SnapshotStore;
 use crate::state::{BackupEncoder, State};
 
-/// Log bytes replayed between two checkpoints, which bounds memory.
+/// While the log is replayed for a backup, a checkpoint is written after every this many bytes,
+/// which bounds memory use.
 const REPLAY_BYTES: usize = 8 << 20;
 
 /// The part of a node's log that a backup covers.
@@ -57,8 +58,9 @@ impl OfflineLog {
     }
 }
 
-/// Replays the log in `copy` into the store there, which leaves `copy` unfit to start a node. With
-/// `salvage`, the log and the identity may be missing, stale or corrupt.
+/// Builds a backup from `copy`, a copy of a stopped node's data directory, by replaying its log
+/// into its store. No node can be started from `copy` afterwards. With `salvage`, the log and the
+/// identity file may be missing, stale or corrupt.
 ///
 /// # Errors
 /// Files are missing, corrupt or from a newer version, or the disk is full.
@@ -91,7 +93,8 @@ pub fn backup_offline(
     let (mut last, mut next) = (checkpoint, first);
     loop {
         let entries = log.read(next)?;
-        // Entries of an older term were superseded by a snapshot just before the node stopped.
+        // Do not replay entries whose term is older than that of the last applied entry: a snapshot
+        // superseded them just before the node stopped.
         let continues = |entry: &Entry| last.is_none_or(|at| at.term <= entry.at.term);
         if !entries.first().is_some_and(continues) {
             break;

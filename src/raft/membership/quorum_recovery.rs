@@ -14,19 +14,20 @@ use openraft::Membership;
 
 use crate::log::{Identity, LogEntryKind, LogPosition, LogStore};
 use crate::model::{NodeId, decode, encode};
-use crate::raft::common::store_dir::FsStoreDir;
+use crate::raft::common::store_directory_trait::FsStoreDir;
 use crate::raft::consensus::openraft_types::{Member, Vote, VoteBytes, from_log, log_id, to_log};
-use crate::raft::consensus::snapshot_store::SnapshotStore;
+use crate::raft::consensus::stage_and_install_snapshots::SnapshotStore;
 use crate::raft::node_monitoring::heartbeat::REMOVED;
 
 /// Approximate bytes of log read at a time.
 const READ_BYTES: usize = 8 << 20;
 
-/// The log position and membership of a stopped node. Among survivors, the one with the highest
-/// `last` has lost the least.
+/// The log position and membership of a stopped node that survived the loss of a quorum. If several
+/// nodes survived, the one with the highest `last` has lost the fewest writes.
 #[derive(Clone, Debug)]
 pub struct Survivor {
-    /// The last log position, or the purge position if the log is empty.
+    /// The position of the last log entry or, if the log is empty, of the last entry that was
+    /// purged.
     pub last: LogPosition,
     /// The peer address of each member that the node knows.
     pub members: BTreeMap<NodeId, String>,

@@ -12,9 +12,9 @@ use openraft::{Membership, StoredMembership};
 use crate::calendar::Plan;
 use crate::log::{EngineKind, Identity, LogPosition, LogStore};
 use crate::model::{By, NodeId, Schedule, Time, encode};
-use crate::raft::common::store_dir::{FsStoreDir, StoreDir as _};
+use crate::raft::common::store_directory_trait::{FsStoreDir, StoreDir as _};
 use crate::raft::consensus::openraft_types::{CheckpointMetadata, Member, log_id};
-use crate::raft::consensus::snapshot_store::STORE_FILE;
+use crate::raft::consensus::stage_and_install_snapshots::STORE_FILE;
 use crate::state::{BackupHeader, BackupReader, Overdue, State};
 
 /// The new cluster's first term. Any value works, because nodes of the old cluster cannot connect.
@@ -27,7 +27,8 @@ pub struct RestoreSummary {
     pub overdue: BTreeMap<Arc<str>, Overdue>,
     /// The number of occurrences that each schedule has missed since the backup.
     pub missed: BTreeMap<Arc<str>, u64>,
-    /// Accepted and leased tasks by application.
+    /// For each application, the number of tasks that a receiver had accepted or a worker had
+    /// leased, but not finished, when the backup was taken.
     pub in_flight: BTreeMap<Arc<str>, u64>,
     /// The text of each metadata entry, by name.
     pub memos: BTreeMap<Arc<str>, Arc<str>>,
@@ -55,8 +56,8 @@ pub fn restore(
     if state.hash().to_string() != contents.state_hash {
         return Err("the backup is corrupt: its rows do not match its state hash".into());
     }
-    // Continue above the highest start counter (boot) in the backup, so that this node counts as a
-    // new owner of the shards.
+    // Shard assignments record how many times their owner had started (its boot number). Give this
+    // node a higher number than any in the backup, so that it counts as a new owner of the shards.
     let boots = state.shards().map(|(_, ownership)| ownership.boot);
     let boot = boots.max().unwrap_or_default();
     let reason = format!("restored from the backup of {}", contents.at);
@@ -91,7 +92,7 @@ pub fn restore(
     state.checkpoint_now(encode(&metadata))?;
     drop(state);
     store_dir.sync()?;
-    // The empty log continues from the checkpoint.
+    // Create an empty Raft log that starts right after the restored checkpoint.
     force_term(&LogStore::open(dir, EngineKind::Auto)?, at, Vec::new())?;
     let identity = Identity {
         cluster: cluster.max(1),

@@ -17,11 +17,12 @@ fn larger_offset(one: i64, other: i64) -> i64 {
 }
 
 impl Nodes {
-    /// Computes this node's clock skew from heartbeats no older than `fresh`. Returns `None` unless
-    /// a majority of the clocks is known.
+    /// Returns this node's clock skew in microseconds, computed from heartbeats no older than
+    /// `fresh`, or `None` unless the clocks of a majority are known.
     ///
-    /// Two clocks must be right: the raw system clock, which is reported to peers, and the filtered
-    /// clock that the node uses, which follows a jump only after a delay. Returns the larger error.
+    /// Checks two local clocks and returns the larger error: the raw system clock, which is
+    /// reported to peers, and the filtered clock that the node itself uses, which follows a jump of
+    /// the system clock only after a delay.
     pub(crate) fn measure_skew_us(&self, fresh: Duration) -> Option<i64> {
         let (now, voters) = (self.ctx.now(), self.replica.voters());
         let filter_lag = self.ctx.clock.wall_us() as i64 - self.ctx.clock.raw_us() as i64;

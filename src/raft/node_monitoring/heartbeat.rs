@@ -16,8 +16,8 @@ use crate::model::{Level, NodeId};
 use crate::raft::consensus::openraft_types::Member;
 use crate::raft::peer_rpc::{CallError, rpc_kind};
 
-/// Part of the fatal error of a removed node. The CLI matches it to exit with a distinct status,
-/// because restarting will not help.
+/// Text in the fatal error with which a node stops after being removed from its cluster. The CLI
+/// looks for it and exits with a distinct status, because restarting will not help.
 pub const REMOVED: &str = "is no longer a member of its cluster";
 /// How long a removed node keeps running to finish in-flight requests, which may include its own
 /// removal. It starts no attempts, because its lease is not renewed.
@@ -30,16 +30,16 @@ pub(super) const CONTROL_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct Heartbeat {
     pub(crate) report: NodeReport,
-    /// In a response: the sender's term if it is the leader and the requester is not a member;
-    /// otherwise 0.
+    /// Tells the requester that it was removed from the cluster. In a leader's response to a
+    /// non-member, this is the leader's term; otherwise it is 0.
     pub(crate) removed_in: u64,
     /// The sender's wall clock in microseconds.
     pub(crate) wall_us: u64,
     /// In a request: the sender wants a dispatch lease. In a response: the sender is the leader and
     /// has a quorum.
     pub(crate) wants_lease_or_leads: bool,
-    /// In a response: a lease is granted, based on a quorum that the leader confirmed this many
-    /// microseconds ago.
+    /// Set in a response that grants a dispatch lease: how many microseconds ago the leader last
+    /// confirmed its quorum. The lease counts from that moment.
     pub(crate) lease_age_us: Option<u64>,
 }
 
@@ -62,7 +62,8 @@ impl Nodes {
                 () = self.ctx.stop.cancelled() => return,
                 Some(id) = pings.next() => {
                     in_flight.remove(&id);
-                    // Evaluate once all peers have responded, or when the next round starts.
+                    // Postpone the checks of clock skew and state hashes until all peers have
+                    // responded or the next heartbeat round starts.
                     if !in_flight.is_empty() {
                         continue;
                     }
@@ -91,8 +92,9 @@ impl Nodes {
         }
     }
 
-    /// Treats a term's first applied entry as evidence that its leader has a quorum, unless the
-    /// entry was replayed from this node's own log.
+    /// Records the leader of a new term as alive once the term's first log entry is applied,
+    /// because committing it took a quorum. An entry replayed from this node's own log at startup
+    /// does not count.
     fn record_new_leader(&self) {
         let new = self.replica.applied() > self.replica.index_at_startup();
         if let Some(leader) = self.replica.leader().filter(|_| new) {
@@ -100,7 +102,8 @@ impl Nodes {
         }
     }
 
-    /// Pings each peer that has no ping in flight, so that a hanging peer delays no other lease.
+    /// Sends a heartbeat to each peer that has none outstanding. They run concurrently, so a peer
+    /// that hangs does not delay the dispatch lease renewal that the leader's response carries.
     fn ping_all(
         self: &Arc<Self>,
         in_flight: &mut BTreeSet<NodeId>,
@@ -111,8 +114,8 @@ impl Nodes {
             if id != self.ctx.node && in_flight.insert(id) {
                 let nodes = self.clone();
                 let ping = async move {
-                    // A response that takes longer than a lease is useless, because the lease is
-                    // counted from the request.
+                    // Time out after the length of a dispatch lease. A lease counts from the
+                    // request, so one granted in a later response would already have expired.
                     let timeout = nodes.ctx.timing.owner_lease();
                     nodes.ping(id, member, timeout).await;
                     id

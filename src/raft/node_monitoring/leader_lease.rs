@@ -1,5 +1,6 @@
-//! Derives the leader's own lease from Raft's quorum acknowledgements. Every lease granted to an
-//! owner is based on the same quorum time.
+//! The leader lease: the period after a quorum's acknowledgement in which no other leader can
+//! exist. The dispatch leases that the leader grants to shard owners count from the same
+//! acknowledgement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,17 +8,18 @@ use tokio::time::Instant;
 
 use super::Nodes;
 
-/// Renewals per lease length: enough that one late renewal is harmless, few enough that an idle
-/// node can sleep.
+/// How many times the leader renews its lease within one lease duration: often enough that one late
+/// renewal is harmless, rarely enough that an idle node can sleep.
 const RENEWALS_PER_LEASE: u32 = 10;
-/// The machine was suspended if the clock that counts suspended time gains this much on the clock
-/// that does not.
+/// The machine is taken to have been suspended if the clock that keeps running during suspension
+/// advances this much more than the clock that stops.
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(25);
 
 impl Nodes {
-    /// Renews the leader's lease until shutdown. Nothing is renewed while the clock is skewed, or
-    /// from an acknowledgement that predates a suspension, because openraft would understate its
-    /// age.
+    /// Keeps renewing the leader lease from Raft's quorum acknowledgements, until shutdown. Skips
+    /// renewal while this node's clock is skewed. Also ignores acknowledgements from before the
+    /// machine was suspended, because openraft's clock stops during suspension and makes them look
+    /// too recent.
     pub(crate) async fn renew_leader_lease(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(self.ctx.timing.owner_lease() / RENEWALS_PER_LEASE);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -44,7 +46,8 @@ impl Nodes {
         }
     }
 
-    /// Renews the lease immediately on becoming leader, so that owners can be granted leases.
+    /// Renews the leader lease as soon as this node becomes leader, so that it can grant dispatch
+    /// leases to shard owners without delay.
     pub(crate) fn start_leases(&self) {
         self.became_leader.notify_one();
     }
@@ -52,7 +55,8 @@ impl Nodes {
     /// Returns the time since a quorum last acknowledged this leader, by openraft's clock.
     fn quorum_age(&self) -> Option<Duration> {
         #[allow(clippy::disallowed_methods)]
-        // Polled, so a stale value is corrected at the next tick.
+        // It does not matter if these Raft metrics are slightly stale, because they are read again
+        // at the next renewal.
         let leader = self.replica.raft()?.as_leader().ok()?;
         if self.replica.voters() == [self.ctx.node] {
             return Some(Duration::ZERO);
@@ -63,8 +67,9 @@ impl Nodes {
     }
 }
 
-/// Detects machine suspension by comparing a clock that stops during it with one that does not. The
-/// former understates the age of anything before a suspension.
+/// Detects that the machine was suspended, by comparing a clock that stops during suspension with
+/// one that keeps running. This matters because, by the clock that stops, events from before a
+/// suspension look more recent than they are.
 struct SuspendDetector {
     started: Instant,
     steady_started: Duration,

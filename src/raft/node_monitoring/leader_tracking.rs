@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::Nodes;
 use crate::model::NodeId;
 
-/// A node whose state lags by more than this is catching up. Requests to it would have to wait
-/// longer than a read barrier does.
+/// A node whose state is further behind the leader's than this reports that it is still catching
+/// up. Requests to it would have to wait longer than a linearizable read is allowed to.
 const MAX_LAG: Duration = Duration::from_secs(5);
 
 /// Why nothing can be committed at present.
@@ -49,10 +49,10 @@ struct Inner {
     leader: Option<(NodeId, Duration)>,
     /// The reason for the latest rejection by a peer since a leader was last seen.
     rejection: Option<String>,
-    /// The catch-up target: the leader's applied index and when it was reported. Replaced only once
-    /// reached.
+    /// The log index that this node must apply to count as caught up (the leader's applied index),
+    /// and when the leader reported it. A newer index replaces it only once it has been reached.
     target: Option<(u64, Duration)>,
-    /// Whether this node has reached a catch-up target since it started.
+    /// Whether this node has caught up with the leader at least once since it started.
     caught_up_once: bool,
 }
 
@@ -73,7 +73,8 @@ impl LeaderTracker {
         self.lock().rejection = Some(reason.into());
     }
 
-    /// Updates the catch-up target from the leader's and this node's applied indexes.
+    /// Records how far the leader and this node have applied the log. If this node has reached the
+    /// index that it was catching up to, the leader's current index becomes the next one.
     pub(super) fn record_progress(&self, leader_applied: u64, applied: u64, now: Duration) {
         let mut inner = self.lock();
         match inner.target {

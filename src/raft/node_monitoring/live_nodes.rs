@@ -1,4 +1,5 @@
-//! The nodes that are available to run remote attempts, used for placement.
+//! Lists the nodes that are available to deliver task attempts, so that a shard's owner can choose
+//! where an attempt runs.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +7,15 @@ use super::Nodes;
 use crate::model::NodeId;
 use crate::raft::common::executor_hooks::HandlerNames;
 
-/// A node that can accept remote attempts.
+/// A node that is available to deliver task attempts on behalf of other nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LiveNode {
     pub node: NodeId,
-    /// Executor utilisation, from 0 to 1.
+    /// The number of task attempts running on the node divided by its capacity, from 0 to 1.
     pub load: f64,
     pub labels: BTreeMap<String, String>,
-    /// Names of the handlers registered by the embedding program.
+    /// Names of the in-process task handlers on this node, registered by the program that embeds
+    /// horolog as a library.
     pub handlers: HandlerNames,
 }
 
@@ -21,13 +23,13 @@ pub struct LiveNode {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LiveNodes {
     pub leader: Option<NodeId>,
-    /// This node, and the peers that responded within the lease and are not draining, ordered by
-    /// id.
+    /// This node, plus every peer that is not draining and has responded to a heartbeat within the
+    /// length of a dispatch lease. Ordered by id.
     pub live: Vec<LiveNode>,
 }
 
 impl Nodes {
-    /// Returns the leader and the nodes available for placement.
+    /// Returns the leader and the nodes that are available to deliver task attempts.
     pub(crate) fn live_nodes(&self) -> LiveNodes {
         let (now, lease) = (self.ctx.now(), self.ctx.timing.owner_lease());
         let live_node = |node: NodeId| {

@@ -2,31 +2,31 @@
 //! dispatch leases.
 //!
 //! ```text
-//! heartbeat.rs           pings every peer
-//! status_report.rs       the status report in each heartbeat, and the registry of reports
-//! timing_and_stalls.rs   each peer's timing profile and stall state
-//! clock_skew.rs          detects a skewed local clock
-//! up_down_logging.rs     logs peers that go down and come back
-//! leader_tracking.rs     whether a leader is alive and this node has caught up
-//! dispatch_lease.rs      dispatch leases granted to owners
-//! leader_lease.rs        the leader's own lease, based on quorum acknowledgements
-//! peer_authorization.rs  which requests non-members may make
-//! stale_data_dir.rs      detects a data directory that was rolled back
-//! live_nodes.rs          the nodes available for remote attempts
-//! shard_owners.rs        shard owners, also on a stalled node
+//! heartbeat.rs               pings every peer
+//! status_report.rs           the status report in each heartbeat, and the registry of reports
+//! peer_timing_and_stalls.rs  each peer's timing profile and stall state
+//! clock_skew.rs              detects a skewed local clock
+//! up_down_logging.rs         logs peers that go down and come back
+//! leader_tracking.rs         whether a leader is alive and this node has caught up
+//! shard_owner_leases.rs      dispatch leases granted to owners
+//! leader_lease.rs            the leader's own lease, based on quorum acknowledgements
+//! peer_authorization.rs      which requests non-members may make
+//! stale_data_dir.rs          detects a data directory that was rolled back
+//! live_nodes.rs              the nodes available for remote attempts
+//! shard_ownership_view.rs    shard owners, also on a stalled node
 //! ```
 
 pub(crate) mod clock_skew;
-pub(crate) mod dispatch_lease;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_lease;
 pub(crate) mod leader_tracking;
 pub(crate) mod live_nodes;
 pub(crate) mod peer_authorization;
-mod shard_owners;
+pub(crate) mod peer_timing_and_stalls;
+pub(crate) mod shard_owner_leases;
+mod shard_ownership_view;
 pub(crate) mod stale_data_dir;
 pub(crate) mod status_report;
-pub(crate) mod timing_and_stalls;
 pub(crate) mod up_down_logging;
 
 use std::collections::BTreeMap;
@@ -40,14 +40,14 @@ use crate::model::limits::HASHES_KEPT;
 use crate::raft::common::executor_hooks::{ExecutorHooks, HandlerNames};
 use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
-use crate::raft::consensus::replica::Replica;
+use crate::raft::consensus::local_replica_handle::Replica;
 use crate::raft::proposal::proposer::Proposer;
 
-use dispatch_lease::Leases;
 use leader_tracking::LeaderTracker;
+use peer_timing_and_stalls::PeerProfiles;
+use shard_owner_leases::Leases;
 use stale_data_dir::StaleCheck;
 use status_report::{NodeReport, PeerRegistry};
-use timing_and_stalls::PeerProfiles;
 
 /// This node's knowledge of its peers, maintained by heartbeats.
 pub(crate) struct Nodes {
@@ -72,7 +72,7 @@ pub(crate) struct Nodes {
     skew_us: AtomicI64,
     /// Requests an immediate heartbeat round.
     heartbeat_now: Notify,
-    /// Wakes the lease loop when this node becomes the leader.
+    /// Wakes the loop that renews the leader lease, when this node becomes the leader.
     became_leader: Notify,
 }
 
@@ -106,7 +106,8 @@ impl Nodes {
         }
     }
 
-    /// Builds this node's status report, with all retained state hashes if `all` is set.
+    /// Builds the status report that this node sends to peers. With `all`, it includes every recent
+    /// hash of the state that the node still has, for comparison between replicas.
     pub(crate) fn report(&self, all: bool) -> NodeReport {
         let kept = if all { HASHES_KEPT } else { 3 };
         let (applied, mut hashes) = self.replica.state.read(|state| {
@@ -119,8 +120,8 @@ impl Nodes {
         });
         let surplus = hashes.len().saturating_sub(kept + usize::from(all));
         hashes.drain(..surplus);
-        // Report only entries whose effects have reached the executor, because leases are granted
-        // on this index.
+        // Report an entry as applied only once the executor has received its changes, because the
+        // leader relies on this index when it grants a dispatch lease.
         let applied = applied.min(self.replica.applied());
         // Report only fsynced entries, because peers use this index to detect a data directory that
         // was rolled back.

@@ -21,7 +21,8 @@ pub(crate) enum CallerStatus {
 }
 
 impl CallerStatus {
-    /// Returns whether such a caller may make requests of this kind.
+    /// Returns whether a peer with this membership status may make RPC requests of the given
+    /// `kind`.
     pub(crate) fn allows(self, kind: u8) -> bool {
         match kind {
             rpc_kind::STATUS | rpc_kind::JOIN => true,
@@ -54,7 +55,8 @@ impl Nodes {
         let (now, last_append_us) = (self.ctx.now(), self.last_append_us.load(Ordering::SeqCst));
         let since_us = (now.as_micros() as u64).saturating_sub(last_append_us);
         let has_leader = last_append_us > 0 && since_us < longest.as_micros() as u64;
-        // Use the lease, because a partitioned leader believes that it leads indefinitely.
+        // Judge leadership by the leader lease rather than by Raft's role, because a partitioned
+        // leader believes indefinitely that it still leads.
         let is_leader = self.leases.is_valid(now, self.ctx.timing);
         let removed = &self.replica.apply_ctx.removed;
         match has_leader || is_leader || removed.contains((hello.from, hello.incarnation)) {

@@ -28,11 +28,12 @@ use super::heartbeat::CONTROL_TIMEOUT;
 use super::status_report::NodeReport;
 use crate::log::Identity;
 use crate::model::{Boot, Level, NodeId};
+use crate::raft::consensus::local_replica_handle::acknowledged;
 use crate::raft::consensus::openraft_types::Member;
-use crate::raft::consensus::replica::acknowledged;
 use crate::raft::peer_rpc::{CallError, rpc_kind};
 
-/// The furthest point that a data directory is known to have reached.
+/// How far a node's data directory is known to have progressed, in process starts and log entries.
+/// A directory that is later found behind this point has been rolled back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct HighWaterMark {
     /// The directory's boot counter: how many times a process has started on it.
@@ -56,25 +57,29 @@ impl HighWaterMark {
     }
 }
 
-/// The high-water mark that this node keeps for one peer.
+/// The furthest progress that this node has seen one peer's data directory make, kept to detect a
+/// rollback of that directory.
 struct PeerMark {
-    /// The id of the peer's data directory. If it changes, the high-water mark starts afresh.
+    /// The random id of the peer's data directory. If it changes, the peer has a new directory, and
+    /// the progress recorded for the old one is discarded.
     incarnation: u128,
     mark: HighWaterMark,
     sent: Option<SentMark>,
 }
 
-/// The last high-water mark sent to a peer, and which of the peer's processes received it.
+/// Records that a peer has been sent its high-water mark (the furthest progress seen of its data
+/// directory), and which run of the peer's process received it.
 struct SentMark {
     boot: Boot,
-    /// The peer's applied index when the high-water mark was sent, or a later one.
+    /// The peer's applied log index, as of sending it its high-water mark or as of a later
+    /// heartbeat. Used to notice that the peer is making no progress.
     applied: u64,
-    /// The boot counter in the high-water mark that was sent.
+    /// The count of process starts (boot counter) in the high-water mark that was sent to the peer.
     mark_boot: Boot,
 }
 
-/// The high-water marks that this node records for its peers, and the progress of the check of its
-/// own data directory.
+/// State for detecting data directories that were rolled back: the furthest progress seen of each
+/// peer's directory, and which peers have confirmed this node's own.
 #[derive(Default)]
 pub(crate) struct StaleCheck {
     peers: Mutex<BTreeMap<NodeId, PeerMark>>,
@@ -84,7 +89,8 @@ pub(crate) struct StaleCheck {
     /// Peers whose record of this node's progress shows that its data directory was not rolled
     /// back.
     confirmed_by: Mutex<BTreeSet<NodeId>>,
-    /// A peer has proved the directory stale, and the node is stopping.
+    /// Set when a peer has proved that this node's data directory was rolled back to an older copy.
+    /// The node is then stopping.
     is_stale: AtomicBool,
 }
 
@@ -93,21 +99,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl StaleCheck {
-    /// Makes this node distrust each peer until that peer has sent its high-water mark for this
-    /// node.
+    /// From now on, this node neither votes for a peer nor accepts its entries until that peer has
+    /// confirmed that this node's data directory was not rolled back.
     fn require(&self) {
         self.required.store(true, Ordering::SeqCst);
     }
 
-    /// Advances a peer's high-water mark from its report and from `logged_boot`, its boot counter
-    /// in the log. Returns the mark if the peer has yet to receive it.
+    /// Updates the furthest progress seen of a peer's data directory (its high-water mark), from
+    /// the peer's status report and from `logged_boot`, the peer's count of process starts as
+    /// recorded in the Raft log. Returns the mark if it still has to be sent to the peer.
     fn observe(
         &self,
         incarnation: u128,
         report: &NodeReport,
         logged_boot: Boot,
     ) -> Option<HighWaterMark> {
-        // Older releases report indexes that may not be durable.
+        // Ignore the log index reported by older releases, because they may report entries that are
+        // not fsynced yet.
         let index = match report.level >= Level::GUARDED {
             true => report.applied,
             false => 0,
@@ -148,9 +156,10 @@ impl StaleCheck {
         }
     }
 
-    /// Sends the high-water mark again to a peer that lags and has applied nothing since its last
-    /// heartbeat. A stale copy of the peer that starts between two heartbeats has the same boot
-    /// counter as the process that received the mark, and would otherwise wait for it forever.
+    /// Arranges to resend a peer's high-water mark (the furthest progress seen of its data
+    /// directory) if the peer lags and has applied nothing since its last heartbeat. The peer may
+    /// have been restarted from an older copy between two heartbeats. It would then have the same
+    /// start count as the process that received the mark, and would wait for the mark forever.
     fn repeat_if_stuck(&self, report: &NodeReport, local_applied: u64) {
         if report.applied < local_applied
             && report.level >= Level::SAFETY
@@ -160,16 +169,17 @@ impl StaleCheck {
         }
     }
 
-    /// Forgets that an unreachable peer received its high-water mark, because it may come back as
-    /// another process.
+    /// Arranges to resend an unreachable peer's high-water mark (the furthest progress seen of its
+    /// data directory), because the peer may restart and need it again.
     pub(super) fn mark_unreachable(&self, node: NodeId) {
         if let Some(peer) = lock(&self.peers).get_mut(&node) {
             peer.sent = None;
         }
     }
 
-    /// Trusts a peer that has sent its high-water mark for this node, or whose release does not
-    /// send one.
+    /// Allows this node to vote for `node` and accept its entries. Called once that peer has
+    /// confirmed that this node's data directory was not rolled back, or if the peer's release
+    /// cannot check that.
     pub(super) fn confirm(&self, node: NodeId) {
         lock(&self.confirmed_by).insert(node);
     }
@@ -183,8 +193,9 @@ impl StaleCheck {
 }
 
 impl Nodes {
-    /// For a node that starts with existing data: requires peers to confirm that the data is not
-    /// stale, and withholds votes until any earlier lease has expired.
+    /// Called when a node starts with existing data. Requires peers to confirm that the data was
+    /// not rolled back to an older copy, and withholds votes until any lease from before the
+    /// restart has expired.
     pub(crate) fn require_stale_check(&self) {
         self.hold_votes();
         self.stale_check.require();
@@ -195,7 +206,9 @@ impl Nodes {
         self.stale_check.trusts(node)
     }
 
-    /// Sends a peer its high-water mark, once per boot of that peer.
+    /// Tells a peer the furthest progress that this node has seen of its data directory (its
+    /// high-water mark), so that the peer can detect a rollback. Sent once after each start of the
+    /// peer.
     pub(super) async fn send_high_water_mark(&self, member: &Member, report: &NodeReport) {
         // While a cluster bootstraps, a peer without the membership sends no heartbeats. Waiting for
         // its report would keep a restarted first node from ever being elected.
@@ -224,7 +237,8 @@ impl Nodes {
         let result = peers
             .request(to, rpc_kind::HIGH_WATER_MARK, &mark, CONTROL_TIMEOUT)
             .await;
-        // Older releases do not implement the request.
+        // An error response counts as delivered, because it comes from an older release that does
+        // not implement this request.
         if matches!(result, Ok(()) | Err(CallError::Failed { .. })) {
             self.stale_check.record_sent(report, mark);
         }
@@ -238,9 +252,10 @@ impl Nodes {
         Some(acknowledged(&metrics, follower)?.min(metrics.last_applied?.index()))
     }
 
-    /// Checks this node's data directory against the high-water mark sent by peer `by`, and fails
-    /// the node if the directory is stale. The boot counter is rolled back first, so that repeated
-    /// restarts cannot catch up with the mark.
+    /// Stops this node if its data directory is behind `mark`, the furthest progress that peer `by`
+    /// has seen it make, because the directory must have been rolled back. Before stopping, undoes
+    /// this start's increment of the boot counter, so that repeated restarts cannot raise the
+    /// counter until the check passes.
     pub(crate) fn check_high_water_mark(&self, by: NodeId, mark: HighWaterMark) {
         let actual = HighWaterMark {
             boot: self.ctx.boot,
@@ -283,8 +298,8 @@ impl Nodes {
         ));
     }
 
-    /// Returns whether a majority of the voters has confirmed this node's directory, so that it may
-    /// stand for election.
+    /// Returns whether a majority of the voters has confirmed that this node's data directory was
+    /// not rolled back. Only then may it stand for election.
     pub(super) fn is_confirmed_by_majority(&self) -> bool {
         let voters = self.replica.voters();
         if voters.is_empty() {

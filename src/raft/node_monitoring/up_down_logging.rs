@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Nodes;
 use crate::model::NodeId;
 
-/// The last logged liveness of each member.
+/// Remembers whether each member was last logged as up or down, so that only changes are logged.
 #[derive(Default)]
 pub(crate) struct LivenessLog(BTreeMap<NodeId, Liveness>);
 

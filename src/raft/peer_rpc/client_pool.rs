@@ -31,8 +31,9 @@ pub(crate) struct PeerClient {
 struct PeerAddress {
     /// The address in the membership.
     recorded: String,
-    /// The address at which the member was actually found. If all nodes move at once, there is no
-    /// leader to update the membership.
+    /// The address at which probing found the member, used instead of the one in the membership.
+    /// Needed when all nodes change address at once, because there is then no leader to update the
+    /// membership.
     discovered: Option<String>,
 }
 

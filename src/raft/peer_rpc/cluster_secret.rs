@@ -11,8 +11,9 @@ use crate::model::NodeId;
 /// Maximum number of values in the cluster secret. Each enlarges the handshake, and a rotation
 /// needs only two.
 pub(super) const SECRET_VALUES_MAX: usize = 4;
-/// Maximum number of protocol 1 dialers for which the next key to try is remembered. When it is
-/// exceeded, all restart at the first key.
+/// With version 1 of the peer protocol, this node must guess which value of the secret a connecting
+/// peer knows, and remembers its next guess per peer. This limits how many peers are remembered;
+/// beyond it, all guesses restart at the first value.
 const MAX_LEGACY_DIALERS: usize = 256;
 
 /// The key derived from one value of the secret, or `None` if no secret is configured.
@@ -20,7 +21,8 @@ const MAX_LEGACY_DIALERS: usize = 256;
 pub(super) struct SecretKey(Option<[u8; 32]>);
 
 impl SecretKey {
-    /// Computes a MAC over the handshake transcript, so that the proof cannot be reused elsewhere.
+    /// Computes the MAC that proves knowledge of the secret to a peer. It covers `parts`, the
+    /// handshake's messages, so it cannot be reused in another handshake.
     pub(super) fn proof(&self, parts: &[&[u8]]) -> [u8; 32] {
         let Some(key) = &self.0 else { return [0; 32] };
         let mut hasher = blake3::Hasher::new_keyed(key);
@@ -36,14 +38,16 @@ impl SecretKey {
     }
 }
 
-/// The keys of the cluster secret. Clones share them.
+/// The secret with which nodes authenticate each other, held as one derived key per value (there
+/// are several during a rotation). Clones share the keys.
 #[derive(Clone)]
 pub(crate) struct ClusterSecret(Arc<Inner>);
 
 struct Inner {
     /// One key per value of the secret. Never empty.
     keys: RwLock<Arc<[SecretKey]>>,
-    /// The number of failed handshakes per protocol 1 dialer, which selects the key to try next.
+    /// The number of failed handshakes of each peer that connects with version 1 of the peer
+    /// protocol. It selects which of the secret's keys to try with that peer next.
     legacy_failures: Mutex<BTreeMap<NodeId, usize>>,
     require_signing: Arc<AtomicBool>,
 }
@@ -55,13 +59,13 @@ impl Default for ClusterSecret {
 }
 
 impl ClusterSecret {
-    /// Parses whitespace-separated values.
+    /// Creates the secret from `text`, which lists its accepted values separated by whitespace.
     pub(crate) fn new(text: Option<&str>) -> ClusterSecret {
         ClusterSecret::require_signing(text, Arc::default())
     }
 
-    /// Like [`ClusterSecret::new`], but rejects peers that do not sign once `required` is
-    /// set.
+    /// Like [`ClusterSecret::new`], but once `required` is set, the handshake rejects peers that do
+    /// not sign their messages.
     pub(crate) fn require_signing(text: Option<&str>, required: Arc<AtomicBool>) -> ClusterSecret {
         let keys = text.and_then(derive_keys);
         ClusterSecret(Arc::new(Inner {
@@ -89,15 +93,17 @@ impl ClusterSecret {
         keys.clone()
     }
 
-    /// Returns the key that produced `proof`, if any.
+    /// Returns the key, among those of the cluster secret, with which a peer computed `proof` over
+    /// the handshake messages `parts`, or `None` if no key matches.
     pub(super) fn find_key(&self, proof: &[u8; 32], parts: &[&[u8]]) -> Option<SecretKey> {
         let keys = self.keys();
         let matches_proof = |key: &&SecretKey| bool::from(key.proof(parts).ct_eq(proof));
         keys.iter().find(matches_proof).copied()
     }
 
-    /// Returns the key to try with a protocol 1 dialer. In that protocol the acceptor proves the
-    /// secret first, so it has to guess which value the dialer knows.
+    /// Returns the key to try with a peer that connects using version 1 of the peer protocol. In
+    /// that version the accepting node proves the secret first, so it has to guess which of the
+    /// secret's values the peer knows.
     pub(super) fn legacy_key(&self, dialer: NodeId) -> SecretKey {
         let keys = self.keys();
         let legacy_failures = self
@@ -108,7 +114,9 @@ impl ClusterSecret {
         keys[legacy_failures.get(&dialer).unwrap_or(&0) % keys.len()]
     }
 
-    /// Advances to the next key after a legacy dialer disconnected or proved another value.
+    /// Switches to the next value of the secret for a peer that uses version 1 of the peer
+    /// protocol. Called when the last guess failed: the peer disconnected or proved a different
+    /// value.
     pub(super) fn advance_legacy_key(&self, dialer: NodeId) {
         let mut legacy_failures = self
             .0

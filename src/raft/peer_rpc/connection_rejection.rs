@@ -1,4 +1,5 @@
-//! Peer rejections, and rate-limited logging of them, because rejected peers keep redialling.
+//! The error for a rejected peer connection, and its logging, which is rate-limited because
+//! rejected peers keep reconnecting.
 
 use bincode::{Decode, Encode};
 use std::collections::BTreeMap;

@@ -14,8 +14,8 @@ pub(crate) const FAILED: u8 = 254;
 
 /// The integrity check for frames. Each direction of a connection has its own.
 pub(crate) enum FrameMac {
-    /// A checksum, which detects corruption but not tampering. Used during the handshake and by
-    /// protocol 1.
+    /// A checksum, which detects corruption but not tampering. Used during the handshake, and for
+    /// all frames in version 1 of the peer protocol.
     Checksum,
     /// A keyed hash of the frame and its sequence number, so that an intermediary cannot forge,
     /// alter, drop or replay frames.
@@ -33,7 +33,8 @@ impl FrameMac {
         }
     }
 
-    /// Computes the tag of the next frame. A checksum uses only the first four bytes.
+    /// Computes the signature or checksum of `frame`, the next frame in this direction of the
+    /// connection. A checksum fills only the first four bytes of the result.
     fn next_tag(&mut self, frame: &Frame) -> [u8; SIGNATURE_BYTES] {
         let mut head = [0; ID_AND_KIND_BYTES];
         head[..8].copy_from_slice(&frame.id.to_le_bytes());

@@ -16,10 +16,11 @@ use super::frame::{Frame, FrameMac};
 use super::{Duplex, legacy_handshake, signed_handshake};
 use crate::model::{NodeId, decode, encode};
 
-/// The version number that the handshake announces. It stays 1 in protocol 2 as well, because older
-/// nodes reject any other.
+/// The version number sent in the handshake. It stays 1 even in version 2 of the peer protocol,
+/// because older nodes reject any other number; [`SIGNING_FLAG`] tells the two versions apart.
 const VERSION: u16 = 1;
-/// Flag in [`Hello`]'s class byte: the dialer signs frames. Protocol 1 ignores that byte.
+/// Set in the connection-class byte of [`Hello`] if the connecting node signs its frames. Nodes
+/// that speak only version 1 of the peer protocol ignore that byte.
 const SIGNING_FLAG: u8 = 0x80;
 /// Maximum size of a frame from an unauthenticated peer.
 const MAX_HANDSHAKE_BYTES: usize = 768;
@@ -35,13 +36,14 @@ pub(crate) struct NodeIdentity {
     pub(crate) incarnation: u128,
 }
 
-/// The dialer's first message.
+/// The first message of the peer handshake, in which the connecting node (the dialer) identifies
+/// itself.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct Hello {
     pub(super) version: u16,
     pub(crate) cluster: u128,
     pub(crate) from: NodeId,
-    /// The expected acceptor, or 0 for any node.
+    /// The id of the node that the sender means to reach, or 0 for any node.
     pub(crate) to: NodeId,
     pub(crate) incarnation: u128,
     class: u8,
@@ -94,8 +96,8 @@ pub(crate) struct FrameMacs {
     pub(super) inbound: FrameMac,
 }
 
-/// The identity that a dialer expects: the dialled node (0 for any) and the node named in the
-/// certificate.
+/// Who the connecting node expects at the other end: the id of the node that it dialled (0 for
+/// any), and the id in the peer's TLS certificate, if there is one.
 #[derive(Clone, Copy)]
 pub(super) struct ExpectedPeer {
     pub(super) to: NodeId,
@@ -239,7 +241,8 @@ pub(crate) async fn accept(
     Ok((hello, macs))
 }
 
-/// Sends a plain-text rejection, which both protocols understand.
+/// Tells the connecting peer that it is rejected, as plain text, which both versions of the peer
+/// protocol understand.
 pub(super) async fn reject(stream: &mut dyn Duplex, reason: &str) -> io::Result<()> {
     write_frame(stream, REJECTED, reason.into()).await
 }

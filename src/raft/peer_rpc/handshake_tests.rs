@@ -24,14 +24,16 @@ fn secret(text: &str) -> ClusterSecret {
     ClusterSecret::new(Some(text).filter(|text| !text.is_empty()))
 }
 
-/// Returns a secret that requires signing, as at feature level 3 and above.
+/// Returns a cluster secret that rejects peers that do not sign their frames, as in a cluster at
+/// feature level 3 or above.
 fn signing_only(text: &str) -> ClusterSecret {
     ClusterSecret::require_signing(Some(text), Arc::new(AtomicBool::new(true)))
 }
 
 type HandshakeResults = (io::Result<FrameMacs>, io::Result<(Hello, FrameMacs)>);
 
-/// Node 1 dials node 2.
+/// Runs a handshake in which node 1 connects to node 2, each with its own secret, and returns both
+/// sides' results.
 async fn connect(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeResults {
     let (mut a, mut b) = duplex(4096);
     tokio::join!(
@@ -40,7 +42,8 @@ async fn connect(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeR
     )
 }
 
-/// Node 1, using protocol 1, dials node 2.
+/// Runs a handshake in which node 1, which speaks the old peer protocol (version 1), connects to
+/// node 2.
 async fn connect_from_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeResults {
     let (mut a, mut b) = duplex(4096);
     let old = async move {
@@ -58,7 +61,8 @@ async fn connect_from_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -
     })
 }
 
-/// Node 1 dials node 2, which uses protocol 1.
+/// Runs a handshake in which node 1 connects to node 2, which speaks the old peer protocol (version
+/// 1).
 async fn connect_to_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> HandshakeResults {
     let (mut a, mut b) = duplex(4096);
     let old = async move {
@@ -140,8 +144,9 @@ async fn secret_can_be_reloaded() {
     );
 }
 
-/// A protocol 1 node knows only one value of the cluster secret. An acceptor that has several finds
-/// the shared one within a few tries.
+/// A node that speaks version 1 of the peer protocol knows only one value of the cluster secret.
+/// When it connects to a node that has several values, that node finds the shared one within a few
+/// tries.
 #[tokio::test]
 async fn legacy_peer_connects_with_any_shared_value() {
     for (old, new) in [("s", "s"), ("s", "t s"), ("s", "t u s")] {
@@ -185,8 +190,9 @@ async fn rejects_legacy_peer_once_signing_is_required() {
     assert!(error_text(dialled).contains("newer version") && accepted.is_err());
 }
 
-/// An authenticated acceptor's rejection arrives with both its text and its `wiped` flag, which
-/// says that the dialer's data directory was replaced.
+/// When a node that has proved the cluster secret rejects a connection, the connecting node
+/// receives both the reason and the `wiped` flag, which says that its data directory was replaced.
+/// An unauthenticated node cannot set that flag.
 #[tokio::test]
 async fn only_authenticated_rejection_carries_wiped_flag() {
     let (mut a, mut b) = duplex(4096);
@@ -230,7 +236,7 @@ fn sample_frame() -> Frame {
 
 /// Relays bytes in both directions until one side closes, like a man in the middle.
 async fn relay(mut one: DuplexStream, mut other: DuplexStream) {
-    // Ends when either connection closes.
+    // The copy ends when either connection closes; its result does not matter.
     let _ = tokio::io::copy_bidirectional(&mut one, &mut other).await;
 }
 
@@ -300,7 +306,8 @@ async fn the_dialer_proves_first() {
     let remaining = async {
         let rejected = dial(&mut a, node(1), (2, None), 1, &stranger).await;
         assert!(error_text(rejected).contains("secrets differ"));
-        // Nothing follows the rejection.
+        // The accepting node must send nothing after the rejection, in particular no proof of the
+        // secret.
         let mut rest = Vec::new();
         tokio::io::AsyncReadExt::read_to_end(&mut a, &mut rest)
             .await

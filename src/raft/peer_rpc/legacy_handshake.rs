@@ -1,6 +1,6 @@
-//! Peer protocol 1, kept for rolling upgrades. The acceptor proves the secret first, and frames
-//! carry only a checksum. It is disabled once every member signs and the cluster reaches
-//! `Level::GUARDED`.
+//! The handshake of version 1 of the peer protocol, kept for rolling upgrades. The accepting node
+//! proves the cluster secret first, and frames carry only a checksum. It is disabled once every
+//! member signs its frames and the cluster reaches the feature level `Level::GUARDED`.
 
 use bincode::{Decode, Encode};
 use std::io;
@@ -100,7 +100,8 @@ pub(super) fn parse_rejection(frame: &Frame) -> Option<PeerRejection> {
     let is_rejection = frame.kind == REJECTED;
     is_rejection.then(|| {
         let reason = sanitize(&frame.body);
-        // Protocol 1 has no `wiped` flag, so match the text of `wiped_message`.
+        // This protocol version has no flag for "your data directory was wiped", so recognise that
+        // case by a phrase in the rejection's text.
         let wiped = reason.contains("a disk that was wiped must not vote");
         PeerRejection { reason, wiped }
     })

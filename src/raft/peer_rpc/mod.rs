@@ -55,13 +55,14 @@ pub use tls::{
 pub(crate) enum ConnectionClass {
     /// Log entries.
     Append = 1,
-    /// Votes, heartbeats and shard releases.
+    /// Small, latency-sensitive requests: votes, heartbeats, and requests that a node give up
+    /// shards.
     Urgent = 2,
     /// Snapshots.
     Snapshot = 3,
     /// Proposals and reads forwarded to the leader.
     Forward = 4,
-    /// Long-running requests, such as remote attempts.
+    /// Long-running requests, such as asking another node to deliver a task attempt.
     Work = 5,
 }
 

@@ -145,7 +145,7 @@ impl RpcConnection {
     fn close_if_silent(&self) {
         if lock(&self.last_received).elapsed() >= SILENCE_TIMEOUT {
             self.task.abort();
-            // Fails all pending requests.
+            // Dropping the response channels makes all pending requests fail.
             lock(&self.pending).take();
         }
     }
@@ -204,7 +204,8 @@ async fn run_io(
     let sender = async {
         while let Some(frame) = inbox.recv().await {
             frame.write(&mut write, &mut outbound).await?;
-            // Queued frames share one flush.
+            // Write all frames that are already queued before flushing, so that they share one
+            // flush.
             while let Ok(frame) = inbox.try_recv() {
                 frame.write(&mut write, &mut outbound).await?;
             }
@@ -223,7 +224,8 @@ async fn run_io(
             }
             let waiting = lock(&pending).as_mut().and_then(|p| p.remove(&frame.id));
             if let Some(waiting) = waiting {
-                // The caller may have timed out.
+                // Ignore a send error: the caller may have timed out and stopped waiting for the
+                // response.
                 let _ = waiting.send(frame);
             }
         }

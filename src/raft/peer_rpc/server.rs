@@ -24,8 +24,8 @@ const MAX_CONCURRENT_REQUESTS: usize = 512;
 /// Delay after a failed accept, which usually means that the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A pending response. An error is sent to the caller immediately, so that it does not wait for its
-/// timeout.
+/// The future that produces the response to a peer's request. If it fails, the error is sent back
+/// as the response, so that the peer does not wait for its timeout.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
 
 /// Handles requests from authenticated peers.
@@ -62,8 +62,8 @@ pub(crate) async fn serve(
                         () = stop.cancelled() => {}
                         () = close.cancelled() => {}
                         ended = serve_connection(connection, handler, secret, permit) => match ended {
-                            // This node rejected the peer. Warn, because the peer's log may go
-                            // unread.
+                            // This node rejected the peer's connection. Log a warning here too,
+                            // because the operator may not be reading the peer's log.
                             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
                                 rejections.warn(&from, &format!("rejected a peer at {from}: {e}"));
                             }
@@ -121,8 +121,9 @@ async fn serve_connection(
             let Ok(permit) = permits.clone().acquire_owned().await else {
                 return Ok(());
             };
-            // Queries do not hold a request permit: they may be long polls, which have a limit of
-            // their own and would otherwise block the requests that extend workers' leases.
+            // `QUERY` requests do not count against the connection's limit on concurrent requests.
+            // They may be workers' long polls, which have their own limit and would otherwise use
+            // up the permits and block the requests that extend workers' leases.
             let permit = (frame.kind != super::rpc_kind::QUERY).then_some(permit);
             let response = handler
                 .clone()
@@ -134,7 +135,8 @@ async fn serve_connection(
                     Err(reason) => (FAILED, reason.into()),
                 };
                 let id = frame.id;
-                // The connection may have ended meanwhile.
+                // Ignore a send error: the connection may have closed while the request was being
+                // handled.
                 let _ = responses.send(Frame { id, kind, body }).await;
                 drop(permit);
             });

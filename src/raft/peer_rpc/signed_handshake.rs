@@ -92,8 +92,8 @@ impl KeyExchange {
     }
 }
 
-/// The session key of one connection. The labels below are key-derivation constants and must not
-/// change.
+/// The session key of one connection. The string labels that its methods use are inputs to key
+/// derivation, so changing them would break compatibility with other releases.
 struct SessionKey([u8; 32]);
 
 impl SessionKey {
@@ -158,8 +158,9 @@ pub(super) async fn dial(
     Err(denied("the other node has another cluster secret"))
 }
 
-/// Replies to each SPAKE2 message (share) in the offer using one key. Each reply gives a malicious
-/// acceptor one guess at that key.
+/// Replies to each SPAKE2 message in the accepting node's offer, using `key` (one value of the
+/// cluster secret) for all replies. Each reply lets a malicious acceptor test one guess of that
+/// key.
 fn reply_with(
     key: SecretKey,
     more: bool,

@@ -90,7 +90,8 @@ impl<T> FairQueue<T> {
             .queues
             .get(app)
             .map_or(RequestSize::default(), |app_queue| app_queue.size);
-        // An application may hold at most as much as is still free.
+        // Accept the request only if the application would then hold no more of the queue than is
+        // currently free, which leaves capacity for other applications.
         let fits = |used: usize, more: usize, all: usize, max: usize| {
             used + more <= max.saturating_sub(all) && all + more <= max
         };
@@ -118,8 +119,9 @@ impl<T> FairQueue<T> {
         self.ring.is_empty()
     }
 
-    /// Takes tokens from a bucket that holds one second's worth. A larger request leaves the bucket
-    /// in debt.
+    /// Charges `events` against the application's rate limit, a token bucket that holds one
+    /// second's worth of tokens. A request larger than the bucket leaves it in debt, which delays
+    /// later requests.
     fn take_tokens(
         &mut self,
         app: &Arc<str>,
@@ -146,7 +148,8 @@ impl<T> FairQueue<T> {
         Ok(())
     }
 
-    /// Dequeues the next request if `fits` accepts its size. Otherwise the request keeps its turn.
+    /// Dequeues the next request in round-robin order if `fits` accepts its size. Otherwise returns
+    /// `None`, and that request stays next in line.
     pub fn next(&mut self, fits: impl Fn(RequestSize) -> bool) -> Option<T> {
         loop {
             let app = self.ring.front()?.clone();

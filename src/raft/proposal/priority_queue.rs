@@ -48,14 +48,16 @@ impl ProposalClass {
 const MAX_QUEUED_EVENTS: usize = 65_536;
 /// Maximum bytes queued per class.
 const MAX_QUEUED_BYTES: usize = 128 << 20;
-/// How many events of the next entry are reserved for submits if the previous entry had no space
-/// for them (at least one request). When other classes flood, submits thus get between a quarter
-/// and half of the log.
+/// If higher-priority events left no space for submits in one log entry, this many events of the
+/// next entry (and at least one request) are reserved for submits. Even under a flood of other
+/// events, submits thus get between a quarter and half of the log.
 const STARVED_SUBMIT_SHARE: usize = BATCH_EVENTS_MAX / 2;
-/// How long attempt outcomes may wait to be batched with other events. If the node is killed
-/// meanwhile, their deliveries are repeated, as if they had finished that much later.
+/// How long the outcome of a task attempt may wait so that it can share a log entry with other
+/// events. If the node is killed meanwhile, the task is delivered again, just as if the attempt had
+/// still been running.
 const LINGER: Duration = Duration::from_millis(10);
-/// Attempt outcomes stop waiting to be batched when more than this many are queued.
+/// Attempt outcomes normally wait briefly to share a log entry with other events. Once more than
+/// this many are queued, they are appended immediately.
 const MAX_LINGERING: usize = 64;
 /// The retry delay suggested to a client when the queue is full.
 const RETRY_AFTER: Span = Span::seconds(1);
@@ -66,7 +68,8 @@ const RETRY_AFTER_DISK_FULL: Span = Span::seconds(30);
 pub(crate) struct Proposal {
     pub events: Vec<Event>,
     pub reply: oneshot::Sender<Vec<ProposalResult>>,
-    /// The original size, which remains valid after `events` is moved into the entry.
+    /// The request's size, stored separately because `events` is emptied when the events are moved
+    /// into a log entry.
     size: RequestSize,
     /// The request may wait until this time to be batched with others.
     linger_until: Duration,
@@ -92,7 +95,8 @@ impl Proposal {
         (request, receiver)
     }
 
-    /// Returns the original number of events.
+    /// Returns how many events the proposal was created with, even after they have been moved into
+    /// a log entry.
     pub fn count(&self) -> usize {
         self.size.events
     }
@@ -113,7 +117,8 @@ struct EntryBuilder {
 }
 
 impl EntryBuilder {
-    /// Requests are never split, so an empty entry accepts a request of any size.
+    /// Returns whether a request of this size fits into the log entry. An empty entry accepts a
+    /// request of any size, because requests are never split.
     fn fits(&self, size: RequestSize) -> bool {
         let fits = self.size.events + size.events <= self.max_events
             && self.size.bytes + size.bytes <= BATCH_BYTES_MAX;
@@ -128,10 +133,11 @@ impl EntryBuilder {
 
 /// Proposals waiting for a log entry.
 pub(crate) struct ProposalQueue {
-    /// One FIFO queue for each class above `Submit`.
+    /// One FIFO queue for each priority class that ranks higher than task submits.
     urgent: [ClassQueue; ProposalClass::Submit as usize],
     submits: FairQueue<Proposal>,
-    /// Submits are queued, but the previous entry had no space for any.
+    /// Whether submits were waiting but none fitted into the previous log entry. If so, the next
+    /// entry reserves space for them.
     submits_starved: bool,
     /// Whether submits are rejected for lack of disk space.
     pub disk_full: bool,
@@ -223,7 +229,8 @@ impl ProposalQueue {
         entry.requests
     }
 
-    /// Fills the entry from the non-submit classes. Returns whether all eligible requests fit.
+    /// Adds queued requests of every class except submits to the log entry, in priority order.
+    /// Returns whether all eligible requests fitted.
     fn fill_with_urgent(&mut self, entry: &mut EntryBuilder, throttled: bool) -> bool {
         let classes = match throttled {
             true => ProposalClass::Retire as usize,
@@ -262,7 +269,8 @@ fn overloaded() -> ProposalResult {
     }
 }
 
-/// Groups submits by application, with their original positions. Other events form a single group.
+/// Groups submit events by application, each paired with its index in `events`. Events of any other
+/// class form a single group.
 pub(crate) fn group_by_app(
     class: ProposalClass,
     events: Vec<Event>,

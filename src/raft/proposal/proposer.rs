@@ -71,7 +71,7 @@ impl Proposer {
         }
     }
 
-    /// Accepts proposals in `term`. Term 0 closes the proposer.
+    /// Starts accepting proposals for the Raft term `term`. Passing 0 stops accepting them.
     pub(crate) fn open(&self, term: u64) {
         self.open_term.store(term, Ordering::SeqCst);
         self.work.notify_one();
@@ -116,7 +116,8 @@ impl Proposer {
             return vec![ProposalResult::Level { needs, reached }; events.len()];
         }
         let count = events.len();
-        // A submit on a full disk is rejected below, with the more specific error.
+        // Reject the proposal if this node's log or state machine is stuck. A submit on a full disk
+        // is let through, so that the queue rejects it with the more specific "disk full" error.
         if self.local.is_blocked()
             && !(class == ProposalClass::Submit && lock(&self.queue).disk_full)
         {
@@ -181,15 +182,16 @@ impl Proposer {
         stop: CancellationToken,
     ) {
         let mut checkpoints = self.apply_ctx.dirty.subscribe();
-        // One timer is enough for all outcomes that are waiting to be batched: the whole queue is
-        // re-examined when it fires.
+        // Attempt outcomes may wait briefly to share a log entry with other events. One timer is
+        // enough for all of them, because the whole queue is examined again when it fires.
         let mut linger = pin!(None);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.work.notified() => {}
                 () = timer_elapsed(linger.as_mut()) => linger.set(None),
-                // A finished checkpoint releases the submits that were held back.
+                // Wake up when a checkpoint finishes, because submits that backpressure held back
+                // during it can now be appended.
                 Ok(()) = checkpoints.changed() => {}
             }
             loop {
@@ -199,7 +201,8 @@ impl Proposer {
                 if let Some(left) = self.linger_time() {
                     if linger.is_none() {
                         #[allow(clippy::disallowed_methods)]
-                        // Bounds how long outcomes wait to be batched.
+                        // Set a timer, so that the queued attempt outcomes are appended even if no
+                        // other event arrives to share their log entry.
                         linger.set(Some(tokio::time::sleep(left)));
                     }
                     break;
@@ -225,8 +228,9 @@ impl Proposer {
     /// Dequeues the requests for the next entry.
     fn next_batch(&self) -> Vec<Proposal> {
         let dirty = &self.apply_ctx.dirty;
-        // A former leader must reject submits that backpressure delayed, because the checkpoint
-        // that they wait for may never finish.
+        // Hold submits back for backpressure only while this node is still the leader. Otherwise
+        // dequeue them so that they are rejected, because the checkpoint that they wait for may
+        // never finish.
         let throttled = dirty.throttles_submits() && self.is_open();
         lock(&self.queue).next_batch(throttled, dirty.max_batch_size())
     }
@@ -239,11 +243,12 @@ impl Proposer {
         permit: OwnedSemaphorePermit,
     ) {
         #[allow(clippy::disallowed_methods)]
-        // Stale metrics only delay accepting proposals by a moment.
+        // This reads Raft's metrics, which may be slightly stale. At worst, a new leader starts
+        // accepting proposals a moment later.
         let leader = raft.as_leader().ok();
         let now = self.clock.wall();
-        // Read the term after the clock: the term is 0 once the clock is skewed, so a skewed
-        // reading is never used.
+        // Read the clock first and the term second. `term()` returns 0 once the clock is known to
+        // be skewed, so the proposal is then rejected instead of using a skewed timestamp.
         let open = self.term();
         let Some(leader) = leader.filter(|leader| leader.leader_id().term == open) else {
             return reject_not_leader(requests);
@@ -277,8 +282,8 @@ impl Proposer {
                     send_results(requests, response.log_id.index(), response.data);
                 }
                 Ok(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => reject_not_leader(requests),
-                // Overwritten by another leader, timed out, or shutting down: the outcome is
-                // unknown.
+                // The entry was overwritten by another leader, timed out, or the node is shutting
+                // down. Dropping the requests tells their callers that the outcome is unknown.
                 _ => drop(requests),
             }
         });
@@ -313,7 +318,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 fn reject_not_leader(requests: Vec<Proposal>) {
     for request in requests {
         let count = request.count();
-        // The caller may have been cancelled.
+        // Ignore a send error: the caller may have been cancelled.
         let _ = request.reply.send(vec![ProposalResult::NotLeader; count]);
     }
 }

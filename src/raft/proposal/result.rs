@@ -81,7 +81,8 @@ fn on_nodes(full: &str) -> String {
     }
 }
 
-/// The wire form of a `Result<T, Busy>`. The error is `true` if the request may have taken effect.
+/// A `Result<T, Busy>` as sent between nodes. The error is reduced to one flag: `true` if the
+/// request may have taken effect, `false` if it certainly has not.
 pub(crate) type WireResult<T> = Result<T, bool>;
 
 /// Converts a local result to its wire form.

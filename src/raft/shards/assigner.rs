@@ -6,7 +6,7 @@
 //! lease expired   other nodes, immediately            it starts no more attempts
 //! draining        other nodes, after it releases them it finishes its running attempts
 //! stalled         as for draining                     see disk/stall_detection.rs
-//! uneven or hot   as for draining, rate limited       see balance.rs
+//! uneven or hot   as for draining, rate limited       see plan_shard_moves.rs
 //! ```
 //!
 //! A single loop makes all decisions and waits for each event to commit, so no two decisions rest
@@ -19,13 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::ShardContext;
-use super::balance::{self, MoveBudget, ShardMove};
+use super::plan_shard_moves::{self, MoveBudget, ShardMove};
 use crate::model::{Boot, NodeId, Shard};
-use crate::raft::proposal::leader_term::LeaderTerm;
+use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 use crate::state::Ownership;
 use owner_eligibility::OwnerStatus;
 
-/// How many times per lease length the assigner runs.
+/// How many times shard ownership is re-evaluated within the duration of one dispatch lease.
 const RUNS_PER_LEASE: u32 = 5;
 
 /// The causes recorded in shard assignment (`Assign`) and redispatch (`Again`) events.
@@ -41,7 +41,8 @@ pub(crate) struct ShardAssigner<'a> {
     deps: &'a ShardContext,
     term: &'a LeaderTerm,
     term_start: Duration,
-    /// All leases of earlier leaders had expired when this term started.
+    /// Whether every dispatch lease granted by earlier leaders had already expired when this term
+    /// started.
     prior_leases_expired: bool,
     budget: MoveBudget,
     uneven_since: Option<Duration>,
@@ -49,11 +50,14 @@ pub(crate) struct ShardAssigner<'a> {
     loads: BTreeMap<NodeId, f64>,
     last_run: Duration,
     boots: BTreeMap<NodeId, Boot>,
-    /// The members as of the last run.
+    /// The cluster's members when shard ownership was last evaluated, kept to detect membership
+    /// changes.
     members: BTreeSet<NodeId>,
-    /// Removed nodes that still have open attempts, which would otherwise be overlooked.
+    /// Nodes that were removed from the cluster but still have unfinished attempts. They are
+    /// tracked here because the membership no longer lists them.
     removed: BTreeSet<NodeId>,
-    /// Nodes with an expired lease whose remaining attempts have been redispatched.
+    /// Nodes whose dispatch lease expired and whose unfinished attempts have already been
+    /// dispatched again, so that this is not repeated.
     redispatched: BTreeSet<NodeId>,
     /// Shard moves still to be completed, because the old owner did not respond to the request to
     /// release the shard.
@@ -83,7 +87,8 @@ impl<'a> ShardAssigner<'a> {
         }
     }
 
-    /// Waits until the next run is due or a node's status changes.
+    /// Waits until it is time to re-evaluate shard ownership: the interval has passed, or a node's
+    /// status has changed.
     pub(crate) async fn wait(&self) {
         let pause = self.deps.ctx.timing.owner_lease() / RUNS_PER_LEASE;
         #[allow(clippy::disallowed_methods)] // Leases expire without a notification.
@@ -135,8 +140,8 @@ impl<'a> ShardAssigner<'a> {
         })
     }
 
-    /// Runs one round: handles restarts, expired leases, unfinished moves, drains and balancing, in
-    /// that order.
+    /// Re-evaluates shard ownership once. Handles, in this order: restarted owners, owners whose
+    /// dispatch lease has expired, shard moves left unfinished, draining nodes, and load balancing.
     pub(crate) async fn run_once(&mut self) {
         self.track_removed();
         let owned = self.owned();
@@ -166,7 +171,9 @@ impl<'a> ShardAssigner<'a> {
         let older = |ownership: &Ownership| ownership.node == node && ownership.boot < boot;
         let any = owned.iter().any(older);
         if any || before.is_some_and(|before| before < boot) {
-            // Redispatch first, while none of these attempts can belong to the restarted process.
+            // First redispatch the node's unfinished attempts in shards that it no longer owns.
+            // Doing so before the new assignment ensures that none of them belongs to the restarted
+            // process.
             self.redispatch_strays(node, cause::START).await;
         }
         if !any || !status.has_lease {
@@ -192,7 +199,8 @@ impl<'a> ShardAssigner<'a> {
                 .get(&node)
                 .is_some_and(|status| status.lease_expired)
         };
-        // During bootstrap, wait briefly for all nodes so that each gets its share.
+        // In a new cluster, wait briefly for all nodes to be ready before the first assignment, so
+        // that each gets its share of the shards.
         let all_ready = statuses.values().all(|status| status.eligible);
         let late = self.deps.ctx.now() >= self.term_start + self.deps.ctx.timing.owner_timeout();
         let gone = |node: NodeId| {
@@ -202,7 +210,7 @@ impl<'a> ShardAssigner<'a> {
                 expired(node)
             }
         };
-        let moves = balance::reassign_orphans(&owners, gone, &candidates);
+        let moves = plan_shard_moves::reassign_orphans(&owners, gone, &candidates);
         for (from, to, shards) in grouped(&moves) {
             let Some(boot) = statuses.get(&to).and_then(|status| status.boot) else {
                 continue;
@@ -261,7 +269,7 @@ impl<'a> ShardAssigner<'a> {
             status.is_some_and(|status| status.draining && !status.lease_expired)
                 && candidates.iter().all(|candidate| candidate.node != node)
         };
-        let moves = balance::reassign_orphans(&owners, is_draining, &candidates);
+        let moves = plan_shard_moves::reassign_orphans(&owners, is_draining, &candidates);
         for (from, to, shards) in grouped(&moves) {
             self.hand_off(from, to, shards, cause::DRAIN, statuses)
                 .await;
@@ -276,17 +284,17 @@ impl<'a> ShardAssigner<'a> {
             .map(|ownership| ownership.node)
             .collect();
         let candidates = self.candidates(statuses);
-        if balance::is_uneven(&owners, &candidates) {
+        if plan_shard_moves::is_uneven(&owners, &candidates) {
             self.uneven_since.get_or_insert(now);
         }
         let mut moves = match self.uneven_since {
-            Some(_) => balance::rebalance(&owners, &candidates),
+            Some(_) => plan_shard_moves::rebalance(&owners, &candidates),
             None => Vec::new(),
         };
         if moves.is_empty() {
             self.uneven_since = None;
-            if now >= self.last_shed + balance::SHED_INTERVAL
-                && let Some(step) = balance::shed_load(&owners, &candidates)
+            if now >= self.last_shed + plan_shard_moves::SHED_INTERVAL
+                && let Some(step) = plan_shard_moves::shed_load(&owners, &candidates)
             {
                 self.last_shed = now;
                 moves.push(step);
@@ -294,7 +302,7 @@ impl<'a> ShardAssigner<'a> {
         }
         if self
             .uneven_since
-            .is_some_and(|since| now < since + balance::REBALANCE_DELAY)
+            .is_some_and(|since| now < since + plan_shard_moves::REBALANCE_DELAY)
         {
             return;
         }

@@ -1,14 +1,14 @@
 //! Assigns shards to nodes and keeps them balanced.
 
 pub(crate) mod assigner;
-pub(crate) mod balance;
+pub(crate) mod plan_shard_moves;
 
 use std::sync::Arc;
 
 use super::common::executor_hooks::ExecutorHooks;
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
-use super::consensus::replica::Replica;
+use super::consensus::local_replica_handle::Replica;
 use super::node_monitoring::Nodes;
 
 /// The components that shard assignment depends on.

@@ -69,7 +69,7 @@ impl State {
         self.changes.push(change);
     }
 
-    /// Builds the effect that sends the complete set of paused applications to the executor.
+    /// Builds the notification that gives the executor the complete set of paused applications.
     pub fn paused_change(&self) -> Change {
         let apps: BTreeSet<Arc<str>> = self.core.paused.keys().cloned().collect();
         Change::Paused {
@@ -77,7 +77,7 @@ impl State {
         }
     }
 
-    /// Returns the pause of `app`, if it is paused.
+    /// Returns who paused `app`, when and why, or `None` if it is not paused.
     pub fn paused(&self, app: &str) -> Option<&Paused> {
         self.core.paused.get(app)
     }

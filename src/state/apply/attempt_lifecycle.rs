@@ -40,9 +40,10 @@ impl State {
                 self.trigger_attempt(entry, *seq, RowKind::Triggered, at, None);
             }
         }
-        // Invariant: no waiting task is due at or before `triggered_until`, which keeps new tasks
-        // in order. If due tasks remain, one may have the same due time as the last triggered task,
-        // so stop 1 ms before that time.
+        // Advance `triggered_until`, the time up to which every due task has been triggered. If due
+        // tasks remain, one may have the same due time as the last triggered task, so stop 1 ms
+        // before that time. No waiting task may be due at or before `triggered_until`, which keeps
+        // new tasks in order.
         let reached = match (more_due, last) {
             (false, _) => event.until,
             (true, Some(at)) => Time(at.0.saturating_sub(1)),
@@ -138,8 +139,9 @@ impl State {
         let error = event.end.error.clone().unwrap_or_else(|| "failed".into());
         match event.verdict {
             Verdict::Retry { not_before } => {
-                // The back-off and the receiver's requested delay both count from the end of the
-                // attempt, even if the reporting node's clock is slightly ahead.
+                // Measure the retry delay (the back-off, or the delay that the receiver requested)
+                // from the reported end of the attempt if that is later than now. It can be later
+                // if the reporting node's clock is slightly ahead.
                 let from = entry
                     .now
                     .max(clamp_reported_time(event.end.ended, entry.now));
@@ -162,7 +164,8 @@ impl State {
         Outcome::Folded
     }
 
-    /// Records how late an attempt started. Only the first report about the attempt is counted.
+    /// Adds the delay between an attempt's due time and its start to the statistics. Only the first
+    /// report about the attempt is counted.
     fn record_start_delay(&mut self, entry: EntryContext, seq: Seq, started: Time) {
         let task = self.table.task(seq);
         if let Some(task) = task.filter(|task| task.stage == Stage::Triggered) {
@@ -170,8 +173,8 @@ impl State {
         }
     }
 
-    /// Schedules a retry if the policy allows one, and otherwise dead-letters the task. The
-    /// back-off counts from `from` and is at least `not_before`.
+    /// Schedules a retry if the task's retry policy allows one, and otherwise dead-letters the
+    /// task. The retry is due at `from` plus the back-off or plus `not_before`, whichever is later.
     pub(super) fn retry_or_dead(
         &mut self,
         entry: EntryContext,

@@ -22,8 +22,9 @@ impl State {
             self.memos.remove(&event.name);
             return Outcome::Folded;
         };
-        // Revoked worker leases are stored as metadata entries too. Exclude them from the limit, so
-        // that they cannot crowd out tokens or settings. The number of leases bounds them.
+        // Count the metadata entries towards their limit, except those that record revoked worker
+        // leases. Those could otherwise crowd out tokens or settings, and there are never more of
+        // them than there were leases.
         let count = || self.memos.len() - revoked_leases::entries(&self.memos).count();
         if text.len() > MEMO_BYTES_MAX || existing.is_none() && count() >= MEMOS_MAX {
             return Outcome::Refused(Refusal::MemosFull);

@@ -22,7 +22,7 @@
 //! schedules/                 definitions, occurrences, run history
 //! shard_ownership.rs         shard assignment and redispatch
 //! shard_commit_positions.rs  the log index up to which each shard's tasks have finished
-//! consumer_partitions.rs     shard sets, which divide tasks among external consumers
+//! consumer_shard_sets.rs     shard sets, which divide tasks among external consumers
 //! retention.rs               purging of finished tasks
 //! consistency_repairs.rs     repairs proposed by the consistency check
 //! app_pauses.rs              pausing and resuming applications
@@ -34,7 +34,7 @@
 mod app_pauses;
 mod attempt_lifecycle;
 mod consistency_repairs;
-mod consumer_partitions;
+mod consumer_shard_sets;
 mod metadata_entries;
 pub(super) mod post_restore_pause;
 mod retention;
@@ -70,7 +70,7 @@ pub struct State {
     pub(crate) table: Table,
     /// Recent state hashes by log index, for comparison with other replicas.
     pub(crate) hashes: VecDeque<(u64, StateHash)>,
-    /// Effects of the entry that is being applied.
+    /// Notifications for the executor, collected while the current log entry is applied.
     pub(crate) changes: Vec<Change>,
     /// Scheduling delay statistics. Not replicated.
     pub(crate) delay_stats: DelayStats,
@@ -89,13 +89,15 @@ impl State {
         }
     }
 
-    /// Loads every record that `batch` may touch, including the tasks that its triggers will take.
+    /// Loads into memory every task record that applying `batch` may touch, including the due tasks
+    /// that its `Trigger` events will dispatch.
     ///
     /// # Errors
     /// The store cannot be read. The state is unchanged, and the node must stop.
     pub fn prepare(&mut self, batch: &Batch) -> Result<(), StoreFault> {
-        // An earlier event in the batch may use up records that were loaded for a later one, so the
-        // number of records to load accumulates over the batch.
+        // `limit` is the number of tasks to load for an event that triggers or purges tasks. It
+        // grows with each such event, because an earlier event in the batch may consume the tasks
+        // that were loaded for a later one.
         let mut limit = batch.events.len() + 1;
         for event in &batch.events {
             match event {
@@ -169,7 +171,8 @@ impl State {
                     tasks.try_for_each(|seq| self.table.prefetch_seq(seq))?;
                 }
                 Event::DeleteSchedule(e) => self.prefetch_runs(&e.id)?,
-                // Schedules and metadata entries are always in memory.
+                // These events need nothing loaded, because schedules and metadata entries are
+                // always in memory.
                 Event::PutSchedule(_)
                 | Event::PauseSchedule(_)
                 | Event::Rewind(_)
@@ -179,10 +182,11 @@ impl State {
         Ok(())
     }
 
-    /// Applies a prepared batch. This is deterministic and cannot fail, whatever the batch
-    /// contains.
+    /// Applies a batch of events whose records [`State::prepare`] has loaded. This is deterministic
+    /// and cannot fail, whatever the batch contains.
     ///
-    /// Returns one outcome per event, in order, and appends the effects to `changes`.
+    /// Returns one outcome per event, in order, and appends the notifications for the executor to
+    /// `changes`.
     pub fn apply(&mut self, index: u64, batch: Batch, changes: &mut Vec<Change>) -> Vec<Outcome> {
         self.core.stamp = self.core.stamp.max(batch.stamp);
         let now = match bugs::on(Bug::OwnClock) {
@@ -302,8 +306,9 @@ impl State {
         }
         let reuse_attempt = bugs::on(Bug::SameAttempt) && kind == RowKind::Redispatched;
         let fence = Fence {
-            // A task that is changed to a queue target moves to another shard, whose epoch may be
-            // lower.
+            // Never lower the epoch, because a task's fencing tokens must increase. The shard's
+            // epoch can be lower than the task's if the task moved to another shard when its target
+            // was changed to a worker queue.
             epoch: ownership.epoch.max(old.epoch),
             attempt: old.attempt.saturating_add(u32::from(!reuse_attempt)),
         };
@@ -315,7 +320,8 @@ impl State {
         };
         self.table.edit(entry, seq, row, |task| {
             if task.stage.is_final() {
-                // A rerun starts a new series of attempts: reset the age and the attempt count.
+                // A finished task is being run again. Reset its due time, attempt count and error,
+                // so that its retry limits apply afresh.
                 task.due = at;
                 task.tries = 0;
                 task.error = None;

@@ -22,8 +22,8 @@ impl State {
     /// The actor recorded on the pauses that a restore creates.
     pub const RESTORE_ACTOR: &str = "restore";
 
-    /// Whether `app` was restored from a backup and has not been resumed yet. Unlike an ordinary
-    /// pause, this hold also suspends timeouts and expiry.
+    /// Returns whether `app` has been paused ever since a restore from backup. Unlike with an
+    /// ordinary pause, its tasks then neither time out nor expire.
     pub fn is_held_by_restore(&self, app: &str) -> bool {
         self.paused(app).is_some_and(|pause| {
             self.memo(RESTORE_MEMO)

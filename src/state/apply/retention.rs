@@ -8,15 +8,17 @@ use crate::state::records::RetentionClass;
 use crate::state::store::StoreFault;
 
 impl State {
-    /// Purges finished tasks, oldest first, and completions whose task was never submitted: at most
-    /// `event.max` of each kind.
+    /// Purges expired finished tasks, oldest first, and expired completion reports for tasks that
+    /// were never submitted. Removes at most `event.max` each of done or cancelled tasks, dead
+    /// tasks and reports.
     ///
-    /// `purged_until` advances only when no expired task of that retention class remains, so all
-    /// replicas agree on whether there is `more` to purge.
+    /// `purged_until` (the finish time up to which tasks are purged) advances only when no expired
+    /// task of that kind remains, so all replicas agree on whether there is `more` to purge.
     pub(super) fn purge(&mut self, event: &Retire) -> Outcome {
         let max = event.max.min(RETIRE_MAX) as usize;
-        // Advance the history expiry cutoff first, so that tasks whose history has also expired are
-        // not archived.
+        // A purged task's history is archived unless it finished at or before `history_floor`.
+        // Advance that cutoff before purging, so that history that has already expired is not
+        // archived.
         let floor = self.core.history_floor.max(event.history_up_to);
         self.core.history_floor = floor;
         let mut count = 0;
@@ -51,8 +53,8 @@ impl State {
         (keys.len(), more)
     }
 
-    /// Returns whether `event` would purge a task, a completion whose task was never submitted, or
-    /// archived history.
+    /// Returns whether applying `event` would purge anything: a finished task, a completion report
+    /// for a task that was never submitted, or archived task history.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.

@@ -6,14 +6,14 @@ use crate::state::apply::State;
 use crate::state::records::shard_commit_position::{CommittedPosition, ProgressTracker};
 
 impl State {
-    /// Counts a new or rerun task as unfinished.
+    /// Adds a new or rerun task to its shard's count of unfinished tasks.
     pub(super) fn track_unfinished(&mut self, seq: Seq) {
         if let Some((progress, submitted)) = self.progress_of(seq) {
             progress.increment(submitted);
         }
     }
 
-    /// Stops counting a task that has reached a final stage.
+    /// Removes a task that has just finished from its shard's count of unfinished tasks.
     pub(super) fn track_finished(&mut self, seq: Seq) {
         if let Some((progress, submitted)) = self.progress_of(seq) {
             progress.decrement(submitted);

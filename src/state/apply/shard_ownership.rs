@@ -33,7 +33,8 @@ pub struct ShardRelease {
     /// The total number of shards.
     pub total: u16,
     pub shards: Vec<Shard>,
-    /// The highest epoch that the owner gives up.
+    /// The release covers attempts whose fencing token has this ownership epoch or a lower one. The
+    /// owner must not start those.
     pub epoch: Epoch,
 }
 
@@ -78,7 +79,8 @@ impl State {
         self.redispatch(entry, lost, &event.cause)
     }
 
-    /// Redispatches each attempt that the event lists, unless it has finished or been superseded.
+    /// Replaces each attempt that `event` lists with a new attempt that has a new fencing token.
+    /// Skips attempts that have already finished or been replaced.
     pub(super) fn redispatch_listed(&mut self, entry: EntryContext, event: &Again) -> Outcome {
         let listed = event.attempts.iter().take(ASSIGN_MAX);
         for (seq, fence) in listed.clone() {
@@ -108,8 +110,8 @@ impl State {
         }
     }
 
-    /// Returns the start time of a redispatched attempt: unchanged if it had not started, otherwise
-    /// `now`.
+    /// Returns when the replacement for a task's lost attempt is due: at the original time if the
+    /// lost attempt had not started, and otherwise `now`.
     fn restart_at(&self, seq: Seq, now: Time) -> Time {
         match self.table.task(seq) {
             Some(task) if task.stage == Stage::Triggered => task.at,
@@ -151,7 +153,7 @@ impl State {
             })
     }
 
-    /// Returns the owner of the shard that a key hash maps to.
+    /// Returns the owner of the shard that contains the task whose key has this hash.
     pub fn owner_of(&self, hash: u64) -> Ownership {
         self.ownership(Shard::of(hash, self.shard_total()))
     }
@@ -203,7 +205,8 @@ impl State {
         self.core.shards.len() as u16
     }
 
-    /// Returns whether this boot of `node` owns every shard.
+    /// Returns whether every shard is assigned to this process of `node`, identified by its start
+    /// counter `boot`.
     pub fn owns_all(&self, node: NodeId, boot: Boot) -> bool {
         self.core
             .shards

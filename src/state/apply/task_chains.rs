@@ -18,11 +18,12 @@ use crate::state::records::EntryContext;
 use crate::state::records::task_record::NewRow;
 use crate::state::store::StoreFault;
 
-/// Stored in the parent's history when the successor's id is taken.
+/// The message recorded in a task's history when its follow-up task cannot be submitted because a
+/// task with that id already exists.
 const SUCCESSOR_EXISTS: &str = "not started: there was a task with this id";
 
 impl State {
-    /// Submits the successor that a task defines for its final stage `end`.
+    /// Submits the follow-up task, if any, that task `seq` specifies for the way it ended (`end`).
     pub(super) fn submit_successor(&mut self, entry: EntryContext, seq: Seq, end: Stage) {
         let Some(task) = self
             .table
@@ -50,9 +51,10 @@ impl State {
             digest: Spec::digest(&template.spec, when),
             by: format!("task {parent}").into(),
         };
-        // An id that is derived from the parent's id can belong only to a successor. If a finished
-        // task has that id and is older than the parent, it is left over from an earlier parent
-        // with the same id, so replace it.
+        // Decide whether an existing task with the follow-up task's id may be replaced. An id
+        // derived from the parent's id is used only by follow-up tasks. So if that task has
+        // finished and is older than the parent, it is left over from an earlier parent with the
+        // same id.
         let is_obsolete = |child: &&Task| {
             template.id.is_none()
                 && child.seq < seq
@@ -101,7 +103,7 @@ impl State {
         self.prefetch_chain(&key, &spec)
     }
 
-    /// Prefetches a task and its possible successors, by key.
+    /// Loads into memory the task with `key` and every follow-up task that it may submit.
     pub(super) fn prefetch_task_by_key(&mut self, key: &Key) -> Result<(), StoreFault> {
         match self.table.prefetch_key(key)? {
             Some(seq) => self.prefetch_chain_of(seq),
@@ -109,7 +111,7 @@ impl State {
         }
     }
 
-    /// Prefetches a task and its possible successors, by sequence number.
+    /// Loads into memory the task `seq` and every follow-up task that it may submit.
     pub(super) fn prefetch_task_by_seq(&mut self, seq: Seq) -> Result<(), StoreFault> {
         self.table.prefetch_seq(seq)?;
         self.prefetch_chain_of(seq)

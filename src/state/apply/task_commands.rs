@@ -36,9 +36,9 @@ impl State {
         )
     }
 
-    /// Submits a task, replacing a finished task with the same key. A recently created task with
-    /// the same content counts as a retry of this request after a lost response, and is not
-    /// replaced unless it was cancelled.
+    /// Submits a task, replacing any finished task with the same key. Exception: if the existing
+    /// task was created recently, has the same content and was not cancelled, it is kept, because
+    /// the client is probably resending this request after a lost response.
     pub(super) fn replace(&mut self, entry: EntryContext, event: Submit) -> Outcome {
         let repeated = |task: &Task| {
             task.stage != Stage::Cancelled
@@ -62,8 +62,9 @@ impl State {
         }
     }
 
-    /// Creates a task. If it replaces `previous`, that task is purged and the new task continues
-    /// its fencing tokens, so late reports about the old task are still rejected.
+    /// Creates a task. If it replaces the task `previous`, that task is purged and the new task's
+    /// fencing tokens continue upwards from the old one's, so that late reports about the old task
+    /// are still rejected.
     pub(super) fn create_task(
         &mut self,
         entry: EntryContext,
@@ -229,8 +230,9 @@ impl State {
             return self.record_early_completion(entry, event);
         };
         let (seq, stage, current) = (task.seq, task.stage, task.fence.number());
-        // A task that has had no attempt yet has not given out a fencing token. A non-zero token
-        // must therefore come from an earlier task with the same key, which this one replaced.
+        // Detect a fencing token that is left over from an earlier task with the same key, which
+        // this task replaced. This task has had no attempt yet, so it cannot have issued any
+        // non-zero token itself.
         let token_is_inherited =
             stage == Stage::Scheduled && task.tries == 0 && self.core.level >= Level::DEFAULTS;
         if let Some(fence) = event.fence
@@ -249,9 +251,9 @@ impl State {
         {
             return Outcome::Refused(refusal);
         }
-        // Without a fencing token, the owner must first withdraw the attempt so that it cannot
-        // start later. A caller with the token got it from the delivery, so the attempt has already
-        // started.
+        // If the caller has no fencing token, the pending attempt may not have started. Require
+        // that the shard's owner has withdrawn it, so that it cannot start after this completion. A
+        // caller with a token got it from the delivery, so its attempt has already started.
         if stage.asks_owner(verb)
             && event.fence.is_none()
             && !self.targets_queue(seq)
@@ -290,7 +292,8 @@ impl State {
     }
 
     fn record_early_completion(&mut self, entry: EntryContext, event: Complete) -> Outcome {
-        // Only a success can be recorded before the task is submitted.
+        // The task does not exist yet. Keep the completion for its later submission only if the
+        // caller asked for that (`mark`) and reports success.
         if !event.mark || !event.ok {
             return Outcome::Refused(Refusal::Unknown);
         }
@@ -304,7 +307,8 @@ impl State {
         Outcome::Marked
     }
 
-    /// Finds a task, checks `if_match`, and looks up the stage transition for `verb`.
+    /// Finds the task with `key`, checks the `if_match` precondition, and returns what the command
+    /// `verb` does in the task's current stage.
     fn find_transition(
         &self,
         key: &Key,
@@ -325,8 +329,9 @@ impl State {
         ))
     }
 
-    /// If the event says that the owner withdrew an attempt, checks that the task is still
-    /// `Triggered`. If not, the event may be a duplicate that was resent after a lost response.
+    /// Rejects a command that withdrew a pending attempt (`withdrawn_fence` is set) if the task is
+    /// no longer `Triggered`. The command may then be a duplicate that was resent after a lost
+    /// response.
     fn check_still_triggered(
         &self,
         seq: Seq,
@@ -370,8 +375,8 @@ impl State {
         }
     }
 
-    /// Returns an outcome that deliberately reports the wrong stage. Used only by the [`bugs`] that
-    /// tests inject.
+    /// Builds a command's result with the given `stage` instead of the task's real one. Used only
+    /// by the deliberate [`bugs`] that tests inject.
     fn task_outcome_with_stage(&self, seq: Seq, stage: Stage) -> Outcome {
         match self.task_outcome(seq, false) {
             Outcome::Task { new, mut task } => {
@@ -423,7 +428,8 @@ impl State {
         self.close_attempt(seq);
         let outcome: Arc<str> = outcome.into();
         let error = row.error.clone();
-        // An attempt that was withdrawn or never started does not count.
+        // Add the last attempt to the task's attempt count, unless the task was cancelled or
+        // expired: then the attempt was withdrawn or never started.
         let tried = !matches!(row.kind, RowKind::Cancelled | RowKind::Expired);
         let mut first = false;
         self.table.edit(entry, seq, row, |task| {
@@ -447,7 +453,7 @@ impl State {
         }
     }
 
-    /// Dead-letters a task.
+    /// Finishes a task as permanently failed (dead-lettered) with `error`.
     pub(super) fn dead_letter(
         &mut self,
         entry: EntryContext,
@@ -468,10 +474,12 @@ impl State {
     }
 }
 
-/// Adjusts a stage transition for a task in a worker queue:
+/// Adjusts `decision`, the effect of the command `verb` in `stage`, for a task that workers lease
+/// from a queue:
 ///
-/// * the owner need not withdraw the attempt first, because the log shows whether it is leased;
-/// * a leased task can be cancelled, because its worker is notified.
+/// * the shard's owner need not first withdraw the pending attempt, because the log already shows
+///   whether a worker has leased it;
+/// * the task can be cancelled even while it runs, because its worker is notified.
 fn adjust_for_queue(decision: Decision, verb: Verb, stage: Stage) -> Decision {
     match (decision, verb, stage) {
         (Decision::Withdraw(stage), ..) => Decision::To(stage),

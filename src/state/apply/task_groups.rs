@@ -16,7 +16,8 @@ use crate::state::records::EntryContext;
 use crate::state::records::task_record::NewRow;
 
 impl State {
-    /// Returns the initial counts if the new task is a group. Rejects a member whose group does not
+    /// Checks a submit that involves a task group (a task that waits for its member tasks). For a
+    /// new group, returns its initial member counts. For a new member, fails if its group does not
     /// exist or is no longer waiting.
     pub(super) fn validate_group(&self, event: &Submit) -> Result<Option<Group>, Refusal> {
         if !Spec::concerns_others(&event.spec) && !Spec::waits(&event.spec) {
@@ -47,7 +48,8 @@ impl State {
             return;
         };
         let name = member.key.to_string();
-        // A member that is older than the group belonged to an earlier group with the same id.
+        // Count the task only if it was created after the group task. An older task was a member of
+        // an earlier group that had the same id.
         let is_same_group =
             |task: &&Task| task.seq < member.seq || self.core.level < Level::DEFAULTS;
         let Some(task) = self.table.find(&group).filter(is_same_group) else {

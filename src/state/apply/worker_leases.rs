@@ -15,8 +15,8 @@ use crate::state::records::revoked_leases::{self, RevokedLease};
 use crate::state::records::task_record::NewRow;
 
 impl State {
-    /// Leases to a worker those attempts that are still ready and whose queue the proposing node
-    /// owns.
+    /// Leases the attempts in `event` to a worker. Skips an attempt if it is no longer waiting for
+    /// a worker, or if the node that proposed the event no longer owns its queue.
     pub(super) fn lease(&mut self, entry: EntryContext, event: &Lease) -> Outcome {
         let mut count = 0;
         for (seq, fence) in event.attempts.iter().take(FETCH_MAX) {
@@ -69,8 +69,9 @@ impl State {
         }
     }
 
-    /// Removes this attempt's revoked lease, if any, so that it no longer counts against the
-    /// concurrency limit.
+    /// Forgets the revoked worker lease of this attempt, if any. A lease that is revoked, for
+    /// example by a cancel, counts against the concurrency limit until then, because its worker may
+    /// still be running.
     pub(super) fn end_revoked_lease(&mut self, seq: Seq, fence: Fence) {
         let memo = self
             .memos

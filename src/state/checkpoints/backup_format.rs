@@ -129,7 +129,8 @@ fn encode_block(bytes: &[u8]) -> Vec<u8> {
 pub struct BackupReader<R> {
     source: R,
     pub contents: BackupHeader,
-    /// The last decompressed block, of which `consumed` bytes have been read.
+    /// The most recently decompressed block. Its first `consumed` bytes have already been returned
+    /// to the caller.
     block: Vec<u8>,
     consumed: usize,
     ended: bool,

@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time};
 use crate::state::apply::State;
-use crate::state::records::change_layer::Layer;
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::schedule_hash::schedule_hash;
 use crate::state::records::task_record::Record;
 use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreScrub,
 };
-use crate::state::task_table::prefetch::PrefetchProgress;
+use crate::state::task_table::record_prefetch_and_eviction::PrefetchProgress;
 
 /// A checkpoint in progress. Write it on any thread, then call `State::end_checkpoint`.
 pub struct Checkpoint {
@@ -57,8 +57,8 @@ impl Checkpoint {
     }
 }
 
-/// A read-only view of a checkpoint, the opaque bytes that the Raft layer saved with it, and its
-/// log index.
+/// A tuple of: a read-only view of a checkpoint, the opaque bytes that the Raft layer saved with
+/// it, and its log index.
 pub type CheckpointImage = (Box<dyn StoreImage>, Vec<u8>, u64);
 
 impl State {
@@ -156,8 +156,8 @@ impl State {
         Ok(saved.map(|saved| (image, saved.attachment, saved.core.applied)))
     }
 
-    /// Starts a scrub of the last checkpoint, which can run concurrently with the state machine.
-    /// Returns `None` for an in-memory store.
+    /// Starts a scrub (a full integrity check) of the last checkpoint, which can run concurrently
+    /// with the state machine. Returns `None` for an in-memory store.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -175,8 +175,8 @@ impl State {
         self.table.store.stop_waiting_for_space();
     }
 
-    /// Returns the number of changes for the next checkpoint to write. Pending removal of archived
-    /// history counts as one.
+    /// Returns the number of changed records that the next checkpoint must write. Adds one if that
+    /// checkpoint must also delete expired task history from the archive.
     pub fn dirty(&self) -> usize {
         let dirty = &self.table.dirty;
         let more = self.table.schedules_dirty() + usize::from(self.has_expired_archive());
@@ -189,8 +189,9 @@ impl State {
         self.dirty() + self.table.read_cache[0].len() + self.table.cached_keys.len()
     }
 
-    /// Prefetches one batch of tasks due by `until` into the timer queue, unless the queue already
-    /// uses `budget` bytes. Triggers load any remaining tasks on demand.
+    /// Loads one batch of the tasks due by `until` into the in-memory timer queue, unless that
+    /// queue already uses `budget` bytes. Tasks that are not loaded in advance are loaded when they
+    /// become due.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.

@@ -16,10 +16,10 @@ use crate::model::{
 use crate::state::apply::State;
 use crate::state::apply::post_restore_pause::RESTORE_MEMO;
 use crate::state::queries::{ListScan, TaskFilter};
-use crate::state::records::change_layer::has_deadline;
+use crate::state::records::changes_between_checkpoints::has_deadline;
 use crate::state::records::{Memo, Ownership};
 use crate::state::store::StoreFault;
-use crate::state::task_table::deadline_index::Suspended;
+use crate::state::task_table::attempt_deadline_index::Suspended;
 use crate::state::task_table::timer_queue::TimerQueue;
 
 /// Base amount by which a restore advances the log index, to pass any index that the old cluster
@@ -34,7 +34,7 @@ const INDEXES_PER_MS: u64 = 64;
 /// Number of tasks read per page.
 const PAGE_SIZE: usize = 128;
 
-/// The tasks of an application whose next attempt is due.
+/// How many of an application's tasks are due for an attempt, and the earliest of their due times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overdue {
     pub tasks: u64,
@@ -45,18 +45,21 @@ pub struct Overdue {
 #[derive(Debug, Default)]
 pub struct HeldWork {
     pub apps: BTreeMap<Arc<str>, Overdue>,
-    /// Accepted and leased tasks by application.
+    /// Per application, the number of tasks still in progress: leased by a worker, or accepted by a
+    /// receiver that has yet to report completion.
     pub in_flight: BTreeMap<Arc<str>, u64>,
     /// Schedules that the restore paused.
     pub schedules: Vec<Arc<Schedule>>,
 }
 
-/// The result of one pass over all tasks and schedules.
+/// What a restore from backup must pause, redispatch and report, collected in one pass over all
+/// tasks and schedules.
 #[derive(Default)]
 struct Inventory {
     /// Every application that the backup names, with the deadlines of its tasks.
     apps: Suspended,
-    /// Attempts that wait for a worker, or that belong to a node of the old cluster.
+    /// The attempts that need a new fencing token: those that wait for a worker or were dispatched
+    /// to a node of the old cluster.
     redispatch: Vec<(Seq, Fence)>,
     report: HeldWork,
 }
@@ -93,9 +96,9 @@ impl State {
             })
         });
         self.apply_unlogged(pauses.collect())?;
-        // When the first node starts, it renews the fencing tokens only of its own attempts.
-        // Redispatch the other attempts here, because the old cluster may have run or leased them
-        // too.
+        // Give these attempts new fencing tokens, because the old cluster may have run or leased
+        // them after the backup. The new cluster's first node would not do this when it starts: it
+        // renews only the tokens of attempts dispatched to itself.
         for attempts in inventory.redispatch.chunks(ASSIGN_MAX) {
             let again = Again {
                 attempts: attempts.to_vec(),
@@ -120,8 +123,8 @@ impl State {
         self.hashes.clear();
     }
 
-    /// Pauses `apps` and suspends their timeouts. Edits the state directly, because pause events
-    /// are limited in how many applications they can pause.
+    /// Pauses `apps` and suspends their task timeouts. Edits the state directly instead of applying
+    /// pause events, because those enforce a limit on the number of paused applications.
     fn hold_apps(&mut self, mut apps: Suspended, by: &By, reason: &Arc<str>) {
         let index = self.core.applied;
         for app in apps.keys() {

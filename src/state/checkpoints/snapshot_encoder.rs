@@ -30,7 +30,8 @@ pub(crate) const END: u8 = 3;
 pub(crate) const MARKS: u8 = 4;
 pub(crate) const ARCHIVE: u8 = 5;
 pub(crate) const SCHEDULES: u8 = 6;
-/// A frame is closed once its body reaches this size.
+/// Target size of a snapshot frame. Once the body reaches this size, further records go into a new
+/// frame.
 const FRAME_BYTES: usize = 256 << 10;
 /// Number of records read from the checkpoint at a time. With the largest tasks, one batch takes 64
 /// MiB.
@@ -47,7 +48,8 @@ pub enum SnapshotError {
     Store(#[from] StoreFault),
 }
 
-/// The body of the end frame: the number of rows of each kind.
+/// The number of records of each kind in a snapshot. Stored in its last frame, so that the reader
+/// can check that none is missing.
 #[derive(Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct SnapshotTotals {
     pub(crate) records: u64,

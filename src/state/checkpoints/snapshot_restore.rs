@@ -18,7 +18,7 @@ use crate::state::checkpoints::snapshot_encoder::{
 };
 use crate::state::records::CompletionMark;
 use crate::state::records::archived_task::ArchiveEntry;
-use crate::state::records::change_layer::{Layer, TaskDelta};
+use crate::state::records::changes_between_checkpoints::{Layer, TaskDelta};
 use crate::state::records::schedule_hash::{is_intact, schedule_hash};
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;
@@ -177,8 +177,8 @@ impl SnapshotRestorer {
         self.buffered_bytes = 0;
         let meta = meta.ok_or_else(|| corrupt("the header is missing"))?;
         self.store.writer().write(&layer, meta)?;
-        // An old read transaction would stop the store from reusing the pages that later writes
-        // replace.
+        // Renew the store's read transaction. An old one would stop the store from reusing the
+        // pages that later writes replace.
         Ok(self.store.refresh()?)
     }
 

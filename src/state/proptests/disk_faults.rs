@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use super::super::{LabelHash, RedbStore, Store as _};
 use super::generators::ScriptStep;
-use super::log_builder;
+use super::script_to_log;
 use super::{State, StateHash, empty, steps};
 use crate::log::sim_disk::SimDisk;
 use crate::model::{Batch, Time};
@@ -35,7 +35,7 @@ impl ReferenceLog {
     }
 
     fn of(script: Vec<ScriptStep>) -> ReferenceLog {
-        let log = log_builder::log(&script);
+        let log = script_to_log::log(&script);
         let mut state = empty();
         let mut hashes = vec![state.hash()];
         for index in 1..=log.len() {
@@ -56,8 +56,9 @@ impl ReferenceLog {
         state.snapshot_now(b"disk")
     }
 
-    /// Checks that a recovered state matches the log up to its applied index and, with `replay`,
-    /// beyond it.
+    /// Checks that a recovered state equals the result of replaying the log up to its applied
+    /// index. If `replay` is set, also applies the rest of the log and checks the state hash after
+    /// each entry.
     fn check(&self, mut state: State, replay: bool) -> Result<(), String> {
         let applied = state.applied();
         if self.hashes.get(applied as usize) != Some(&state.hash()) {
@@ -124,7 +125,8 @@ fn run_until_power_cut(
     Ok([acknowledged, acknowledged])
 }
 
-/// Counts where the power cuts landed.
+/// Counts how often simulated power cuts hit each case of interest, such as during a checkpoint or
+/// while opening the store.
 #[derive(Default, Debug)]
 struct CutStats {
     in_checkpoints: u64,
@@ -382,7 +384,8 @@ fn flipped_bit_is_harmless_or_detected() {
         "{checked:?}"
     );
     drop(store);
-    // Skip 0x00 and 0xff, which are mostly free space and the allocator's bitmap.
+    // Flip bits only in bytes that probably hold data. Bytes 0x00 and 0xff are mostly free space
+    // and the allocator's bitmap.
     let data = |at: &usize| !matches!(intact[*at], 0 | 0xff);
     let written: Vec<usize> = (0..intact.len()).filter(data).collect();
     let mut rng = SplitMix64::new(2);

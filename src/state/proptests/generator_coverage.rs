@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::log_builder::LogBuilder;
+use super::script_to_log::LogBuilder;
 use crate::model::*;
 
-/// The cases that a set of scripts has reached.
+/// The task stages, event kinds and outcomes that the randomly generated test inputs have reached
+/// so far.
 #[derive(Default)]
 pub(super) struct Coverage {
     stages: BTreeSet<Stage>,

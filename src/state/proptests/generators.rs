@@ -5,22 +5,25 @@ use proptest::prelude::*;
 use crate::model::*;
 use crate::state::tests;
 
-/// Back-off of every task in these scripts.
+/// Retry back-off, in milliseconds, of every generated task.
 pub(super) const BACKOFF: u64 = 200;
 
-/// Number of task keys for ordinary actions.
+/// Number of distinct task keys that the generated actions use, not counting those reserved for the
+/// task group.
 const KEYS: u8 = 12;
-/// The key of the group task. Its members use `MEMBER_KEYS`, in the same application.
+/// The number of the task key reserved for the group task (a task that waits for its members). The
+/// members use `MEMBER_KEYS`, which are in the same application.
 pub(super) const GROUP_KEY: u8 = 12;
 pub(super) const MEMBER_KEYS: [u8; 3] = [14, 16, 18];
-/// The `variant` value that submits a group task.
+/// A generated submit with this `variant` creates a group task, which waits for its member tasks.
 pub(super) const GROUP: u8 = 6;
-/// The `variant` value that submits a member of the group.
+/// A generated submit with this `variant` creates a member of the task group.
 pub(super) const MEMBER: u8 = 7;
-/// The `variant` value that submits a task to a worker queue.
+/// A generated submit with this `variant` puts its task in a worker queue.
 pub(super) const QUEUED: u8 = 5;
 
-/// One random action. Small numbers select from the existing keys and attempts.
+/// One random action by a client, shard owner or leader. Its small integer fields pick which task
+/// key or existing attempt it acts on.
 #[derive(Clone, Debug)]
 pub(super) enum ScriptAction {
     Submit {
@@ -54,8 +57,8 @@ pub(super) enum ScriptAction {
         key: u8,
         paused: bool,
     },
-    /// Acts on a shard set (task partitions for consumers): creates or deletes it, starts a round,
-    /// or takes the next partition.
+    /// Acts on a shard set (a partitioning of tasks for external consumers): creates or deletes it,
+    /// makes all its partitions available again, or takes the next one.
     Set {
         kind: u8,
         total: u16,
@@ -138,8 +141,8 @@ pub(super) fn step() -> impl Strategy<Value = ScriptStep> {
     )
 }
 
-/// Returns the attempt limit for a key. Scripts never change it, so attempts can be checked against
-/// it.
+/// Returns the maximum number of attempts for the task with `key`. It depends only on the key, so
+/// the checker knows the limit whatever else a test changes.
 pub(super) fn attempts_of(key: &Key) -> u32 {
     1 + key.id.as_bytes()[0] as u32 % 3
 }
@@ -149,7 +152,8 @@ pub(super) fn key(n: u8) -> Key {
     Key::new(["shop", "bank"][usize::from(n % 2)], &id).unwrap()
 }
 
-/// Returns every key that scripts use, including those derived by chains.
+/// Returns every task key that the generated actions can create, including the keys of follow-up
+/// tasks such as `a:done`.
 pub(super) fn keys() -> impl Iterator<Item = Key> {
     let ends = ["", ":done", ":dead", ":dead:done"];
     let all = (0..=MEMBER_KEYS[2]).map(key);
@@ -158,7 +162,9 @@ pub(super) fn keys() -> impl Iterator<Item = Key> {
     })
 }
 
-/// Builds a task's successors (with explicit ids, derived ids, or nested) or its group membership.
+/// Builds the part of a test task's spec that links it to other tasks. Depending on `variant`, the
+/// task gets follow-up tasks (with explicit ids, ids derived from `of`, or follow-ups of their own)
+/// or belongs to a group.
 fn next(of: &Key, variant: u8) -> Next {
     let template = |id: Option<&Key>, delay, next| {
         let key = id.unwrap_or(of);

@@ -21,7 +21,8 @@ const APPS: [&str; 3] = ["a", "a-b", "b"];
 const NAMES: [&str; 2] = ["order", "orders"];
 const VALUES: [&str; 3] = ["1", "17", "7"];
 
-/// One random test step. Small numbers select from a few keys, labels and times.
+/// One random test step. Its small integer fields index into fixed sets of task keys, labels and
+/// times.
 #[derive(Clone, Debug)]
 enum Step {
     Submit {
@@ -64,7 +65,7 @@ enum Step {
     },
 }
 
-/// A task filter encoded as small numbers.
+/// Randomly generated small integers from which a `TaskFilter` is built.
 #[derive(Clone, Debug)]
 struct FilterSeed {
     app: Option<u8>,
@@ -74,7 +75,7 @@ struct FilterSeed {
 }
 
 fn due() -> impl Strategy<Value = u64> {
-    // Due within a minute, within an hour, or much later.
+    // Generate a delay of up to a minute, up to an hour or up to 40 days, rounded down to 500 ms.
     prop_oneof![0..HOUR / 60, 0..HOUR, HOUR..40 * DAY].prop_map(|ms| ms / 500 * 500)
 }
 
@@ -113,8 +114,8 @@ fn key(n: u8) -> Key {
     Key::new(APPS[usize::from(n % 3)], &id).unwrap()
 }
 
-/// Builds a spec with up to two labels. Each base-4 digit of `labels` selects a value, and 0 means
-/// no label.
+/// Builds a task spec with up to two labels. `labels` is read as two base-4 digits, one per label
+/// name: 0 omits that label, and 1 to 3 pick its value.
 fn spec(labels: u8) -> Spec {
     let picked = [labels % 4, labels / 4].into_iter().zip(NAMES);
     let labels = picked
@@ -133,7 +134,8 @@ impl FilterSeed {
             .filter_map(|(value, name)| Some((name, (*value)?)))
             .map(|(name, value)| (name.into(), VALUES[usize::from(value)].into()));
         TaskFilter {
-            // The last choice is a prefix of an application name, not an application.
+            // An index past the end of `APPS` filters by "a-", which is only a prefix of an
+            // application's name and must not match it.
             app: self.app.map(|app| {
                 let named = APPS.get(usize::from(app));
                 named.copied().unwrap_or("a-").to_string()
@@ -184,7 +186,8 @@ proptest! {
     }
 }
 
-/// The property tests prove nothing unless the random steps reach every case.
+/// Checks that the random steps reach every case of interest. Otherwise the property tests could
+/// pass without testing anything.
 #[test]
 fn steps_cover_all_cases() {
     use proptest::strategy::ValueTree;

@@ -24,16 +24,16 @@ enum ScheduleOp {
         tag: u8,
         backfill: u8,
     },
-    /// A planner looks `ahead` milliseconds ahead and proposes up to `max` occurrences.
+    /// Proposes up to `max` schedule occurrences that are due within the next `ahead` milliseconds.
     Plan {
         ahead: u64,
         max: usize,
-        /// Whether the planner applies a calendar.
+        /// Whether the proposal applies a calendar that excludes some of the occurrences.
         observes: bool,
     },
-    /// Changes the calendar.
+    /// Changes the calendar that excludes occurrences from the schedules.
     Calendar,
-    /// Repeats an earlier proposal.
+    /// Proposes the most recent `Fire` event again, as a duplicate.
     Stale,
     End {
         pick: u8,
@@ -194,7 +194,8 @@ impl ScheduleLogBuilder {
         self.state.memo(MEMO).map_or(0, |memo| memo.version)
     }
 
-    /// Adds a calendar that excludes half of the occurrences, using each exclusion policy.
+    /// Marks about half of the occurrences in `event` as excluded by a calendar. The excluded ones
+    /// are variously skipped, merged into another occurrence or postponed.
     fn observed(&self, event: FireSchedules) -> FireObserved {
         let mut event = FireObserved::from(event);
         for observed in &mut event.stretches {
@@ -318,9 +319,9 @@ impl ScheduleLogBuilder {
         }
     }
 
-    /// Asserts that an occurrence is skipped as paused exactly when it lies within a pause. Entries
-    /// that also start or end a pause are not checked, because the order within an entry is not
-    /// tracked.
+    /// Asserts that an occurrence is recorded as skipped by a pause if and only if its schedule was
+    /// paused at its time. Does not check log entries that also pause or resume the schedule,
+    /// because this test does not track the order of events within an entry.
     fn check_pause_outcome(&self, id: &str, fire: &Fire, index: u64) {
         if fire.tag.is_some() {
             assert!(fire.fate != Fate::SkippedPaused || (fire.planned.0 / 100).is_multiple_of(6));
@@ -334,7 +335,8 @@ impl ScheduleLogBuilder {
         let mut of = of.filter(|p| fire.planned > p.from.1);
         let within = of.any(|p| p.until.is_none_or(|(_, until)| fire.planned <= until));
         let waited = fire.decided.since(fire.planned) > Span(0) && fire.seq.is_some();
-        // The run was planned for later and became due during a pause.
+        // A skipped occurrence that has a task was not skipped at first: its task was created in
+        // advance and then became due during a pause.
         let skipped_later = fire.fate == Fate::SkippedPaused && fire.seq.is_some();
         assert!(
             within == (fire.fate == Fate::SkippedPaused)
@@ -370,7 +372,8 @@ proptest! {
         let mut reference = empty();
         let expected = replay(&mut reference, &log, |_, _| {});
         prop_assert!(snapshot(&reference) == snapshot(&builder.state), "byte for byte");
-        // Replay with random evictions, then from a snapshot.
+        // Replay the log twice, expecting the same state: once while randomly evicting records from
+        // memory, and once from a snapshot.
         let mut evicting = empty();
         let trace = replay(&mut evicting, &log, random_evictions(seed));
         prop_assert_eq!(trace.first_difference(&expected, &log), None);

@@ -22,7 +22,7 @@ use crate::state::apply::State;
 use crate::state::queries::task_history::TaskHistory;
 use crate::state::records::RetentionClass;
 use crate::state::records::archived_task::ArchiveEntry;
-use crate::state::records::change_layer::Layer;
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::store::StoreFault;
 use crate::state::task_table::Table;
 
@@ -85,8 +85,8 @@ pub struct TimeWindowScan {
     from: Time,
     until: Time,
     app: Option<String>,
-    /// The index of the (category, source) pair that is being scanned, out of [`CATEGORIES`] ×
-    /// [`SOURCES`].
+    /// Identifies what is being scanned now: an index into all combinations of a task category
+    /// ([`CATEGORIES`]) and a storage location ([`SOURCES`]).
     step: usize,
     after: ScanPosition,
     /// Tasks examined in the current category.
@@ -96,10 +96,11 @@ pub struct TimeWindowScan {
     stored_open: Option<Vec<Seq>>,
     /// Total number of tasks examined.
     pub examined: usize,
-    /// Whether every category was scanned without reaching the limit.
+    /// Whether the scan saw every candidate task. False if it stopped at its limit on the number of
+    /// tasks examined.
     pub complete: bool,
-    /// If the scan hit its limit among finished tasks, the earliest finish time at which it
-    /// stopped.
+    /// If the limit on examined tasks cut short the scan of finished tasks, the earliest finish
+    /// time at which it was cut short.
     pub truncated_at: Option<Time>,
 }
 
@@ -135,7 +136,8 @@ impl TimeWindowScan {
         };
     }
 
-    /// Returns whether a task matches the application and was created before the window ended.
+    /// Returns whether a task could have activity in the time window: it belongs to the requested
+    /// application and was created before the window ended.
     fn may_match(&self, task: &Task) -> bool {
         task.created <= self.until && self.app.as_deref().is_none_or(|app| app == &*task.key.app)
     }
@@ -244,7 +246,8 @@ impl Table {
         }
     }
 
-    /// Returns up to [`BATCH_SIZE`] index positions after `after`.
+    /// Returns the (time, sequence number) of up to [`BATCH_SIZE`] tasks of `category` in `source`,
+    /// starting after the cursor `after`.
     fn positions_after(
         &self,
         category: ScanCategory,
@@ -255,7 +258,9 @@ impl Table {
         let layer = self.layer(source);
         Ok(match (category, source) {
             (ScanCategory::Open, ScanSource::Dirty) => {
-                // In-flight attempts are ordered by attempt time, which may precede the window.
+                // Ignore the initial cursor (sequence number 0) and scan from the very beginning.
+                // In-flight attempts are ordered by their due time, which may be before the queried
+                // time window.
                 let after = Some(after).filter(|after| after.1 != Seq(0));
                 self.open_after(after, BATCH_SIZE)
             }

@@ -13,7 +13,7 @@ use crate::model::{Fate, Repair, Schedule, Seq, Task, Time};
 use crate::state::apply::State;
 use crate::state::records::schedule_hash::is_intact;
 use crate::state::store::StoreFault;
-use crate::state::task_table::merge_boundary::complete_until;
+use crate::state::task_table::sorted_merge_helper::complete_until;
 
 /// An inconsistency in the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,8 @@ impl Inconsistency {
 }
 
 impl State {
-    /// Checks up to `max` schedules after the id `after`, and their runs.
+    /// Checks that schedules agree with the tasks of their runs. Examines up to `max` schedules,
+    /// starting after the id `after`.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -121,7 +122,8 @@ impl State {
         Ok(())
     }
 
-    /// Reports tasks that are indexed as runs of a schedule that does not list them.
+    /// Reports tasks that the task-to-schedule index assigns to a schedule, although that schedule
+    /// does not list them among its runs.
     fn check_orphan_runs(&self, findings: &mut Vec<Inconsistency>) {
         for (seq, id) in self.table.runs() {
             let schedule = self.table.schedule(id);

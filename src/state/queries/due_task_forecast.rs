@@ -1,25 +1,26 @@
-//! Counts waiting tasks per time bucket without reading their records from the store.
+//! Counts waiting tasks by due time, in time buckets, without reading their records from the store.
 //!
-//! The store's index has the due times as of the last checkpoint. The in-memory change layers know
-//! the old and new due time of every task that changed since, so only these differences are added.
+//! The counts start from the store's due-time index, which is as of the last checkpoint. They are
+//! then corrected for each task that has changed since, using its old and new due time, which are
+//! both in memory.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::model::{Seq, Span, Time};
 use crate::state::apply::State;
-use crate::state::records::change_layer::{IndexEntry, Layer};
+use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer};
 use crate::state::store::StoreResult;
 
 /// Number of due times counted per step, while the state is locked.
 const BATCH_SIZE: usize = if cfg!(test) { 3 } else { 4_096 };
 /// Maximum number of stored due times to count: about half a second of work.
 const EXAMINED_MAX: usize = 4_000_000;
-/// Maximum number of restarts. A concurrent checkpoint moves records between sources, which
-/// restarts the count.
+/// How many times the forecast may start over. It must start over when a concurrent checkpoint
+/// moves records from memory to the store.
 const MAX_RESTARTS: usize = 3;
 
-/// A forecast query in progress.
+/// The state of an incremental query that counts how many tasks are due in each time bucket.
 #[derive(Debug)]
 pub struct ForecastScan {
     from: Time,
@@ -27,8 +28,9 @@ pub struct ForecastScan {
     buckets: Vec<i64>,
     phase: ForecastPhase,
     examined: usize,
-    /// Identifies the change buffers of the current and the last checkpoint. If they differ between
-    /// steps, a checkpoint ran during the scan.
+    /// The identities of the in-memory change buffers of the current and the last checkpoint, as
+    /// seen in the previous step of the scan. If they have changed by the next step, a checkpoint
+    /// ran in between.
     layer_ids: Option<[usize; 2]>,
     restarts: usize,
     /// The counts are complete for tasks due before this time.
@@ -61,7 +63,8 @@ impl ForecastScan {
     /// complete.
     pub fn into_counts(self) -> (Vec<u64>, Time) {
         let buckets = self.buckets.into_iter();
-        // A task that changed during the scan may have been subtracted but never added.
+        // Clamp negative counts to zero. A task that changed during the scan may have been
+        // subtracted from a bucket to which it was never added.
         let buckets = buckets.map(|n| u64::try_from(n).unwrap_or_default());
         (buckets.collect(), self.until)
     }

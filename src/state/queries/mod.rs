@@ -27,7 +27,7 @@ use crate::state::task_table::Lookup;
 /// from disk takes about 10 µs. Small in tests, to exercise batch boundaries.
 const LIST_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 128 };
 
-/// The data that an owner needs to execute one attempt.
+/// The data that the node owning a task's shard needs to execute one attempt of the task.
 #[derive(Clone, Debug)]
 pub struct Dispatch {
     pub seq: Seq,
@@ -42,7 +42,7 @@ pub struct Dispatch {
     pub tries: u32,
     /// Whether the task's `expires_at`, if any, applies to this attempt.
     pub may_expire: bool,
-    /// The member counts, if the task is a group.
+    /// If the task is a group (it waits for other tasks), the counts of its member tasks.
     pub group: Option<Group>,
 }
 
@@ -56,13 +56,14 @@ pub struct TaskFilter {
     pub due_from: Option<Time>,
     /// Exclusive upper bound on the due time.
     pub due_to: Option<Time>,
-    /// Only tasks that wait for an attempt that is due before this time.
+    /// Only tasks whose next attempt is due before this time and is not known to have started.
     pub next_attempt_to: Option<Time>,
     /// Only tasks in this shard, given as (shard, total number of shards).
     pub shard: Option<(Shard, u16)>,
     /// Only unfinished tasks.
     pub unfinished_only: bool,
-    /// Only dead tasks in this error group; see [`Mistake::id`].
+    /// Only dead-lettered tasks whose error belongs to this group of similar errors; see
+    /// [`Mistake::id`].
     pub error_group: Option<u64>,
 }
 
@@ -83,8 +84,9 @@ pub struct ListScan<'a> {
     filter: &'a TaskFilter,
     limit: usize,
     from: Option<Key>,
-    /// The label whose index is scanned. `None` until the first step has chosen; `Some(None)` to
-    /// scan all keys.
+    /// Which of the filter's labels is used to find candidate tasks through the label index. `None`
+    /// until the query's first step has chosen one; `Some(None)` if no label is used and all tasks
+    /// are scanned.
     label: Option<Option<LabelHash>>,
     page: TaskListPage,
 }
@@ -158,12 +160,13 @@ impl State {
         self.core.applied
     }
 
-    /// Returns the highest applied log timestamp.
+    /// Returns the highest timestamp of any applied log entry.
     pub fn stamp(&self) -> Time {
         self.core.stamp
     }
 
-    /// Returns the cluster's feature level, which is zero before the first leader.
+    /// Returns the cluster's feature level, which determines the features that nodes may use. It is
+    /// zero until the first leader is elected.
     pub fn level(&self) -> Level {
         self.core.level
     }
@@ -173,7 +176,8 @@ impl State {
         self.core.triggered_until
     }
 
-    /// Returns lower bounds on the next due time and the next deadline.
+    /// Returns lower bounds on two times: when the next waiting task is due, and when the next
+    /// attempt times out.
     pub fn next_due_and_deadline(&self) -> StoreResult<(Option<Time>, Option<Time>)> {
         let beyond_horizon = self.table.first_beyond_horizon()?;
         let due = self
@@ -186,8 +190,8 @@ impl State {
         Ok((due, self.table.deadlines.next()))
     }
 
-    /// Returns the earliest due time or deadline in memory. This covers every change since the last
-    /// checkpoint.
+    /// Returns the earliest time at which a task in memory is due or times out. Every task that
+    /// changed since the last checkpoint is in memory.
     pub fn next_due_in_memory(&self) -> Option<Time> {
         let table = &self.table;
         let beyond_horizon = table.dirty.beyond_horizon.first().map(|(at, _)| *at);
@@ -195,8 +199,8 @@ impl State {
         queued.into_iter().flatten().chain(beyond_horizon).min()
     }
 
-    /// Returns whether a trigger event could find work: a task due by `until`, or a deadline that
-    /// has passed at `now`.
+    /// Returns whether any task is due by `until` or has timed out at `now`, in which case a
+    /// `Trigger` event would have work to do.
     pub fn has_due(&mut self, until: Time, now: Time) -> StoreResult<bool> {
         if self.table.take_deadlines(now, 0).1 {
             return Ok(true);
@@ -347,9 +351,9 @@ impl State {
         Ok(listing.into_page())
     }
 
-    /// Chooses the most selective of the filter's labels by reading one batch of each label's
-    /// index. The smallest batch wins. If all batches are full, the one that ends at the highest
-    /// key wins, because its tasks are the sparsest.
+    /// Chooses the filter label that probably matches the fewest tasks. Reads one batch of task
+    /// keys from each label's index and picks the label with the smallest batch. If all batches are
+    /// full, picks the one that ends at the highest key, because its tasks are the sparsest.
     fn rarest_label(
         &self,
         filter: &TaskFilter,
@@ -385,7 +389,8 @@ impl State {
         &self.delay_stats
     }
 
-    /// Returns [`State::stats`] for each application that has tasks.
+    /// Returns the task counts per stage, as in [`State::stats`], for each application that has
+    /// tasks.
     pub fn stats_by_app(&self) -> impl Iterator<Item = (&Arc<str>, &[u64; 8])> {
         self.table.counts().iter()
     }

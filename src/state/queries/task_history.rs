@@ -46,13 +46,13 @@ impl State {
         self.core.history_floor
     }
 
-    /// Returns the finish time up to which done and cancelled tasks have been purged, along with
-    /// their labels.
+    /// Returns the finish time up to which done and cancelled tasks have been purged. Purging drops
+    /// a task's labels, so these tasks can no longer be found by label.
     pub fn labels_floor(&self) -> Time {
         self.core.purged_until[RetentionClass::Finished as usize]
     }
 
-    /// Returns the size of this node's archive as of the last checkpoint.
+    /// Returns the size of this node's archive of purged tasks, as of the last checkpoint.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -100,8 +100,8 @@ fn for_each_archived<E: From<StoreFault>>(
     }
 }
 
-/// Returns the finish time up to which history must be removed to shrink the archive to
-/// `bytes_max`, or `None` if it already fits.
+/// Returns the time such that deleting the archived tasks that finished by then shrinks the archive
+/// to `bytes_max`, or `None` if it already fits.
 ///
 /// # Errors
 /// The store cannot be read; the node must stop.

@@ -15,13 +15,13 @@ use crate::model::limits::PAGE_EXAMINED_MAX;
 use crate::model::{Key, Seq, Stage, Task, Time};
 use crate::state::apply::State;
 use crate::state::records::RetentionClass;
-use crate::state::records::change_layer::Layer;
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::store::{Store, StoreResult};
 
 /// Number of stored records read per step while the state is locked, at about 10 µs each.
 const STORE_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 128 };
-/// An application with at most this many tasks is scanned by key instead, because its tasks may be
-/// sparse among millions of others in the time index.
+/// If an application has at most this many tasks, a query reads all of them by key instead of using
+/// the time index, where they may be scattered among millions of other applications' tasks.
 const SMALL_APP_MAX: u64 = if cfg!(test) { 4 } else { 2_000 };
 /// Number of in-memory records examined per step while the state is locked.
 const MEMORY_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 4_096 };
@@ -39,7 +39,7 @@ pub struct TimelinePage {
     pub next: Option<TimelinePosition>,
 }
 
-/// A timeline query in progress.
+/// The state of an incremental query that lists the tasks in one stage in time order.
 #[derive(Debug)]
 pub struct TimelineScan<'a> {
     filter: &'a TaskFilter,
@@ -54,14 +54,16 @@ pub struct TimelineScan<'a> {
     /// page exists.
     found: BTreeMap<(u64, u64), Task>,
     examined: usize,
-    /// The position at which the scan reached its limit.
+    /// Where the scan stopped, if it stopped early because it had examined the maximum number of
+    /// records.
     truncated_at: Option<TimelinePosition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum TimelinePhase {
     Begin,
-    /// Scanning a small application by key, after this key.
+    /// Reading all tasks of an application that has few, in key order, continuing after this task
+    /// key.
     SmallApp(Option<Key>),
     /// Scanning the changes that a checkpoint is writing, after this sequence number.
     Frozen(Option<Seq>),
@@ -137,19 +139,22 @@ impl<'a> TimelineScan<'a> {
         }
     }
 
-    /// Returns whether the page is already full of tasks that precede `rank`.
+    /// Returns whether a task with the sort key `rank` cannot be on this page, because the page is
+    /// already full of tasks that sort before it.
     fn is_beyond(&self, rank: (u64, u64)) -> bool {
         let last = self.found.last_key_value();
         self.found.len() > self.limit && last.is_some_and(|(last, _)| rank > *last)
     }
 
-    /// Accounts for a batch of index entries and returns whether the scan can stop.
+    /// Records that `count` more index entries, ending at `last`, were examined. Returns whether
+    /// the scan can stop.
     fn record_batch(&mut self, count: usize, last: Option<TimelinePosition>) -> bool {
         self.examined += count;
         if self.examined >= PAGE_EXAMINED_MAX {
             self.truncated_at = last;
         }
-        // Later entries are out of range or do not fit on the page.
+        // The scan can stop if the batch's last index entry is already outside the time range or
+        // would not fit on the page, because the same holds for all later ones.
         let beyond = last.is_some_and(|last| {
             let later = !self.stage.is_final() && last.0 >= self.until;
             later || self.is_beyond(self.rank(last))
@@ -194,8 +199,8 @@ impl State {
     pub fn timeline_step(&self, page: &mut TimelineScan<'_>) -> StoreResult<bool> {
         let table = &self.table;
         let counts = self.stats(page.filter.app.as_deref());
-        // Stop early once every task in the stage has been found. This may never happen on later
-        // pages, which skip the tasks of earlier ones.
+        // Stop early if the number of tasks found equals the number of tasks in this stage. After
+        // the first page this may never happen, because the tasks of earlier pages are skipped.
         if page.found.len() as u64 >= counts[page.stage as usize] {
             page.truncated_at = None;
             return Ok(true);
@@ -258,8 +263,9 @@ impl State {
         }
     }
 
-    /// Examines the tasks at index positions. Stale entries are skipped, because the task is found
-    /// at its new position.
+    /// Loads the task for each time-index entry in `positions` and considers it for the page. Skips
+    /// an entry if its task's time or stage has since changed, because the scan finds that task at
+    /// its new position.
     fn examine_positions(
         &self,
         page: &mut TimelineScan<'_>,

@@ -15,7 +15,7 @@ impl State {
         self.table.queues.all().iter()
     }
 
-    /// Returns a queue's index, or `None` if the queue is empty.
+    /// Returns the ready and leased tasks of a worker queue, or `None` if the queue is empty.
     pub fn queue(&self, name: &str) -> Option<&QueueIndex> {
         self.table.queues.all().get(name)
     }
@@ -36,8 +36,9 @@ impl State {
             .filter(move |(name, _)| self.queue_owner_node(name) == node)
     }
 
-    /// Returns the attempt's application if its lease was revoked but still counts against the
-    /// concurrency limit.
+    /// If this attempt has a revoked worker lease, returns the task's application. A lease is
+    /// revoked when, for example, its task is cancelled, and keeps counting against the concurrency
+    /// limit because the worker may still be running.
     pub fn revoked_lease_app(&self, seq: Seq, fence: Fence) -> Option<Arc<str>> {
         let memo = self.memo(&revoked_leases::memo_name(seq, fence))?;
         RevokedLease::parse(memo).map(|lease| lease.app)

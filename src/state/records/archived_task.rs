@@ -14,14 +14,16 @@ use bincode::{Decode, Encode};
 use crate::model::{Http, Row, Seq, Spec, Stage, Target, Task, Time};
 use crate::state::records::task_record::{Record, history_matches};
 
-/// A checkpoint removes up to this many expired entries, or twice as many as it adds, so that
-/// removal keeps up and no checkpoint takes long. Small in tests, to leave expired entries behind.
+/// A checkpoint deletes at most this many expired archive entries, or twice as many as it adds if
+/// that is more. Deletion thus keeps up with growth without making any checkpoint slow. Small in
+/// tests, so that expired entries are left behind.
 const REMOVAL_BATCH: usize = if cfg!(test) { 3 } else { 1 << 16 };
 
-/// The summary of a purged task that is needed to explain its history.
+/// What the archive keeps of a purged task, besides its history events.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ArchivedTask {
-    /// The task, with its spec reduced to the retry policy if it is dead, and empty otherwise.
+    /// The task without most of its spec: a dead-lettered task keeps only its retry policy, and any
+    /// other task has an empty spec.
     pub task: Task,
     /// Number of history events ever written for the task, including evicted ones.
     rows: u32,
@@ -67,7 +69,8 @@ impl ArchivedTask {
     }
 }
 
-/// Returns the part of a dead task's spec that explains why it was not retried.
+/// For a dead-lettered task, returns a spec that contains only its retry policy, which shows why it
+/// was not retried again.
 fn retry_policy_spec(task: &Task) -> Option<Spec> {
     let dead = || Spec::decode(&task.spec).ok();
     let mut spec = (task.stage == Stage::Dead).then(dead)??;
@@ -77,7 +80,8 @@ fn retry_policy_spec(task: &Task) -> Option<Spec> {
     Some(spec)
 }
 
-/// Returns how many expired entries a checkpoint may remove when it adds `added` entries.
+/// Returns how many expired entries a checkpoint may delete from the archive of purged tasks, given
+/// that it adds `added` new ones.
 pub(crate) fn removal_limit(added: usize) -> usize {
     REMOVAL_BATCH.max(added.saturating_mul(2))
 }

@@ -57,7 +57,8 @@ impl DelayStats {
         self.minute(now).failed += 1;
     }
 
-    /// Sets the start of recording when the first entry is applied.
+    /// Records `now` as the time at which statistics collection began, unless that time is already
+    /// set.
     pub(crate) fn mark_started(&mut self, now: Time) {
         self.since.get_or_insert(now);
     }

@@ -22,7 +22,8 @@ impl LabelHash {
         ))
     }
 
-    /// Returns the lower bound for scanning this label's entries after `key`.
+    /// Returns the start bound for a range scan of the label index that yields the tasks with this
+    /// label whose key sorts after `key`.
     pub(crate) fn after(self, key: Option<&Key>) -> Bound<(LabelHash, Key)> {
         match key {
             Some(key) => Bound::Excluded((self, key.clone())),

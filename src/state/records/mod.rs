@@ -1,7 +1,7 @@
 //! The data types of the state: task records, the core state, and the layers that buffer changes.
 
 pub mod archived_task;
-pub mod change_layer;
+pub mod changes_between_checkpoints;
 pub mod delay_stats;
 pub mod label_index;
 pub mod revoked_leases;
@@ -19,8 +19,8 @@ use crate::model::{Boot, By, Epoch, Key, Level, NodeId, Paused, ShardSet, Stage,
 use shard_commit_position::ProgressTracker;
 use state_hash::StateHash;
 
-/// Shard sets (task partitionings for external consumers) by name. The default set is stored only
-/// once consumers have started a round on it.
+/// Shard sets (task partitionings for external consumers) by name. The default set always exists
+/// implicitly, and is added to this map only when it is first used.
 pub(crate) type Sets = BTreeMap<Arc<str>, ShardSet>;
 
 /// The owner of a shard, and the epoch of its assignment.
@@ -32,7 +32,8 @@ pub struct Ownership {
     pub epoch: Epoch,
 }
 
-/// A completion that arrived before its task was submitted.
+/// A report that a task is complete, received before that task was submitted. It is kept so that
+/// the task finishes as soon as it is submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CompletionMark {
     pub(crate) at: Time,
@@ -54,7 +55,7 @@ pub(crate) type Memos = BTreeMap<Arc<str>, Memo>;
 pub(crate) struct CoreState {
     /// The last applied log index.
     pub(crate) applied: u64,
-    /// The highest applied log timestamp.
+    /// The highest timestamp of any applied log entry.
     pub(crate) stamp: Time,
     /// All tasks due at or before this time have been triggered.
     pub(crate) triggered_until: Time,
@@ -64,9 +65,11 @@ pub(crate) struct CoreState {
     pub(crate) shards: Vec<Ownership>,
     /// The unfinished tasks of each shard, counted by the log index of their submission.
     pub(crate) progress: Vec<ProgressTracker>,
-    /// The finish time up to which tasks have been purged, per retention class.
+    /// The finish time up to which tasks have been purged: first for done or cancelled tasks, then
+    /// for dead ones.
     pub(crate) purged_until: [Time; 2],
-    /// The history of purged tasks that finished at or before this time has expired.
+    /// The archive's expiry cutoff: a purged task that finished at or before this time no longer
+    /// has a readable history.
     pub(crate) history_floor: Time,
     /// Named partitionings of the tasks, for external consumers.
     pub(crate) sets: Sets,
@@ -74,7 +77,8 @@ pub(crate) struct CoreState {
     pub(crate) paused: BTreeMap<Arc<str>, Paused>,
     /// The version of the time-zone data last used to plan schedules.
     pub(crate) tz: Arc<str>,
-    /// The cluster's feature level, which is zero before the first leader.
+    /// The cluster's feature level, which determines the features that nodes may use. It is zero
+    /// until the first leader is elected.
     pub(crate) level: Level,
 }
 
@@ -138,7 +142,8 @@ pub(crate) fn full_state_hash(rows: StateHash, core: &CoreState, memos: &Memos) 
 }
 
 impl CompletionMark {
-    /// Returns this early completion's contribution to the state hash.
+    /// Hashes this completion, which arrived before its task `key` was submitted. The result is
+    /// added to the state hash that replicas compare.
     pub(crate) fn content_hash(&self, key: &Key) -> StateHash {
         StateHash::of(&encode(&(key.clone(), self.clone())))
     }

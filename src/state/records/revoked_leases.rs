@@ -35,7 +35,7 @@ impl RevokedLease {
     }
 
     pub fn to_memo(&self, version: u64) -> Memo {
-        // Numbers and strings always serialize.
+        // Serialisation cannot fail, because the struct contains only numbers and strings.
         let text = serde_json::to_string(self).unwrap_or_default().into();
         Memo { version, text }
     }

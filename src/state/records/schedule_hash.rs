@@ -3,8 +3,8 @@
 use crate::model::{Schedule, encode};
 use crate::state::records::state_hash::StateHash;
 
-/// Computes a schedule's contribution to the state hash. Definitions and run history are covered
-/// through their stored hashes.
+/// Hashes a schedule for the state hash that replicas compare. Its definitions and run history are
+/// not hashed again: the hashes already stored for them are used instead.
 pub(crate) fn schedule_hash(s: &Schedule) -> StateHash {
     let versions: Vec<_> = s
         .versions
@@ -28,7 +28,8 @@ pub(crate) fn schedule_hash(s: &Schedule) -> StateHash {
     StateHash::of(&encode(&(identity, status, open, run_history)))
 }
 
-/// Returns whether the schedule has a version and every definition matches its digest.
+/// Checks a schedule for corruption: it must have at least one version, and each version's
+/// definition must match its stored digest.
 pub(crate) fn is_intact(s: &Schedule) -> bool {
     !s.versions.is_empty() && s.versions.iter().all(|v| v.digest == v.definition.digest())
 }

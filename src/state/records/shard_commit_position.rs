@@ -18,21 +18,23 @@ use crate::model::limits::{PROGRESS_BUCKET_BITS, PROGRESS_BUCKETS_MAX};
 pub(crate) struct ProgressBucket {
     /// Number of unfinished tasks. Never 0.
     pub(crate) open: u64,
-    /// Lower bound on the submission index of the unfinished tasks.
+    /// None of this bucket's unfinished tasks was submitted before this log index.
     pub(crate) lowest: u64,
-    /// Upper bound on the submission index of the unfinished tasks.
+    /// None of this bucket's unfinished tasks was submitted after this log index.
     pub(crate) highest: u64,
 }
 
 /// Counts one shard's unfinished tasks by the log index of their submission.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ProgressTracker {
-    /// Number of times that the bucket width has doubled.
+    /// How many times the range of log indexes per bucket has been doubled to limit the number of
+    /// buckets.
     widened: u32,
     buckets: BTreeMap<u64, ProgressBucket>,
 }
 
-/// A shard's unfinished task count and committed position.
+/// A shard's number of unfinished tasks, and the log index up to which all tasks submitted to it
+/// have finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommittedPosition {
     /// Number of unfinished tasks.

@@ -119,11 +119,11 @@ impl Record {
         StateHash::of(&bytes)
     }
 
-    /// Verifies the record's hash and the cached spec and history hashes that
-    /// [`Record::content_hash`] relies on.
+    /// Checks for corruption by recomputing the record's hash, and the cached spec and history
+    /// hashes that [`Record::content_hash`] relies on. `rows` is the task's history.
     ///
-    /// A history with evicted rows cannot be verified. Only the disk and frame checksums protect
-    /// its rows.
+    /// A history that has lost events to its size limit cannot be verified this way. Only the
+    /// checksums on disk and in snapshots protect it.
     pub(crate) fn is_intact(&self, rows: &[Row]) -> bool {
         self.hash == self.content_hash()
             && self.spec_hash == xxhash_rust::xxh3::xxh3_64(&self.task.spec)

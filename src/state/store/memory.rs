@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize, removal_limit};
-use crate::state::records::change_layer::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::task_record::{self, Record};
 use crate::state::records::{CompletionMark, RetentionClass};
@@ -135,7 +135,8 @@ fn entry_bytes(entry: &ArchiveEntry) -> u64 {
     crate::model::encode(entry).len() as u64
 }
 
-/// Returns the positions after `after` whose time is at most `until`.
+/// Returns the (time, sequence number) pairs in `positions` that sort after `after` and whose time
+/// is at most `until`.
 fn between(
     positions: &BTreeSet<(Time, Seq)>,
     after: Option<(Time, Seq)>,

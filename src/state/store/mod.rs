@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
-use crate::state::records::change_layer::Layer;
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;
@@ -37,7 +37,8 @@ pub struct CheckpointMeta {
     pub(crate) memos: Memos,
 }
 
-/// Format number of the optional trailing section, which holds the metadata entries.
+/// Format number of the optional section at the end of a checkpoint's encoded metadata. That
+/// section holds the replicated key-value entries (`Memo`).
 const META_EXTENSION_FORMAT: u8 = 2;
 
 impl Encode for CheckpointMeta {
@@ -47,8 +48,8 @@ impl Encode for CheckpointMeta {
         self.hash.encode(encoder)?;
         self.hashes.encode(encoder)?;
         self.attachment.encode(encoder)?;
-        // Omit the trailing section if there are no metadata entries, so that older versions can
-        // read the data.
+        // Write the trailing section only if there are replicated key-value entries (`memos`) to
+        // put in it, so that older horolog versions can still read the checkpoint otherwise.
         if !self.memos.is_empty() {
             META_EXTENSION_FORMAT.encode(encoder)?;
             self.memos.encode(encoder)?;
@@ -133,13 +134,13 @@ pub trait Store: Send {
     ) -> StoreResult<Vec<(Time, Seq)>>;
     /// Returns the completion that was reported for `key` before its task was submitted, if any.
     fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>>;
-    /// Returns up to `max` completions of not yet submitted tasks that were recorded by `until`,
-    /// oldest first.
+    /// Returns up to `max` completion reports that arrived before their task was submitted, oldest
+    /// first. Includes only those recorded at or before `until`.
     fn marks_until(&self, until: Time, max: usize) -> StoreResult<Vec<(Time, Key)>>;
     fn schedules(&self) -> StoreResult<Vec<Schedule>>;
     /// Returns up to `max` archived tasks with `key` that finished after `floor`, newest first.
     fn archived(&self, key: &Key, floor: Time, max: usize) -> StoreResult<Vec<ArchiveEntry>>;
-    /// Returns the earliest finish time after `after` in the archive.
+    /// Returns the earliest finish time of an archived task that is later than `after`.
     fn first_archived_after(&self, after: Time) -> StoreResult<Option<Time>>;
     fn archive_size(&self) -> StoreResult<ArchiveSize>;
     /// Returns the checkpoint's metadata, or `None` if there is no checkpoint.
@@ -148,7 +149,8 @@ pub trait Store: Send {
     fn writer(&self) -> Box<dyn CheckpointWriter>;
     /// Returns a read-only view of the current checkpoint that later writes do not affect.
     fn image(&self) -> StoreResult<Box<dyn StoreImage>>;
-    /// Starts a scrub of the current checkpoint. Returns `None` if the store is not on disk.
+    /// Starts a scrub (a full integrity check) of the current checkpoint. Returns `None` if the
+    /// store is not on disk.
     fn scrub(&self) -> StoreResult<Option<StoreScrub>>;
     /// Returns the disk usage of the store's file in bytes.
     fn disk_usage(&self) -> u64 {
@@ -192,7 +194,8 @@ pub trait StoreImage: Send {
     ) -> StoreResult<Vec<ArchiveEntry>> {
         self.archived_after(after.or(Some((floor, Seq(u64::MAX)))), max)
     }
-    /// Returns the positions and sizes of archived tasks without decoding them.
+    /// Returns the finish time, sequence number and size in bytes of up to `max` archived tasks
+    /// after the cursor `after`, without decoding them.
     fn archived_sizes_after(
         &self,
         after: Option<(Time, Seq)>,

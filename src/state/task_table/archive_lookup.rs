@@ -4,7 +4,7 @@ use super::Table;
 use crate::model::limits::PAST_SHOWN_MAX;
 use crate::model::{Key, Seq, Time};
 use crate::state::records::archived_task::ArchiveEntry;
-use crate::state::records::change_layer::Layer;
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::store::StoreResult;
 
 impl Table {

@@ -13,11 +13,11 @@
 //! 5. the store, but only for `prepare` and queries.
 
 mod archive_lookup;
-pub mod deadline_index;
-mod key_scan;
-pub mod merge_boundary;
-pub mod prefetch;
+pub mod attempt_deadline_index;
+mod key_and_history_scans;
+pub mod record_prefetch_and_eviction;
 pub mod schedule_table;
+pub mod sorted_merge_helper;
 #[cfg(test)]
 mod test_only_full_scans;
 pub mod timer_queue;
@@ -31,7 +31,7 @@ use crate::bugs::{self, Bug};
 use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Stage, Task, Ticket, Time};
 use crate::state::records::RetentionClass;
 use crate::state::records::archived_task::ArchivedTask;
-use crate::state::records::change_layer::{
+use crate::state::records::changes_between_checkpoints::{
     IndexEntry, Layer, TaskDelta, has_deadline, has_deadline_at, is_due_at,
 };
 use crate::state::records::state_hash::StateHash;
@@ -42,7 +42,8 @@ use crate::state::task_table::schedule_table::ScheduleTable;
 use crate::state::task_table::timer_queue::{Liveness, TimerQueue};
 use crate::state::task_table::worker_queue_index::WorkerQueues;
 
-/// The index entry for an unfinished attempt, usable without loading the task's record.
+/// An in-memory summary of an unfinished attempt, so that it can be inspected without loading the
+/// task's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenAttemptEntry {
     pub(crate) fence: Fence,
@@ -60,28 +61,32 @@ pub(crate) struct Table {
     pub(crate) frozen: Option<Arc<Layer>>,
     /// The changes that the last checkpoint wrote, retained as a read cache.
     pub(crate) settled: Option<Arc<Layer>>,
-    /// Records loaded from the store, in two generations: since the latest checkpoint began, and
-    /// during the checkpoint interval before that.
+    /// Cache of task records read from the store. Element 0 holds those read since the latest
+    /// checkpoint began, and element 1 those from the checkpoint interval before.
     pub(crate) read_cache: [BTreeMap<Seq, Box<Record>>; 2],
     /// Read cache for key look-ups.
     pub(crate) cached_keys: BTreeMap<Key, Seq>,
     /// Read cache for completions that arrived before their task was submitted.
     pub(crate) cached_marks: BTreeMap<Key, CompletionMark>,
     pub(crate) store: Box<dyn Store>,
-    /// The prefetch horizon. Waiting tasks at or before this position are in `waiting`; later ones
-    /// are not.
+    /// The (due time, sequence number) up to which waiting tasks have been loaded into the timer
+    /// queue `waiting`. Tasks that are due later are not in it yet.
     pub(crate) horizon: Option<(Time, Seq)>,
     pub(crate) waiting: TimerQueue,
     pub(crate) deadlines: TimerQueue,
-    pub(crate) suspended: deadline_index::Suspended,
-    /// Stored finished tasks that `prepare` has loaded for purging, per retention class.
+    pub(crate) suspended: attempt_deadline_index::Suspended,
+    /// Finished tasks that were loaded from the store so that a purge event can remove them: one
+    /// set for done or cancelled tasks, and one for dead ones.
     pub(crate) purge_candidates: [BTreeSet<(Time, Seq)>; 2],
-    /// The position up to which `prepare` has scanned the store for purge candidates.
+    /// The (finish time, sequence number) up to which the store has been scanned for tasks to
+    /// purge: for done or cancelled tasks, and for dead ones.
     pub(crate) purge_cursor: [Option<(Time, Seq)>; 2],
-    /// Expired completions of never-submitted tasks, which `prepare` has loaded for purging.
+    /// Expired completion reports for tasks that were never submitted, loaded from the store so
+    /// that a purge event can remove them.
     pub(crate) mark_purge_candidates: BTreeSet<(Time, Key)>,
     open: BTreeMap<(Time, Seq), OpenAttemptEntry>,
-    /// The ready and leased tasks in worker queues. They are not in `open`.
+    /// The ready and leased tasks in worker queues. Their attempts are tracked here instead of in
+    /// `open`, which holds the other unfinished attempts.
     pub(crate) queues: WorkerQueues,
     pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
     pub(crate) hash: StateHash,
@@ -127,8 +132,9 @@ impl Table {
 
     // In-memory look-ups.
 
-    /// Returns the in-memory change buffers, newest first. The read cache takes precedence only
-    /// over `settled`, and never holds a record that a newer buffer has.
+    /// Returns the in-memory change buffers, newest first. In a record look-up, the read cache
+    /// ranks just above the oldest buffer (`settled`), and it never holds a record that a newer
+    /// buffer has.
     pub(crate) fn layers(&self) -> impl Iterator<Item = &Layer> {
         let older = self
             .frozen
@@ -287,16 +293,17 @@ impl Table {
             delta.rows.push(row);
             record.hash = record.content_hash();
             self.hash.add(record.hash);
-            // Re-index the task: its record has moved to the newest change buffer, whose index of
-            // finished tasks must list it if it has finished.
+            // Index the task again although it is unchanged. Its record has moved to the newest
+            // change buffer, and each buffer keeps its own index of the finished tasks that it
+            // holds.
             self.unindex(&record.task);
             self.index(&record.task);
         }
         self.dirty.deltas.insert(seq, delta);
     }
 
-    /// Purges a task at log timestamp `now`. Its history is archived if it finished after
-    /// `history_floor`.
+    /// Removes a finished task; `now` is the timestamp of the current log entry. The task's history
+    /// is kept in the archive if it finished after the expiry cutoff `history_floor`.
     pub(crate) fn purge(&mut self, seq: Seq, history_floor: Time, now: Time) {
         let Some(delta) = self.take_delta(seq) else {
             return;
@@ -322,8 +329,9 @@ impl Table {
         );
     }
 
-    /// Takes a live task's pending change out of the newest change buffer for editing. If there is
-    /// none, creates one from an older buffer or the read cache.
+    /// Removes and returns a task's entry in the newest buffer of changes, so that the caller can
+    /// edit it and put it back. If there is no such entry, builds one from the record in an older
+    /// buffer or the read cache.
     fn take_delta(&mut self, seq: Seq) -> Option<TaskDelta> {
         if let Some(delta) = self.dirty.deltas.remove(&seq) {
             return match delta.record {
@@ -367,7 +375,8 @@ impl Table {
         row[task.stage as usize] += 1;
     }
 
-    /// Returns whether a waiting task at this position belongs in the timer queue.
+    /// Returns whether a waiting task that is due at `at` is due soon enough to be kept in the
+    /// in-memory timer queue.
     fn is_within_horizon(&self, at: Time, seq: Seq) -> bool {
         Some((at, seq)) <= self.horizon
     }
@@ -463,9 +472,9 @@ impl Table {
         self.deadlines = deadlines;
     }
 
-    /// Returns up to `max` in-memory tasks of a retention class that finished by `until`, oldest
-    /// first, and whether more remain. `prepare` has already loaded as many as one log entry can
-    /// purge.
+    /// Returns up to `max` tasks of `class` (done or cancelled, or dead) that finished by `until`,
+    /// oldest first, and whether more remain. Looks only in memory, into which `prepare` has loaded
+    /// as many as one log entry can purge.
     pub(crate) fn finished(
         &self,
         class: RetentionClass,
@@ -522,8 +531,9 @@ impl Table {
         Some(mark)
     }
 
-    /// Returns the keys of up to `max` in-memory completions of unsubmitted tasks that were
-    /// recorded by `until`, oldest first, and whether more remain.
+    /// Finds completion reports that arrived before their task was submitted and were recorded at
+    /// or before `until`. Returns the task keys of up to `max` of them, oldest first, and whether
+    /// more remain. Looks only in memory.
     pub(crate) fn old_marks(&self, until: Time, max: usize) -> (Vec<Key>, bool) {
         let mut found: Vec<(Time, Key)> = Vec::new();
         for layer in self.layers() {

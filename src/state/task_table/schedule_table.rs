@@ -13,22 +13,23 @@ use crate::state::records::state_hash::StateHash;
 #[derive(Default)]
 pub(crate) struct ScheduleTable {
     pub(crate) all: BTreeMap<Arc<str>, (StateHash, Arc<Schedule>)>,
-    /// Maps each unfinished run to its schedule.
+    /// Maps the task of each unfinished schedule run to the id of its schedule.
     pub(crate) runs: BTreeMap<Seq, Arc<str>>,
     /// Schedules changed since the latest checkpoint began.
     pub(crate) changed: BTreeSet<Arc<str>>,
-    /// Total size of all definitions.
+    /// Total size of all schedule definitions, in bytes.
     pub(crate) bytes: usize,
-    /// For schedules that ran while a clock was ahead, the last occurrence that ran. Derived from
-    /// the run history.
+    /// For each schedule that ran occurrences too early because a clock was ahead, the planned time
+    /// of the last such occurrence. Derived from the run history.
     pub(crate) ahead: BTreeMap<Arc<str>, Time>,
-    /// Schedules that need replanning. Not replicated.
+    /// Ids of the schedules whose next occurrences must be computed again. Not replicated.
     pub(crate) needs_replan: BTreeSet<Arc<str>>,
 }
 
 impl ScheduleTable {
-    /// Updates `ahead` for a schedule: records the last occurrence that ran early because a clock
-    /// was ahead, and that has not been counted again since the rewind.
+    /// Recomputes the schedule's entry in `ahead`: the last occurrence that ran too early because a
+    /// clock was ahead. The entry is removed once the schedule has been processed up to that time
+    /// again.
     pub(crate) fn track_early_runs(&mut self, s: &Schedule) {
         let planned = s
             .fires
@@ -57,7 +58,8 @@ impl Table {
         self.index_schedule(schedule, hash);
     }
 
-    /// Inserts a loaded schedule whose hash is already part of the state hash.
+    /// Inserts a schedule that was read from the store. Leaves the state hash unchanged, because it
+    /// already includes this schedule's `hash`.
     pub(crate) fn load_schedule(&mut self, schedule: Arc<Schedule>, hash: StateHash) {
         self.schedules.track_early_runs(&schedule);
         self.index_schedule(schedule, hash);
@@ -111,7 +113,8 @@ impl Table {
         range.map(|(_, (_, schedule))| schedule)
     }
 
-    /// Returns the schedule of an unfinished run.
+    /// Returns the id of the schedule that started task `seq`, if the task is an unfinished run of
+    /// one.
     pub(crate) fn run_of(&self, seq: Seq) -> Option<&Arc<str>> {
         self.schedules.runs.get(&seq)
     }

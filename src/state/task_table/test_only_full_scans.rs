@@ -6,7 +6,7 @@ use super::{Lookup, Table};
 use crate::model::{Key, Row, Seq, Time};
 use crate::state::records::CompletionMark;
 use crate::state::records::archived_task::ArchiveEntry;
-use crate::state::records::change_layer::Layer;
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::schedule_hash::schedule_hash;
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;

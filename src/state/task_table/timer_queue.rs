@@ -28,8 +28,9 @@ pub(crate) enum Liveness {
 pub(crate) struct TimerQueue {
     wheel: Wheel,
     front: BTreeSet<(Time, Seq)>,
-    /// Number of entries that `take` has removed and for which `invalidate` has yet to be called.
-    /// They have left the wheel, so they must not be counted as stale entries in it.
+    /// Number of entries that `take` has returned but that the caller has not yet passed to
+    /// `invalidate`. They are no longer in the timing wheel, so `invalidate` must not count them as
+    /// stale wheel entries.
     taken: usize,
 }
 
@@ -49,7 +50,8 @@ impl TimerQueue {
         }
     }
 
-    /// Invalidates an entry. An entry in the wheel is only counted as stale, and is removed later.
+    /// Cancels the timer for task `seq` at `at`. If its entry is still in the timing wheel, it is
+    /// only counted as stale, and is removed later.
     pub(crate) fn invalidate(&mut self, at: Time, seq: Seq) {
         if self.front.remove(&(at, seq)) {
             return;
@@ -88,7 +90,8 @@ impl TimerQueue {
         self.wheel.expire(until.0, max, &mut slots);
         let (due, early): (Vec<Slot>, Vec<Slot>) =
             slots.into_iter().partition(|slot| slot.due <= until.0);
-        // The wheel may have advanced beyond `until`.
+        // Put back the entries that are not due by `until`. The timing wheel can return such
+        // entries if an earlier call advanced it further.
         early
             .into_iter()
             .for_each(|slot| self.wheel.insert(slot.due, slot.key));
@@ -97,13 +100,15 @@ impl TimerQueue {
             .collect()
     }
 
-    /// Adds an entry to the sorted set of validated entries, and returns whether it is new there.
-    /// The wheel holds a duplicate if a task was rescheduled and then moved back.
+    /// Adds a timer entry that was checked against its task's record to the sorted set of earliest
+    /// entries. Returns `false` if it was already there, which happens if a task was rescheduled
+    /// and then moved back to its original time.
     pub(crate) fn push_front(&mut self, at: Time, seq: Seq) -> bool {
         self.front.insert((at, seq))
     }
 
-    /// Returns the next validated entry after `last`, if it is due by `until`.
+    /// Returns the first timer entry after `last` among those already checked against their task's
+    /// record, if it is due by `until`.
     pub(crate) fn front_after(
         &self,
         last: Option<(Time, Seq)>,
@@ -116,16 +121,17 @@ impl TimerQueue {
         within.then(|| self.front.range((from, to)).next().copied())?
     }
 
-    /// Removes a stale entry from the sorted set of validated entries.
+    /// Removes a timer entry that no longer matches its task from the sorted set of earliest
+    /// entries.
     pub(crate) fn drop_front(&mut self, at: Time, seq: Seq) {
         self.front.remove(&(at, seq));
     }
 
-    /// Takes up to `max` valid entries that are due by `until`, in order, and returns whether more
-    /// remain.
+    /// Removes and returns up to `max` tasks that are due by `until`, in order, and whether more
+    /// remain. Skips timer entries that no longer match their task's record.
     ///
-    /// This includes entries inserted since `prepare`. An entry whose record is not in memory sorts
-    /// after all prepared entries.
+    /// This includes timers added since `State::prepare` loaded the due tasks. Any entry whose
+    /// record is not in memory sorts after all the loaded ones.
     pub(crate) fn take(
         &mut self,
         until: Time,
@@ -151,8 +157,9 @@ impl TimerQueue {
         (taken, more)
     }
 
-    /// Moves valid due entries from the wheel to the sorted set of validated entries. Returns
-    /// `true` if it stopped at an entry whose record is not in memory.
+    /// Moves the entries due by `until` that still match their task's record from the timing wheel
+    /// to the sorted set of earliest entries. Returns `true` if it had to stop at an entry whose
+    /// record is not in memory.
     fn pull_cached(&mut self, until: Time, liveness: &impl Fn(Time, Seq) -> Liveness) -> bool {
         const PULL_BATCH: usize = 256;
         loop {

@@ -12,7 +12,8 @@ use crate::model::{Fence, NodeId, Seq, Spec, Stage, Task, Ticket, Time};
 use crate::state::records::Memos;
 use crate::state::records::revoked_leases::{self, RevokedLease};
 
-/// The unit of fair queueing within a queue: an application and an optional concurrency key.
+/// An application and an optional fairness key, such as a tenant. Within a worker queue, tasks are
+/// leased round-robin across these pairs.
 pub type FairnessGroup = (Arc<str>, Option<Arc<str>>);
 
 /// A task that a worker can lease.
@@ -38,12 +39,13 @@ pub struct QueueLease {
     pub fairness_group: FairnessGroup,
 }
 
-/// The ready tasks and lease count of one (application, concurrency key) pair in a queue.
+/// The ready tasks and lease count of one (application, fairness key) pair in a worker queue.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FairnessGroupIndex {
     /// Ready tasks in dispatch order.
     ready: BTreeMap<(u64, Seq), ReadyTask>,
-    /// Leases, including revoked ones.
+    /// Number of worker leases, including revoked ones, whose task has ended although the worker
+    /// may still be running it.
     leased: usize,
 }
 
@@ -56,7 +58,8 @@ pub struct QueueIndex {
     /// Ready tasks by expiry time, with their application.
     by_expiry: BTreeMap<(Time, Seq), Arc<str>>,
     leased: BTreeMap<Seq, QueueLease>,
-    /// Revoked leases, which still count against concurrency limits.
+    /// Leases whose attempt was ended by someone other than the worker, such as by a cancel. They
+    /// still count against concurrency limits, because the worker may still be running.
     revoked: BTreeMap<(Seq, Fence), FairnessGroup>,
 }
 
@@ -66,12 +69,13 @@ pub(crate) struct WorkerQueues {
     all: BTreeMap<Arc<str>, QueueIndex>,
     /// Ready and leased tasks across all queues, in (time, seq) order.
     positions: BTreeSet<(Time, Seq)>,
-    /// Set when a task or a concurrency slot may have become available.
+    /// Set when a task or a concurrency slot may have become available in some worker queue, so
+    /// that workers waiting to fetch a task should be woken.
     pub(crate) may_have_work: bool,
 }
 
-/// Returns the sort key for dispatch order. Each priority level is worth `PRIORITY_STEP` of waiting
-/// time.
+/// Returns the sort key by which ready tasks are given to workers, lowest first: the due time,
+/// moved earlier by `PRIORITY_STEP` for each priority level.
 fn rank(at: Time, priority: u8) -> u64 {
     let ahead = u64::from(priority) * PRIORITY_STEP.0;
     at.0.saturating_sub(ahead)
@@ -186,14 +190,15 @@ impl WorkerQueues {
         }
     }
 
-    /// Rebuilds the index of revoked leases from the metadata entries of a state that was just
-    /// loaded.
+    /// Rebuilds the in-memory index of revoked worker leases after the state is loaded. Such leases
+    /// are persisted as metadata entries in `memos`.
     pub(crate) fn load_revoked(&mut self, memos: &Memos) {
         let leases = revoked_leases::entries(memos).filter_map(RevokedLease::parse);
         leases.for_each(|lease| self.insert_revoked(lease));
     }
 
-    /// Removes a fairness group from the index if it is empty, and likewise its queue.
+    /// Removes an (application, fairness key) pair from queue `name` if the pair has no tasks or
+    /// leases left, and then removes the queue too if it is empty.
     fn prune(&mut self, name: &str, fairness_group: &FairnessGroup) {
         let Some(queue) = self.all.get_mut(name) else {
             return;
@@ -217,7 +222,8 @@ impl WorkerQueues {
 }
 
 impl QueueIndex {
-    /// Returns the number of ready tasks, including those triggered just ahead of their due time.
+    /// Returns the number of tasks that are waiting for a worker. This includes tasks that are not
+    /// quite due, because tasks enter the queue shortly before their due time.
     pub fn ready(&self) -> usize {
         self.by_due_time.len()
     }
@@ -227,7 +233,8 @@ impl QueueIndex {
         &self.leased
     }
 
-    /// The attempts that count against concurrency limits: leases, including revoked ones.
+    /// Returns the attempts that count against the queue's concurrency limits: those leased to a
+    /// worker, including revoked leases whose worker may still be running.
     pub fn slots(&self) -> impl Iterator<Item = ((Seq, Fence), &FairnessGroup)> {
         let leased = self.leased.iter();
         let leased = leased.map(|(seq, lease)| ((*seq, lease.fence), &lease.fairness_group));
@@ -256,8 +263,8 @@ impl QueueIndex {
         ready.chain(self.leased.keys().copied())
     }
 
-    /// Returns each non-empty (application, concurrency key) pair with its numbers of ready and
-    /// leased tasks.
+    /// Returns each (application, fairness key) pair that has tasks in this queue, with its numbers
+    /// of ready and leased tasks.
     pub fn fairness_groups(&self) -> impl Iterator<Item = (&FairnessGroup, usize, usize)> {
         let counted = |(fairness_group, index): (_, &FairnessGroupIndex)| {
             (fairness_group, index.ready.len(), index.leased)
@@ -265,13 +272,15 @@ impl QueueIndex {
         self.fairness_groups.iter().map(counted)
     }
 
-    /// Returns the numbers of ready and leased tasks of one (application, concurrency key) pair.
+    /// Returns the numbers of ready and leased tasks of one (application, fairness key) pair in
+    /// this queue.
     pub fn fairness_group_counts(&self, fairness_group: &FairnessGroup) -> (usize, usize) {
         let index = self.fairness_groups.get(fairness_group);
         index.map_or((0, 0), |index| (index.ready.len(), index.leased))
     }
 
-    /// Returns the earliest due time of a ready task, optionally only after `after`.
+    /// Returns the earliest due time among the tasks that are waiting for a worker. If `after` is
+    /// set, only later due times are considered.
     pub fn next_due(&self, after: Option<Time>) -> Option<Time> {
         let from = after.map_or(Time(0), |at| Time(at.0.saturating_add(1)));
         self.by_due_time
@@ -286,10 +295,11 @@ impl QueueIndex {
         expired.map(|((_, seq), app)| (*seq, app))
     }
 
-    /// Chooses up to `max` `eligible` tasks, round-robin across (application, concurrency key)
-    /// groups, starting after the group `after`. Also returns the `after` for the next call.
+    /// Chooses up to `max` ready tasks that satisfy `eligible`, for leasing to a worker. Goes
+    /// round-robin over the (application, fairness key) pairs, starting with the one that follows
+    /// `after`. Also returns the value to pass as `after` next time.
     ///
-    /// `capacity` returns how many more tasks a group may lease, given its current lease count.
+    /// `capacity` returns how many more tasks a pair may lease, given its current lease count.
     pub fn choose(
         &self,
         max: usize,

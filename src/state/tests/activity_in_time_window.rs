@@ -13,7 +13,8 @@ fn ids_in_window(fx: &Fixture, from: u64, until: u64, app: Option<&str>) -> Vec<
     ids
 }
 
-/// Creates one task in each stage around time 2,000, and seven more at 50,000.
+/// Creates a fixture with one task in each stage at around 2,000 ms on the test clock, and seven
+/// more tasks at 50,000 ms.
 fn populated_fixture() -> Fixture {
     let mut fx = Fixture::new();
     for stage in Stage::ALL {

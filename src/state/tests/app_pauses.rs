@@ -75,7 +75,8 @@ fn paused_app_count_is_limited() {
         let batch = Batch { stamp, now, events };
         fx.index += 1;
         fx.state.prepare(&batch).unwrap();
-        // Each pause emits the whole paused set, so discard the changes as the loop goes.
+        // Each pause emits a notification with the whole set of paused applications. Discard these
+        // in every iteration, so that they do not pile up.
         fx.state.apply(fx.index, batch, &mut fx.changes);
         fx.changes.clear();
     }

@@ -3,7 +3,8 @@
 use super::*;
 use crate::state::{RedbStore, TaskHistory, archive_cutoff};
 
-/// Builds an event that purges tasks finished by `finished`, and archived history up to `history`.
+/// Builds an event that purges the tasks that finished by the time `finished`, and deletes the
+/// archived history of those that finished by the time `history`.
 fn purge(finished: u64, history: u64) -> Retire {
     Retire {
         history_up_to: Time(history),
@@ -15,7 +16,8 @@ fn histories(fx: &Fixture, id: &str) -> Vec<TaskHistory> {
     fx.state.histories(&key(id)).unwrap()
 }
 
-/// Returns (purged, stage, history event kinds) for each task that has had the id.
+/// Summarises every live or archived task that has had this id as: whether it was purged, its
+/// stage, and the names of its history events.
 fn summaries(fx: &Fixture, id: &str) -> Vec<(bool, &'static str, Vec<&'static str>)> {
     let each = |h: TaskHistory| {
         let kinds = h.rows.iter().map(|row| row.kind.name()).collect();
@@ -67,7 +69,8 @@ fn expired_history_is_not_archived() {
     let task = fx.create_in_stage("a", Stage::Done);
     fx.apply(purge(task.at.0, task.at.0));
     assert_eq!(histories(&fx, "a"), []);
-    // No history rows remain in memory either.
+    // The purged task's history had already expired, so none of it may remain in the in-memory
+    // change buffer.
     assert!(fx.state.table.dirty.archived.is_empty());
     let deltas = &fx.state.table.dirty.deltas;
     assert!(deltas.values().all(|delta| delta.rows.is_empty()));
@@ -92,7 +95,8 @@ fn reused_id_lists_all_tasks_newest_first() {
     assert_eq!(summaries(&fx, "a"), expected);
     let seqs: Vec<Seq> = histories(&fx, "a").iter().map(|h| h.task.seq).collect();
     assert!(seqs.is_sorted_by(|a, b| a > b));
-    // Only the history of purged tasks expires.
+    // Expiring all history removes the purged tasks that had this id, but the live task keeps its
+    // history.
     fx.apply(purge(0, 99_000));
     assert_eq!(summaries(&fx, "a"), expected[..1]);
 }

@@ -46,8 +46,8 @@ fn started_report_is_idempotent() {
     assert_eq!(fx.task("a"), after);
 }
 
-/// Regression: a lagging owner was asked to withdraw an attempt that it had not applied yet. It
-/// treated the attempt as finished and never ran it.
+/// Regression test: a node that lagged behind the log was asked to withdraw an attempt that it did
+/// not know about yet. It took the unknown attempt for a finished one, and so never ran it.
 #[test]
 fn unknown_attempt_is_not_considered_finished() {
     let mut fx = Fixture::new();

@@ -8,7 +8,8 @@ const ID: &str = "shop.report";
 const MEMO: &str = "calendar.days";
 
 impl Fixture {
-    /// Writes the calendar and returns its version.
+    /// Stores `text` as the test's calendar of excluded times, and returns the calendar's new
+    /// version.
     fn write_calendar(&mut self, text: &str) -> u64 {
         let if_version = self.state.memo(MEMO).map_or(0, |memo| memo.version);
         let (name, text) = (MEMO.into(), Some(text.into()));
@@ -20,7 +21,8 @@ impl Fixture {
         self.index
     }
 
-    /// Plans up to now with the given exclusions, as read from this calendar version.
+    /// Processes the schedule's occurrences up to now. The event says that a calendar excludes the
+    /// occurrences in `excluded`, and that the calendar was read at `version`.
     fn plan_with_calendar(&mut self, version: u64, excluded: &[(u64, Instead)]) {
         let input = self.state.planner_input(ID).unwrap();
         let stretch = planned_range(&input, Time(self.now), 100);
@@ -67,7 +69,8 @@ fn excluded_occurrence_records_calendar_name() {
         .unwrap()
         .unwrap();
     assert_eq!(task.at, Time(9_000));
-    // The schedule is paused when the run becomes due, so the pause is recorded as the reason.
+    // Pause the schedule before the run that the calendar postponed becomes due. The run must be
+    // recorded as skipped by the pause, with no mention of the calendar.
     fx.apply(pause(ID, true));
     fx.now = 9_000;
     fx.apply(trigger(9_000, 10));
@@ -95,7 +98,8 @@ fn postponed_occurrence_is_caught_up() {
     let mut fx = Fixture::new();
     let version = fx.write_calendar("[]");
     fx.apply(put(ID, true, every(40_000)));
-    // No planning happens for a minute, during which the run was due.
+    // Advance the clock by a minute without processing the schedule, so that both the occurrence
+    // and the time to which the calendar postpones it are in the past.
     fx.now = 61_000;
     fx.plan_with_calendar(version, &[(40_000, Instead::Later(Time(50_000)))]);
     assert_eq!(fx.run_history(ID), ["40000 Late"]);

@@ -121,8 +121,9 @@ fn result_after_cancel_is_recorded_as_stale() {
     );
 }
 
-/// Regression: a change was retried after a lost response and took effect twice, the second time on
-/// a task that it had already rescheduled.
+/// Regression test: a request to reschedule a triggered task withdrew the task's pending attempt.
+/// The request was resent after a lost response and wrongly took effect again. Now the same
+/// withdrawn attempt cannot justify a second change or a cancel.
 #[test]
 fn withdrawal_can_be_used_only_once() {
     let mut fx = Fixture::new();

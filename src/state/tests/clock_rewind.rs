@@ -6,7 +6,9 @@ use crate::model::{Ahead, Rewind, proof_with};
 
 const ID: &str = "shop.report";
 
-/// Builds the leader's rewind to `to`, assuming that every version fires every 500 ms.
+/// Builds the event that undoes the schedule's occurrences after the time `to`, as the leader would
+/// after correcting a fast clock. Assumes that every version of the schedule has an occurrence
+/// every 500 ms.
 fn rewind(fx: &Fixture, to: u64) -> Rewind {
     let s = fx.state.schedule(ID).unwrap();
     let taken = s.versions.iter().map(|version| {
@@ -33,7 +35,8 @@ fn rewind(fx: &Fixture, to: u64) -> Rewind {
     }
 }
 
-/// Returns how often each occurrence between `from` and `to` became a task.
+/// For each occurrence time from `from` to `to`, in steps of 500 ms, returns how many times the
+/// schedule created a task for it.
 fn runs(fx: &Fixture, from: u64, to: u64) -> Vec<usize> {
     let fires = &fx.schedule(ID).fires;
     let ran = |at: u64| {
@@ -44,7 +47,8 @@ fn runs(fx: &Fixture, from: u64, to: u64) -> Vec<usize> {
     (from..=to).step_by(500).map(|at| ran(at).count()).collect()
 }
 
-/// Asserts that the occurrence count and checksum match the definition, as the schedule audit does.
+/// Asserts that the schedule's stored count and checksum of processed occurrences cover exactly one
+/// occurrence every 500 ms up to the time `upto`.
 #[track_caller]
 fn assert_counted(fx: &Fixture, upto: u64) {
     let s = fx.schedule(ID);
@@ -100,7 +104,8 @@ fn rewind_clamps_version_and_pause_start() {
     fx.at(1_600).plan(ID);
     assert_eq!(fx.run_history(ID).last().unwrap(), "1500 SkippedPaused");
     fx.apply(pause(ID, false));
-    // An occurrence's task keeps its planned time, whatever the clock showed.
+    // After the clock was corrected and the schedule resumed, the occurrence at 2,000 ms runs on
+    // time.
     fx.at(2_100).plan(ID);
     assert_eq!(fx.run_history(ID).last().unwrap(), "2000 Fired");
 }

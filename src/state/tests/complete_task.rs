@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Marks a completion as sent after the owner withdrew the attempt with `fence`.
+/// Returns `complete` with a note that the task's owner node has already withdrawn the pending
+/// attempt with the fencing token `fence`.
 fn after_withdrawal(fence: Fence, complete: Complete) -> Complete {
     Complete {
         asked: Some(fence),
@@ -105,8 +106,10 @@ fn failure_of_the_last_attempt_closes_it_once() {
     );
 }
 
-/// Regression: a triggered task was failed through the API and then cancelled while retrying. Its
-/// owner had applied neither event and started the attempt after both responses.
+/// Regression test: a client reported a triggered task as failed, and then cancelled it while it
+/// waited for a retry. Both requests succeeded, but the task's owner node had applied neither yet
+/// and still started the attempt. A completion must therefore first withdraw the attempt, or carry
+/// its fencing token.
 #[test]
 fn completing_triggered_task_requires_withdrawal_or_fence() {
     for event in [complete("a"), complete_failed("a")] {
@@ -124,7 +127,8 @@ fn completing_triggered_task_requires_withdrawal_or_fence() {
             fx.apply(after_withdrawal(stale, event.clone())),
             needs_withdrawal
         );
-        // A caller with the fencing token got it from the attempt, so the attempt has started.
+        // A completion with the fencing token needs no withdrawal of the attempt: the caller got
+        // the token from the delivery, so the attempt has already started.
         let fenced = Complete {
             fence: Some(fence.number()),
             ..event
@@ -139,7 +143,8 @@ fn repeated_failure_after_withdrawal_is_rejected() {
     let fence = fx.create_in_stage("a", Stage::Triggered).fence;
     let failed = || after_withdrawal(fence, complete_failed("a"));
     assert_eq!(expect_task(fx.apply(failed())).stage, Stage::Retrying);
-    // A retry after a lost response must not dead-letter the task.
+    // Resend the same failure report, as after a lost response. It must be rejected instead of
+    // dead-lettering the task.
     assert_eq!(fx.apply(failed()), Outcome::Refused(Refusal::Moved));
 }
 

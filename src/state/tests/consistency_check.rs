@@ -72,7 +72,8 @@ impl Fixture {
         self.state.task_by_seq(run.seq).unwrap().unwrap()
     }
 
-    /// Applies the planner's next proposal for the schedule.
+    /// Computes the schedule's next occurrences, as the leader would, and applies the resulting
+    /// event.
     fn plan_next(&mut self) {
         let input = self.state.planner_input("shop.report").unwrap();
         self.apply(fire(

@@ -61,8 +61,8 @@ fn exhausted_prefetch_budget_misses_no_task() {
     assert_eq!(ahead.state.hash(), without.state.hash());
 }
 
-/// A burst of stored tasks is due within one minute, most at the same time. Memory must stay
-/// bounded, and each task must be triggered once and in order.
+/// Many tasks that are only on disk become due within one minute, most at the same time. Memory use
+/// must stay bounded, and each task must be triggered once and in order.
 #[test]
 fn burst_triggers_in_order_with_bounded_memory() {
     const BURST: u64 = 5_000;
@@ -85,7 +85,8 @@ fn burst_triggers_in_order_with_bounded_memory() {
     while !all {
         let size = queue_bytes(&fx);
         assert!(size < max_bytes, "{size} B, after {}", taken.len());
-        // Bypass the fixture, whose invariant check would read every task each time.
+        // Apply the events directly to the state. Going through the fixture would check all
+        // invariants after each entry, which reads every task.
         let (stamp, now) = (Time(660_000), Time(660_000));
         let events = vec![trigger(660_000, PER_TRIGGER).into()];
         let batch = Batch { stamp, now, events };

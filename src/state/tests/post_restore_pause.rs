@@ -9,7 +9,8 @@ const HOUR: u64 = 3_600_000;
 const FIRST_NODE: crate::model::NodeId = 77;
 
 impl Fixture {
-    /// Restores this state `age` milliseconds after its last entry.
+    /// Treats the fixture's state as a backup that is `age` milliseconds old, and restores it as a
+    /// new cluster. Returns the work that the restore left paused.
     pub(super) fn restore_after(&mut self, age: u64) -> HeldWork {
         self.now = self.state.stamp().0 + age;
         let (by, reason) = (State::RESTORE_ACTOR.into(), "drill".into());
@@ -20,7 +21,7 @@ impl Fixture {
         report.unwrap()
     }
 
-    /// Replaces the state by a replica that has installed its snapshot.
+    /// Replaces the fixture's state with a copy restored from its own snapshot.
     fn reinstall(&mut self) {
         let snapshot = self.state.snapshot_now(&[]);
         let store = Box::new(MemoryStore::default());

@@ -100,7 +100,8 @@ fn label_filter_examines_only_labelled_tasks() {
         .map(|n| labelled(&format!("t{n:03}"), month, &[all]))
         .collect();
     events.extend((0..600).map(|n| labelled(&format!("u{n:03}"), 9_000, &[])));
-    // One task is due late and sorts among the others; one is due soon and sorts last.
+    // Add two tasks with the rare label `order=17`: one due in a month whose id sorts in the
+    // middle, and one due soon whose id sorts last.
     events.push(labelled("t300x", month, &[all, ("order", "17")]));
     events.push(labelled("z", 9_000, &[all, ("order", "17"), ("size", "l")]));
     fx.apply_batch(events);
@@ -108,12 +109,14 @@ fn label_filter_examines_only_labelled_tasks() {
         let order = ("order", "17");
         let both = vec!["t300x".to_string(), "z".to_string()];
         assert_eq!(list_by_labels(&fx, &[order]), (2, both.clone()));
-        // The most selective label is scanned, in whichever order the labels are given.
+        // With several labels, the query must scan only the tasks with the rarest one, whatever the
+        // order of the labels in the filter.
         assert_eq!(list_by_labels(&fx, &[all, order]), (2, both.clone()));
         assert_eq!(list_by_labels(&fx, &[order, all]), (2, both));
         assert_eq!(list_by_labels(&fx, &[order, ("size", "l"), all]).0, 1);
         assert_eq!(list_by_labels(&fx, &[all]).0, 602);
-        // Other values do not match, nor does the same text split differently into name and value.
+        // A label must match exactly. Neither a prefix or extension of the value matches, nor
+        // `order1=7`, which concatenates to the same text as `order=17`.
         for no in [("order", "1"), ("order", "170"), ("order1", "7"), ("", "")] {
             assert_eq!(list_by_labels(&fx, &[no]), (0, Vec::new()), "{no:?}");
         }
@@ -191,7 +194,8 @@ fn page_reflects_changes_between_steps() {
     let mut scan = ListScan::new(&all, None, 100);
     let mut slices = 1;
     assert!(!fx.state.list_step(&mut scan).unwrap());
-    // Change one task that was examined and one that was not, and add a new one.
+    // In the middle of the list query, cancel one task that it has already read and one that it has
+    // not, and submit a new task.
     fx.apply(cancel("t0"));
     fx.apply(cancel("t8"));
     fx.submit_at("t81", 9_000);
@@ -210,8 +214,8 @@ fn page_reflects_changes_between_steps() {
     assert_eq!((page.examined, page.next), (10, None));
 }
 
-/// Purged keys are not examined as records, but they still count towards the work limit of one
-/// query step.
+/// A list query skips the keys of purged tasks without reading a record. They must still count
+/// towards the limit on the work done in one step of the query.
 #[test]
 fn purged_keys_count_towards_step_size() {
     let mut fx = Fixture::new();

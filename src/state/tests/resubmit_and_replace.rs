@@ -4,7 +4,8 @@ use super::*;
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW, REPLACE_REPEATED_WITHIN};
 
 impl Fixture {
-    /// Creates a fixture at the feature level that adds explicit defaults and task replacement.
+    /// Creates a fixture at the cluster feature level `Level::DEFAULTS`, from which submits store
+    /// their default attempt limit and can replace a finished task.
     fn at_defaults_level() -> Fixture {
         let mut fx = Fixture::new();
         fx.raise_to_defaults_level();
@@ -17,7 +18,8 @@ impl Fixture {
     }
 }
 
-/// Builds a submit as a node does at `Level::DEFAULTS`.
+/// Builds a submit event as a node does from feature level `Level::DEFAULTS`: with the default
+/// attempt limit written into the spec, and a digest that recognises equivalent submits.
 fn submit_with_defaults(id: &str, when: When, spec: &Spec) -> Submit {
     Submit {
         digest: spec.clone().content(when),
@@ -170,7 +172,8 @@ fn group_waits_for_replacement_member() {
     assert_eq!(left(&fx), 2, "the group waits for the replacement");
     fx.apply(complete("a"));
     assert_eq!(left(&fx), 1);
-    // A replacement group does not count the members of the old group.
+    // When a group task is replaced by a new one with the same id, the members of the old group
+    // must not count towards the new one.
     fx.apply(cancel("g"));
     assert!(is_new(&fx.apply(replace(group("g")))));
     fx.apply(complete("b"));

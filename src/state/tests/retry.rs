@@ -11,7 +11,8 @@ fn policy(attempts: u32, backoff: Backoff) -> Retry {
     }
 }
 
-/// Creates a fixture with one triggered task that was due at 2,000 and has this retry policy.
+/// Creates a fixture with one task that has the retry policy `retry`, was due at 2,000 ms and has
+/// been triggered.
 fn triggered(retry: Retry) -> Fixture {
     let mut fx = Fixture::new();
     fx.apply(submit("a", When::At(Time(2_000)), &with_retry(retry)));

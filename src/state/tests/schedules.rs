@@ -3,7 +3,7 @@
 use super::*;
 use crate::model::limits::LATE_AFTER;
 
-/// Builds a definition that fires every `ms` milliseconds.
+/// Builds a schedule definition with an occurrence every `ms` milliseconds.
 pub(crate) fn every(ms: u64) -> Definition {
     Definition {
         plan: ms.to_string().into(),
@@ -48,7 +48,8 @@ pub(crate) fn run_now(id: &str, tag: &str, planned: &[u64]) -> RunSchedule {
     }
 }
 
-/// Builds the planner's proposal for one schedule: up to `max` occurrences until `horizon`.
+/// Computes up to `max` of a schedule's next occurrences until the time `horizon`, as the leader
+/// would propose them.
 pub(crate) fn planned_range(
     input: &crate::state::PlannerInput,
     horizon: Time,
@@ -85,7 +86,8 @@ pub(crate) fn fire(now: u64, stretches: Vec<Stretch>) -> FireSchedules {
 }
 
 impl Fixture {
-    /// Plans one schedule until nothing is left to plan.
+    /// Computes and applies the occurrences of schedule `id`, as the leader would, until none are
+    /// left to process at the current time.
     pub(super) fn plan(&mut self, id: &str) {
         for _ in 0..100 {
             let Some(input) = self.state.planner_input(id) else {
@@ -189,7 +191,8 @@ fn definitions_have_versions() {
         fx.apply(on(2, 700)),
         Refusal::ScheduleChanged { version: 1 },
     );
-    // The old version's occurrences up to now must still fire.
+    // Update the schedule at 2,200 ms. Its earlier occurrences have not been processed yet, and
+    // must still run under the old definition.
     fx.at(2_200);
     assert_eq!(new(fx.apply(on(1, 700))), (true, 2));
     fx.at(2_900).plan("a.b");
@@ -324,7 +327,8 @@ fn catch_up_policies() {
             },
         ));
         fx.at(2_000).plan("a.b");
-        // No planning happens for eight seconds; the misfire threshold is five.
+        // Process the schedule again only after eight seconds. Occurrences that are then more than
+        // five seconds late count as missed, and the catch-up policy applies to them.
         fx.at(10_300).plan("a.b");
         fx.at(11_000).plan("a.b");
         let schedule = fx.schedule("a.b");
@@ -442,8 +446,9 @@ fn id_conflict_marks_occurrence_missed() {
     assert_eq!(fx.run_history("shop.a"), ["1500 Missed"]);
 }
 
-/// When a version ends, the planner must be notified of the next one. Otherwise the changed
-/// schedule would not fire until the leader changes.
+/// When a schedule's old version has no occurrences left, the schedule must be flagged so that the
+/// leader computes the occurrences of its new version. Otherwise the updated schedule would not run
+/// until the leader changes.
 #[test]
 fn end_of_version_requests_replanning() {
     let mut fx = Fixture::new();
@@ -453,8 +458,9 @@ fn end_of_version_requests_replanning() {
     };
     fx.apply(put("shop.a", true, policy(1_000, OverlapPolicy::Skip)));
     fx.plan("shop.a");
-    // The change arrives when the schedule has not been planned up to now, which is normal unless
-    // an occurrence is due.
+    // Advance the clock before updating the schedule, so that the old version has an unprocessed
+    // period left. That is the usual case, because a schedule is processed only when an occurrence
+    // is due.
     fx.now += 300;
     fx.apply(put("shop.a", false, policy(2_000, OverlapPolicy::Skip)));
     fx.state.take_replan_ids();
@@ -464,7 +470,8 @@ fn end_of_version_requests_replanning() {
     fx.apply(fire(fx.now, vec![rest]));
     assert!(fx.state.take_replan_ids().contains("shop.a"));
     assert_eq!(fx.state.planner_input("shop.a").unwrap().version, 2);
-    // A version that continues needs no replanning.
+    // Processing more occurrences within the same schedule version must not flag the schedule for
+    // recomputation.
     fx.now += 100;
     let input = fx.state.planner_input("shop.a").unwrap();
     fx.apply(fire(fx.now, vec![planned_range(&input, Time(fx.now), 4)]));

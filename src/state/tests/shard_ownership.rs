@@ -133,8 +133,8 @@ fn open_attempts_are_listed_in_time_order() {
     assert!(fx.state.dispatch(task.seq, task.fence).unwrap().is_none());
 }
 
-/// A watchdog redispatch affects only the listed attempts, and only while their fencing tokens are
-/// current.
+/// An event that redispatches lost attempts, as the watchdog proposes, affects only the attempts
+/// that it lists, and only if their fencing tokens are still current.
 #[test]
 fn redispatches_only_listed_open_attempts() {
     let mut fx = Fixture::new();
@@ -176,8 +176,8 @@ fn redispatches_only_listed_open_attempts() {
     assert_eq!(fx.apply(done(&again)), Outcome::Folded);
 }
 
-/// In a planned move, the previous owner finishes the attempts that it started. The rest are
-/// redispatched.
+/// When a shard is moved away from a healthy node, that node finishes the attempts that it has
+/// already started. The others are redispatched to the new owner.
 #[test]
 fn kept_attempts_stay_with_previous_owner() {
     let mut fx = Fixture::new();
@@ -198,7 +198,8 @@ fn kept_attempts_stay_with_previous_owner() {
     assert_eq!(fx.apply(done(&started_task)), Outcome::Folded);
     assert!(matches!(fx.apply(done(&unstarted)), Outcome::Stale { .. }));
 
-    // The second owner fails. The attempt that the first owner is still finishing is unaffected.
+    // Node 2, the shards' new owner, fails and node 3 takes over. This must not affect the attempt
+    // that the original owner is still finishing.
     assert_eq!(
         fx.state.attempts_in_foreign_shards(OWNER),
         kept(&[&running]) as Vec<_>
@@ -208,7 +209,8 @@ fn kept_attempts_stay_with_previous_owner() {
     assert_eq!(fx.task("running"), running);
     assert_eq!(fx.task("waits").owner, 3);
 
-    // The first owner fails too, and its attempts go to the current owner.
+    // The shards' original owner now fails too, so the attempt that it was still finishing is
+    // redispatched to the current owner, node 3.
     let leftovers = Again {
         attempts: fx.state.attempts_in_foreign_shards(OWNER),
         cause: "lease".into(),

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Builds a group that is due in an hour, or when `tasks` members have finished.
+/// Builds the submit of a group task, which becomes due when `tasks` member tasks have finished, or
+/// after an hour at the latest.
 fn group(id: &str, tasks: u32) -> Submit {
     let next = Next::default().grouped(None, Some(tasks));
     let spec = Spec { next, ..spec() };
@@ -125,8 +126,8 @@ fn rejects_member_without_waiting_group() {
     );
 }
 
-/// A follow-up task can be a group member. It must be counted even if it finishes on submission,
-/// because its completion arrived earlier.
+/// A follow-up task can be a member of a group. The group must count it even if it finishes the
+/// moment it is submitted, which happens if a client reported its id as complete beforehand.
 #[test]
 fn chain_successor_counts_as_member() {
     let mut fx = Fixture::new();

@@ -3,7 +3,8 @@
 use super::super::{ForecastScan, TaskFilter, TimelineScan};
 use super::*;
 
-/// Reads a timeline page by page and returns the (time, seq) of every task.
+/// Pages through the time-ordered list of the tasks that match `filter`, and returns each task's
+/// (time, sequence number).
 fn listed(fx: &Fixture, filter: &TaskFilter, until: u64, limit: usize) -> Vec<(u64, u64)> {
     let (mut seen, mut cursor) = (Vec::new(), None);
     loop {
@@ -19,7 +20,7 @@ fn listed(fx: &Fixture, filter: &TaskFilter, until: u64, limit: usize) -> Vec<(u
     }
 }
 
-/// Computes the expected timeline by scanning every task.
+/// Computes what the time-ordered task list should contain, by scanning every task.
 fn expected(fx: &Fixture, filter: &TaskFilter, until: u64) -> Vec<(u64, u64)> {
     let all = fx
         .state
@@ -46,7 +47,8 @@ fn forecast(fx: &Fixture) -> Vec<u64> {
     buckets
 }
 
-/// Computes the expected forecast: waiting tasks in six one-second buckets from time 3,000.
+/// Counts the waiting tasks due in each of six one-second buckets starting at 3,000 ms, by scanning
+/// every task. This is what the forecast query should return.
 fn expected_forecast(fx: &Fixture) -> Vec<u64> {
     let all = fx.state.list(&TaskFilter::default(), None, 1_000).unwrap();
     let mut buckets = vec![0; 6];
@@ -91,9 +93,9 @@ fn compare(fx: &Fixture, step: &str) {
     }
 }
 
-/// Compares the forecast with a full scan. Do not call this between writing and ending a
-/// checkpoint: unlike redb, the in-memory store shows the write immediately, so tasks would be
-/// counted twice.
+/// Asserts that the query for the number of tasks due per time bucket agrees with a scan of every
+/// task. Do not call this between writing and ending a checkpoint: unlike redb, the in-memory store
+/// shows the write immediately, so tasks would be counted twice.
 fn compare_counts(fx: &Fixture, step: &str) {
     assert_eq!(forecast(fx), expected_forecast(fx), "{step}");
 }

@@ -5,8 +5,8 @@ use super::*;
 
 const ID: &str = "shop.a";
 
-/// Creates a fixture at `level` with a schedule whose occurrences at 1,500 and 2,000 are due at
-/// 5,000 and 6,000.
+/// Creates a fixture at feature level `level` with a schedule that has occurrences at 1,500 and
+/// 2,000 ms. Jitter delays their tasks until 5,000 and 6,000 ms.
 fn jittered(level: Level, definition: Definition) -> Fixture {
     let mut fx = Fixture::new();
     fx.apply(Raise { level });

@@ -1,5 +1,6 @@
-//! Tests that revoked worker leases count against concurrency limits, and that `expires_at` applies
-//! until an attempt has ended.
+//! Tests for tasks in worker queues: a lease that was revoked, for example by a cancel, still
+//! counts against concurrency limits, and a task can expire (`expires_at`) until one of its
+//! attempts has ended.
 
 use super::*;
 

@@ -19,7 +19,8 @@ fn any<T>() -> T {
     unreachable!("only type-checked")
 }
 
-/// Builds each struct with a literal.
+/// Constructs each listed struct with a struct literal, so that adding, removing or changing a
+/// field is a compile error.
 macro_rules! structs {
     ($($name:ty { $($field:tt: $kind:ty $(where $cfg:meta)?),* $(,)? })*) => {
         fn struct_literals() {
@@ -40,7 +41,8 @@ macro_rules! fields {
     };
 }
 
-/// Matches each enum without a wildcard, and builds every variant.
+/// Matches each listed enum without a wildcard and constructs every variant, so that adding or
+/// removing a variant is a compile error.
 macro_rules! enums {
     ($($name:ty { $($variant:ident $(($($item:ty),*))? $({ $($field:ident: $kind:ty),* })?),* $(,)? })*) => {
         fn exhaustive_matches() {
@@ -56,7 +58,8 @@ macro_rules! enums {
     };
 }
 
-/// Calls each function with arguments of the released types.
+/// Calls each listed function with the argument types that it had in the release, so that a changed
+/// signature is a compile error.
 macro_rules! functions {
     ($($(#[$cfg:meta])? $($path:ident)::+ ($($argument:ty),*) $(-> $result:ty)?;)*) => {
         #[allow(clippy::let_unit_value)]
@@ -79,7 +82,8 @@ mod model;
 mod node;
 mod wheel;
 
-/// Implements every public trait with the methods that the release required.
+/// Implements every public trait with only the methods that the release required, so that a new
+/// required method is a compile error.
 struct Custom;
 
 impl Clock for Custom {

@@ -9,7 +9,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-// Aliases under which the release also exported these types.
+// The previous release also exported some types under these names, so the imports must still
+// compile.
 #[allow(unused_imports)]
 use horolog::model::{
     AcceptedV1 as _, AgainV1 as _, AssignV1 as _, CancelV1 as _, ChangeTask as _, CompleteV1 as _,

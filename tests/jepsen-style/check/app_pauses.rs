@@ -4,9 +4,9 @@
 //! pause in the log, the node has applied the pause too, so it must not deliver until the
 //! application is resumed. This holds under any fault and any replication lag.
 
-use super::log_replay::ReplayedLog;
+use super::load_recorded_run::{Delivery, Op, RecordedRun};
 use super::model::Attempt;
-use super::recorded_run::{Delivery, Op, RecordedRun};
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "pauses";
@@ -51,7 +51,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     findings.verdict(NAME)
 }
 
-/// Returns whether a pause in the log may have delayed `attempt`.
+/// Returns whether `attempt` may have been delayed because its application was paused, according to
+/// the Raft log.
 pub fn may_have_delayed(replayed: &ReplayedLog, app: &str, attempt: &Attempt) -> bool {
     let until = attempt.reported.map_or(u64::MAX, |(index, ..)| index);
     replayed.model.pauses.get(app).is_some_and(|app_pauses| {
@@ -63,8 +64,8 @@ pub fn may_have_delayed(replayed: &ReplayedLog, app: &str, attempt: &Attempt) ->
     })
 }
 
-/// Returns whether a resume was sent before `delivery` that may have been committed at or after
-/// `index`.
+/// Returns whether, before `delivery` arrived, a client sent a request to resume the application
+/// that may have been committed at or after log index `index`.
 fn resume_requested(run: &RecordedRun, delivery: &Delivery, index: u64) -> bool {
     let is_candidate = |op: &Op| {
         let decided = op.response["decided"].as_u64();

@@ -1,12 +1,13 @@
-//! I-41: a backup holds everything that was acknowledged before it was requested. It restores to the
-//! state at its log index, with everything paused and with higher fencing tokens.
+//! Checks backups (invariant I-41). A backup must contain every write acknowledged before it was
+//! requested. A cluster restored from it must have the state at the backup's log index, start with
+//! everything paused, and issue higher fencing tokens than the original.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::json_helpers::{items, number, task_key, text};
-use super::log_replay::ReplayedLog;
-use super::recorded_run::{RecordedRun, TaskKey, TaskVersion};
+use super::load_recorded_run::{RecordedRun, TaskKey, TaskVersion};
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "backups";
@@ -95,11 +96,12 @@ fn compare_with_log(
     }
 }
 
-/// The pause of the schedule that created a task.
+/// Describes how the schedule that created a task is paused in the restored cluster.
 struct SchedulePause {
     by_restore: bool,
-    /// Whether the run was planned after the pause began. A restored cluster still creates earlier
-    /// runs that the original cluster had not yet created.
+    /// Whether the task's planned time is after the start of the schedule's pause. If it is
+    /// earlier, the restored cluster still creates the task, unless the original cluster already
+    /// had.
     covers_run: bool,
 }
 
@@ -115,8 +117,8 @@ fn pause_of_run(restore: &Value, (app, id): &TaskKey) -> Option<SchedulePause> {
     })
 }
 
-/// Returns whether the task is a run planned during an operator's pause, which the original cluster
-/// would have skipped too.
+/// Returns whether the task is a schedule run whose planned time fell while an operator had paused
+/// the schedule. The original cluster would have skipped such a run too.
 fn is_run_in_operator_pause(restore: &Value, key: &TaskKey) -> bool {
     pause_of_run(restore, key).is_some_and(|pause| pause.covers_run && !pause.by_restore)
 }
@@ -143,8 +145,9 @@ fn check_paused(restore: &Value, tasks: &BTreeMap<TaskKey, TaskVersion>, finding
     });
 }
 
-/// Checks that the restored cluster's first fencing token exceeds all earlier ones. Both clusters
-/// deliver to the same webhook sink, so this also detects deliveries made by the restored cluster.
+/// Checks that the restored cluster's first fencing token is higher than any that a worker or the
+/// test's webhook receiver has seen. Both clusters use that receiver, so the check also fails if
+/// the restored cluster delivered a task while it should have been paused.
 fn check_higher_fences(run: &RecordedRun, restore: &Value, findings: &mut Findings) {
     let leased = run.records("grant").map(|r| number(&r["task"]["fence"]));
     let delivered = run.sink.iter().map(|delivery| delivery.fence);
@@ -161,7 +164,8 @@ mod tests {
     use super::NAME;
     use serde_json::{Value, json};
 
-    /// Builds the valid sample run plus a restore at log index 6, whose record `change` modifies.
+    /// Builds a valid recorded test run in which a backup taken at log index 6 is restored.
+    /// `change` can edit the JSON that describes the restore.
     fn run(change: impl FnOnce(&mut Value)) -> RunBuilder {
         let mut restore = json!({
             "sent": us(350), "index": 6, "fence": fence(9, 1).to_string(),

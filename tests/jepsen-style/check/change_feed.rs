@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use super::json_helpers::{items, number, task_key, text};
-use super::log_replay::ReplayedLog;
-use super::recorded_run::RecordedRun;
+use super::load_recorded_run::RecordedRun;
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "change feed";
 
-/// A log index, and the number of an event within that entry, from 1.
+/// A position in the change feed: a Raft log index, and the number of an event within that log
+/// entry, counted from 1.
 type Position = (u64, u64);
 type Events<'a> = BTreeMap<Position, &'a Value>;
 
@@ -140,7 +141,8 @@ mod tests {
     use super::NAME;
     use serde_json::{Value, json};
 
-    /// Records one feed response for log entries 10 and 11 of the valid sample run.
+    /// Adds to the sample test run a change-feed response that covers log entries 10 and 11.
+    /// `change` can edit its events.
     fn read(b: &mut RunBuilder, change: fn(&mut Vec<Value>)) {
         let events = [
             ("10-1", "a", "triggered"),

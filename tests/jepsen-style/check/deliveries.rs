@@ -10,9 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::log_replay::ReplayedLog;
+use super::load_recorded_run::{Delivery, Op, RecordedRun, TaskKey, TaskVersion};
 use super::model::{Attempt, AttemptEnding};
-use super::recorded_run::{Delivery, Op, RecordedRun, TaskKey, TaskVersion};
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Clock, Findings, Verdict, app_pauses};
 
 const NAME: &str = "sink's ledger";
@@ -21,15 +21,17 @@ const NAME: &str = "sink's ledger";
 const FAULT_RECOVERY_US: u64 = 15_000_000;
 /// A delivery at most this late counts as on time (invariant I-8).
 const ON_TIME_US: u64 = 250_000;
-/// Maximum lateness in the absence of faults, in simulated time.
+/// No delivery may be later than this, in simulated time, unless an injected fault could have
+/// delayed it.
 const LATE_MAX_US: u64 = 5_000_000;
-/// How early a delivery may appear, by the harness's clock, during a clock fault. A node with a
-/// larger skew detects it.
+/// How early a delivery may arrive, by the test harness's clock, while a node's clock is
+/// deliberately wrong. A node whose clock is further off than this detects the skew itself.
 const MAX_CLOCK_SKEW_US: u64 = 1_000_000;
-/// How long after a node has read a response the webhook sink may record the end of the delivery.
+/// The test's webhook receiver may record the end of a delivery up to this long after the node has
+/// already read the response.
 const SINK_RECORD_DELAY_US: u64 = 250_000;
-/// A delivery that ended this long before the last log entry must have an outcome or an expired
-/// deadline in the log.
+/// If the Raft log continues for this long after a delivery ended, it must record either the
+/// attempt's outcome or that the attempt timed out.
 const OUTCOME_DEADLINE_MS: u64 = 60_000;
 
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog, clock: Clock) -> Verdict {
@@ -84,8 +86,8 @@ fn check_with_log(
     findings.note(format!("attempts after the first, by cause: {by_cause:?}"));
 }
 
-/// Checks deliveries against their own due time, for runs whose log was purged. Only tasks that a
-/// client asked to run immediately may arrive earlier.
+/// Checks that no delivery arrived before the due time that it carries, unless a client asked to
+/// run the task immediately. Used when the Raft log was purged and cannot be compared with.
 fn check_without_log(run: &RecordedRun, findings: &mut Findings) {
     findings.undecided(|| "whether the log started each attempt: it was purged".into());
     let run_now: BTreeSet<&TaskKey> = run
@@ -170,8 +172,8 @@ fn check_not_early(run: &RecordedRun, delivery: &Delivery, at_ms: u64, findings:
     });
 }
 
-/// Checks that the attempt has ended in the log, and that any status there matches the sink's
-/// response.
+/// Checks that the Raft log records the end of the attempt, and that the HTTP status recorded
+/// there, if any, is the one that the test's webhook receiver sent.
 fn check_reported_outcome(
     replayed: &ReplayedLog,
     delivery: &Delivery,
@@ -198,9 +200,12 @@ fn check_reported_outcome(
     });
 }
 
-/// Checks that each attempt is delivered at most once, and that fencing tokens increase in order of
-/// arrival. Returns the number of deliveries with a stale token. Those are allowed during a fault,
-/// because a node can stall between checking its lease and sending the first byte.
+/// Checks that each attempt of a task is delivered at most once, and that fencing tokens increase
+/// in order of arrival.
+///
+/// Returns the number of deliveries that arrived after one with a higher token. Those are allowed
+/// during an injected fault, because a node can stall between checking its shard ownership lease
+/// and sending the first byte.
 fn check_fences(run: &RecordedRun, deliveries: &[&Delivery], findings: &mut Findings) -> u64 {
     let mut seen: BTreeSet<u64> = BTreeSet::new();
     let mut highest: Option<&Delivery> = None;
@@ -229,8 +234,9 @@ fn check_fences(run: &RecordedRun, deliveries: &[&Delivery], findings: &mut Find
     stale
 }
 
-/// I-15: if the log has the response to an attempt, the next attempt must arrive after that
-/// response.
+/// Checks that attempts of a task do not overlap (invariant I-15): if the log records the
+/// receiver's response to one attempt, the next attempt must have arrived after that response was
+/// sent.
 fn check_no_overlap(replayed: &ReplayedLog, deliveries: &[&Delivery], findings: &mut Findings) {
     for pair in deliveries.windows(2) {
         let reported = find_attempt(replayed, pair[0]).and_then(|attempt| attempt.reported);
@@ -251,7 +257,8 @@ fn check_no_overlap(replayed: &ReplayedLog, deliveries: &[&Delivery], findings: 
     }
 }
 
-/// I-18: after a cancel is acknowledged, no attempt that started before it may arrive.
+/// Checks that once a cancel is acknowledged, no attempt that started before the cancel reaches the
+/// webhook receiver (invariant I-18).
 fn check_cancels(
     run: &RecordedRun,
     by_key: &BTreeMap<&TaskKey, Vec<&Delivery>>,
@@ -281,8 +288,9 @@ fn check_cancels(
             delivery.t_us > op.completed_us && before
         });
         let after: Vec<&&Delivery> = after.collect();
-        // A fault may delay a delivery that began before the cancel. That is allowed if the attempt
-        // was redispatched or timed out, because its fencing token is then stale.
+        // A delivery that began before the cancel may arrive after it if a fault delays it. Allow
+        // that if its attempt had been dispatched again or had timed out, because the receiver can
+        // then recognise its fencing token as outdated.
         let lost = |delivery: &Delivery| {
             let ending = find_attempt(replayed, delivery).map(|attempt| attempt.ending);
             (!has_log
@@ -362,7 +370,8 @@ fn check_outcomes_arrived(
     }
 }
 
-/// I-8: checks and summarises the lateness of the attempts that no fault could have delayed.
+/// Checks and summarises how late deliveries were, counting only attempts that no injected fault
+/// could have delayed (invariant I-8).
 fn check_lateness(
     run: &RecordedRun,
     replayed: &ReplayedLog,
@@ -373,7 +382,8 @@ fn check_lateness(
     let mut late_us: Vec<u64> = Vec::new();
     let mut worst = 0;
     for (delivery, attempt) in matched.iter().filter(|(_, a)| a.cause != "redispatched") {
-        // An attempt cannot start before it is in the log, and may queue behind others for a slow
+        // Measure lateness from the due time or from when the attempt was written to the log,
+        // whichever is later. Do not count time spent queued behind other attempts for a slow
         // target.
         let from_us = attempt.at.max(attempt.now) * 1_000;
         let queued_ms = attempt.reported.map_or(0, |(_, _, queued)| queued);

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use super::final_state::{self, ExpectedDelivery, FinalTask};
-use super::log_replay::ReplayedLog;
-use super::recorded_run::{Delivery, Op, RecordedRun, TaskKey};
+use super::final_task_states_helper::{self, ExpectedDelivery, FinalTask};
+use super::load_recorded_run::{Delivery, Op, RecordedRun, TaskKey};
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict, schedules};
 
 const NAME: &str = "total queue";
@@ -17,7 +17,7 @@ const DRAIN_MS: u64 = 15_000;
 
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
-    let Some(final_state) = final_state::determine(run, replayed) else {
+    let Some(final_state) = final_task_states_helper::determine(run, replayed) else {
         findings.undecided(|| {
             "the final state is unknown: there is neither a complete log nor a complete listing"
                 .into()
@@ -86,7 +86,8 @@ fn submits(run: &RecordedRun) -> BTreeMap<&TaskKey, Vec<&Op>> {
     submits
 }
 
-/// I-1, I-2, I-3: a task is created at most once.
+/// Checks that at most one of a task's submits was reported as having created it (invariants I-1,
+/// I-2, I-3).
 fn check_created_once((app, id): &TaskKey, ops: &[&Op], findings: &mut Findings) {
     let created = ops.iter().filter(|op| op.is_ok() && op.status() == 201);
     let created: Vec<u64> = created.map(|op| op.n).collect();
@@ -95,7 +96,8 @@ fn check_created_once((app, id): &TaskKey, ops: &[&Op], findings: &mut Findings)
     });
 }
 
-/// I-4, I-34: every existing task has a submit that was not rejected.
+/// Checks that a task that exists was submitted by a request that was not rejected (invariants I-4,
+/// I-34).
 fn check_was_submitted(
     (app, id): &TaskKey,
     task: &FinalTask,
@@ -112,8 +114,9 @@ fn check_was_submitted(
     });
 }
 
-/// I-16: a task that the log records as delivered has reached the webhook sink, and a pending task
-/// is not overdue.
+/// Checks a task's state at the end of the test (invariant I-16). If the log records it as
+/// delivered, the test's webhook receiver must have seen it. If it is unfinished, it must not be
+/// long overdue.
 fn check_final_state(
     (app, id): &TaskKey,
     task: &FinalTask,
@@ -178,7 +181,8 @@ mod tests {
         );
     }
 
-    /// Builds a run whose log was purged, with a complete final listing.
+    /// Builds a recorded test run that lacks the Raft log, so that the checker must take the tasks'
+    /// final states from the last task listing.
     fn purged(change: impl FnOnce(&mut RunBuilder)) -> RunBuilder {
         RunBuilder::valid_with(|b| {
             b.log.drain(..5);

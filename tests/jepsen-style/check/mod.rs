@@ -5,24 +5,24 @@
 //! the product. `model/` is an independent reference model, written from docs/api.md and
 //! docs/stages.md.
 //!
-//! `recorded_run.rs` loads the directory, and `log_replay.rs` applies the merged log to the
+//! `load_recorded_run.rs` loads the directory, and `replay_logs_into_model.rs` applies the merged log to the
 //! reference model.
 //!
 //! | checker | property |
 //! |---|---|
-//! | `api_responses.rs` | every response agrees with the log |
+//! | `responses_match_model.rs` | every response agrees with the log |
 //! | `linearizability/` | the operations on each task are linearizable |
 //! | `task_listings.rs` | a listing has each task exactly once |
 //! | `lost_tasks.rs` | no task is lost, and none appears from nowhere |
 //! | `schedules.rs` | every occurrence has exactly one outcome, and the correct one |
 //! | `deliveries.rs` | the log explains every delivery |
 //! | `app_pauses.rs` | a paused application gets no deliveries |
-//! | `consumer_partitions.rs` | each partition of a shard set goes to one consumer per round |
-//! | `leases.rs` | a task has one lease holder at a time |
+//! | `consumer_shard_sets.rs` | each partition of a shard set goes to one consumer per round |
+//! | `single_lease_holder.rs` | a task has one lease holder at a time |
 //! | `queue_limits.rs` | the concurrency limits of queues and keys hold |
 //! | `change_feed.rs` | the change feed has no gap, duplicate or disagreement |
 //! | `backups.rs` | a restore yields the state at the backup's index |
-//! | `full_disk.rs` | deliveries continue while one disk is full |
+//! | `delivery_despite_full_disk.rs` | deliveries continue while one disk is full |
 //!
 //! # The run directory
 //!
@@ -53,26 +53,26 @@
 //! An operation without a response is `unknown` or has no completion line. The fault `none` has no
 //! effect.
 
-mod api_responses;
 mod app_pauses;
 mod backups;
 mod change_feed;
-mod consumer_partitions;
+mod consumer_shard_sets;
 mod deliveries;
-mod final_state;
-pub mod full_disk;
+pub mod delivery_despite_full_disk;
+mod expected_occurrences;
+mod expected_retry_policy;
+mod final_task_states_helper;
 mod json_helpers;
-mod lease_intervals;
-mod leases;
+mod lease_intervals_helper;
 mod linearizability;
-mod log_replay;
+mod load_recorded_run;
 mod lost_tasks;
 mod model;
 mod queue_limits;
-mod recorded_run;
-mod retry_policy;
-mod schedule_occurrences;
+mod replay_logs_into_model;
+mod responses_match_model;
 mod schedules;
+mod single_lease_holder;
 mod task_listings;
 
 #[cfg(test)]
@@ -80,8 +80,8 @@ mod sample_run_builder;
 
 use std::path::Path;
 
-/// The clock that a run used. Upper time bounds apply only to simulated time, because real time
-/// depends on the load of the machine.
+/// Whether a test ran in real or simulated time. Limits on lateness are checked only in simulated
+/// time, because real time depends on the load of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clock {
     Real,
@@ -94,10 +94,10 @@ pub struct Verdict {
     pub name: &'static str,
     /// True if at least one check was made and none failed.
     pub ok: bool,
-    /// Number of checks that could not be decided. They are not part of `checked` and do not count
-    /// towards a pass.
+    /// Number of checks that gave no result, for example because a search hit its limit. They are
+    /// not included in `checked` and do not count towards a pass.
     pub undecided: u64,
-    /// Number of checks that were decided.
+    /// Number of checks that either passed or failed.
     pub checked: u64,
     /// The violations, with operation numbers and log indexes, followed by summary notes.
     pub text: String,
@@ -166,11 +166,11 @@ impl Findings {
 
 /// Runs all applicable checkers on a run directory.
 pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
-    let (run, findings) = recorded_run::RecordedRun::load(dir);
-    let replayed = log_replay::replay(&run);
+    let (run, findings) = load_recorded_run::RecordedRun::load(dir);
+    let replayed = replay_logs_into_model::replay(&run);
     let mut verdicts = vec![
         findings.verdict("well-formed"),
-        api_responses::check(&run, &replayed),
+        responses_match_model::check(&run, &replayed),
         linearizability::check(&run),
         task_listings::check(&run, &replayed),
         lost_tasks::check(&run, &replayed),
@@ -182,12 +182,12 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     if app_pauses::applies_to(&replayed) {
         verdicts.push(app_pauses::check(&run, &replayed));
     }
-    if consumer_partitions::applies_to(&run) {
-        verdicts.push(consumer_partitions::check(&run, &replayed));
+    if consumer_shard_sets::applies_to(&run) {
+        verdicts.push(consumer_shard_sets::check(&run, &replayed));
     }
     let has = |kind| run.records(kind).next().is_some();
     if has("grant") {
-        verdicts.push(leases::check(&run, &replayed));
+        verdicts.push(single_lease_holder::check(&run, &replayed));
         verdicts.push(queue_limits::check(&run, &replayed));
     }
     if has("feed") || has("feed-stuck") {
@@ -196,8 +196,8 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     if has("restore") {
         verdicts.push(backups::check(&run, &replayed));
     }
-    if full_disk::probes(&run).next().is_some() {
-        verdicts.push(full_disk::check(&run, clock));
+    if delivery_despite_full_disk::probes(&run).next().is_some() {
+        verdicts.push(delivery_despite_full_disk::check(&run, clock));
     }
     verdicts
 }

@@ -48,10 +48,12 @@ pub struct RunBuilder {
     pub clients: Vec<Value>,
     pub real_time: bool,
     pub log: Vec<Value>,
-    /// A different log for node 2.
+    /// If set, node 2 gets this Raft log instead of the common one, to simulate a lagging or
+    /// diverging node.
     pub node_2_log: Option<Vec<Value>>,
     pub stats: Value,
-    /// The content of `schedules-1.json`.
+    /// Node 1's final report of the schedules' run histories, which is written to
+    /// `schedules-1.json`.
     pub schedule_report: Option<Value>,
     /// The `last_applied` index that the nodes report; by default the end of the log.
     pub last_applied: Option<usize>,
@@ -210,14 +212,14 @@ impl RunBuilder {
         );
     }
 
-    /// Returns the valid run, modified by `change`.
+    /// Returns the sample test run that passes all checkers, after applying `change` to it.
     pub fn valid_with(change: impl FnOnce(&mut RunBuilder)) -> RunBuilder {
         let mut builder = RunBuilder::valid();
         change(&mut builder);
         builder
     }
 
-    /// Returns the valid run that the module documentation describes.
+    /// Returns a short, scripted test run that passes all checkers.
     pub fn valid() -> RunBuilder {
         let mut b = RunBuilder::default();
         b.log
@@ -382,8 +384,8 @@ impl RunBuilder {
             item("c", 19, "done", 3_001, 4), item("d", 20, "scheduled", 9_000, 0)
         ] }),
         );
-        // Operation 15 changes task `d`; 16 finds that `e` does not exist; 17, the submit of `f`,
-        // is rejected.
+        // Operation 15 changes task `d`. Operation 16 finds that task `e` does not exist. Operation
+        // 17 submits task `f` and is rejected.
         let mut change = task_event("d");
         change["when"] = json!({ "at": at(8_000) });
         b.log("change", 3_405, change);

@@ -1,7 +1,7 @@
 //! Checks that every occurrence of every schedule has exactly one outcome, and the correct one.
 //!
 //! The expected occurrences are computed from the definitions in the log and the time ranges of
-//! their versions (`schedule_occurrences.rs`). The expected outcomes come from the reference model
+//! their versions (`expected_occurrences.rs`). The expected outcomes come from the reference model
 //! (`model/schedules.rs`). They are compared with the run histories and audit results that the
 //! nodes reported at the end, the jitter in the log, and the deliveries that the webhook sink
 //! recorded.
@@ -9,11 +9,11 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::expected_occurrences::occurrences_between;
 use super::json_helpers::{duration_ms, timestamp_ms};
-use super::log_replay::ReplayedLog;
+use super::load_recorded_run::{Delivery, RecordedRun, TaskKey};
 use super::model::{AttemptEnding, RunHistoryEntry, Schedule};
-use super::recorded_run::{Delivery, RecordedRun, TaskKey};
-use super::schedule_occurrences::occurrences_between;
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Clock, Findings, Verdict};
 
 const NAME: &str = "schedules";
@@ -120,7 +120,7 @@ fn planned_entries(report: &Value) -> impl Iterator<Item = ((u64, u64), &Value)>
     })
 }
 
-/// I-22: no occurrence has two run history entries.
+/// Checks that no occurrence appears twice in a schedule's run history (invariant I-22).
 fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
     for (at, _) in planned_entries(report) {
@@ -133,7 +133,8 @@ fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findi
     }
 }
 
-/// I-25: the run history has exactly the expected entries, each with the expected outcome.
+/// Checks that the run history that a node reports for a schedule has exactly the expected
+/// occurrences, each with the expected outcome (invariant I-25).
 fn check_run_history(
     node: u64,
     schedule: &Schedule,
@@ -243,7 +244,8 @@ fn check_entry(
     });
 }
 
-/// I-8: without faults, every occurrence is processed on time.
+/// Checks that each occurrence of a schedule was started or skipped on time, unless an injected
+/// fault could have delayed it (invariant I-8).
 fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mut Findings) {
     let entries = schedule
         .history
@@ -283,8 +285,9 @@ fn check_no_overlap(
             let attempt = replayed.model.attempt(&before.key, before.fence);
             let answered = attempt.is_some_and(|attempt| {
                 let has_status = attempt.reported.is_some_and(|(_, status, _)| status != 0);
-                // A paused node may report an outcome late, after the attempt timed out or was
-                // redispatched.
+                // Allow an overlap if the earlier attempt was abandoned, for example timed out or
+                // redispatched. A node whose process was paused may still finish such an attempt
+                // much later.
                 let abandoned = [
                     AttemptEnding::Replaced,
                     AttemptEnding::Redispatched,
@@ -327,7 +330,8 @@ fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
     }
 }
 
-/// I-7, I-24: a run is due at its planned time, delayed by at most the schedule's jitter.
+/// Checks that each task created by a schedule is due at its occurrence's planned time, plus at
+/// most the schedule's jitter (invariants I-7, I-24).
 fn check_due_times(replayed: &ReplayedLog, findings: &mut Findings) {
     for (id, schedule) in &replayed.model.schedules {
         for line in schedule

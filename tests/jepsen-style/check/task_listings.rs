@@ -9,8 +9,8 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::log_replay::ReplayedLog;
-use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::load_recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict, schedules};
 
 const NAME: &str = "set-full";
@@ -30,7 +30,8 @@ struct Submitted {
 }
 
 impl Submitted {
-    /// Returns whether the task has all of `labels`, or `None` if its submits had different labels.
+    /// Returns whether the task has all of `labels`. Returns `None` if that is unknown, because the
+    /// task was submitted several times with different labels.
     fn has_labels(&self, labels: &[(&str, &Value)]) -> Option<bool> {
         let mut all = self.labels.iter();
         let (Some(task_labels), None) = (all.next(), all.next()) else {
@@ -154,7 +155,8 @@ fn check_listing(
     let filtered = filters
         .iter()
         .any(|(name, _)| !NON_FILTER_PARAMS.contains(name) && !name.starts_with(LABEL_PREFIX));
-    // A local read may be stale and omit any task.
+    // Do not require any task to be present in a filtered listing, or in a local read, which may be
+    // stale.
     if filtered || listing.is_local() {
         return;
     }

@@ -1,7 +1,9 @@
-//! Takes backups during a run, and inspects the clusters that are restored from them afterwards.
+//! A test client that takes backups while faults are injected, and afterwards inspects the clusters
+//! restored from them.
 //!
-//! Each restore yields one `restore` record: when the backup was requested (`sent`), and either an
-//! `error` or its log `index` and what [`inspect`] found.
+//! Each restore is recorded as one `restore` line in `clients.ndjson`. It has the time at which the
+//! backup was requested (`sent`), and either an `error` or the backup's log `index` and the result
+//! of [`inspect`].
 
 use serde_json::{Value, json};
 
@@ -20,7 +22,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Builds the `restore` record from the backup's log index and the result of [`inspect`].
+    /// Builds the JSON line that describes the restore of this backup for the checkers. `restored`
+    /// is the backup's log index and the result of [`inspect`], or an error.
     pub fn record(&self, restored: Result<(u64, Value), String>) -> Value {
         let mut record = match restored {
             Ok((index, mut found)) => {

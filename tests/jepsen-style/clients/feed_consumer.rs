@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use super::{Env, Phase, RETRY_MS, Request, Response};
 
-/// The position before the first log entry with events.
+/// The change-feed position from which to start reading. It precedes all events.
 const START: &str = "00000000000000001-00000000";
-/// Number of 410 responses after which the consumer skips ahead. A node that installed a snapshot
-/// also responds 410 while it cannot reach a node with older events.
+/// After this many 410 (events deleted) responses in a row, the consumer skips the missing events.
+/// One 410 is not conclusive: a node that installed a snapshot also sends it while it cannot reach
+/// a peer that has the older events.
 const GONE_TRIES: u32 = 10;
 /// Number of reads that may fail after the cluster has recovered.
 const FINAL_TRIES: u32 = 100;

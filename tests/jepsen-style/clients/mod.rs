@@ -81,7 +81,8 @@ pub trait Env {
     fn submit(&mut self, task: Value);
     /// Cancels a task, and records the operation in the history.
     fn cancel(&mut self, app: &str, id: &str);
-    /// Appends a record to `clients.ndjson`, adding the current time as `t`.
+    /// Appends an observation to `clients.ndjson` for the checkers, adding the current time as the
+    /// field `t`.
     fn record(&mut self, record: Value);
 
     async fn sleep_between(&mut self, min_ms: u64, max_ms: u64) {
@@ -108,7 +109,8 @@ pub enum Role {
     Backup,
 }
 
-/// The clients of a run. The slow consumer reads events that nodes recorded before a fault.
+/// The clients that every test run starts. One change-feed consumer is deliberately slow, so that
+/// after a fault it reads events that were recorded before it.
 pub const ROLES: [Role; 8] = [
     Role::Producer,
     Role::Worker("w-1"),

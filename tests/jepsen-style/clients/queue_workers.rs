@@ -92,8 +92,8 @@ impl<E: Env> Worker<'_, E> {
         self.env.record(record);
     }
 
-    /// Polls one queue or both. Some polls are abandoned, and some failed ones are repeated under
-    /// the same request id.
+    /// Long-polls one or both test queues for tasks to lease. To exercise error paths, it abandons
+    /// some polls, and repeats some failed ones with the same request id.
     async fn poll(&mut self) {
         self.polls += 1;
         let queues = [&QUEUES[..1], &QUEUES[1..], &QUEUES[..]][self.env.below(3) as usize];
@@ -149,11 +149,12 @@ impl<E: Env> Worker<'_, E> {
 
     async fn process(&mut self) {
         if self.with_probability(2) {
-            // The worker hangs.
+            // Simulate a hung worker: keep the leases, but never extend them.
             return self.abandoned.append(&mut self.tasks);
         }
         if self.with_probability(15) {
-            // An operator cancels a task; the worker learns of it from its next extension.
+            // Simulate an operator cancelling a leased task. The worker finds out when it next
+            // extends the lease.
             let id = self.tasks[0]["id"].as_str().unwrap_or_default();
             self.env.cancel(APP, id);
             self.env.sleep_between(200, 800).await;
@@ -193,7 +194,8 @@ impl<E: Env> Worker<'_, E> {
         holds_all
     }
 
-    /// Reports an outcome for every lease, even for lost ones, which the server must reject.
+    /// Reports a result for every task that the worker has leased. This includes tasks whose lease
+    /// it has lost, for which the server must reject the report.
     async fn settle(&mut self) {
         let mut leases = Vec::new();
         for n in 0..self.tasks.len() {

@@ -14,7 +14,7 @@ use std::path::Path;
 use super::network_partition::isolating_links;
 use super::{ActiveFault, FaultError};
 use crate::rng::Rng;
-use crate::support::node::binary;
+use crate::support::node_process::binary;
 use crate::test_cluster::TestCluster;
 
 const LOG: &str = "log.append";
@@ -152,8 +152,9 @@ impl Corruption {
     }
 }
 
-/// Chooses a corruption that `log verify` detects on a copy, since much of a file is unused space.
-/// After `TRIES` attempts, any corruption is accepted. Also returns whether it was detected.
+/// Picks a random corruption of the file `name`, preferring one that `horolog log verify` detects
+/// on a copy; many would only hit unused space. After `TRIES` undetected ones, any is accepted.
+/// Returns the corruption and whether it was detected.
 fn choose_detectable(
     original: &Path,
     name: &str,
@@ -206,7 +207,8 @@ pub(super) fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Describes the first state hash of `victim` that differs from another node's at the same index.
+/// Compares the hashes of the state machine that `victim` and `others` report for the same log
+/// index. Returns a description of the first mismatch, if any.
 fn find_divergence(cluster: &TestCluster, victim: u64, others: &[u64]) -> Option<String> {
     let hashes_of = |id: u64| reported_hashes(&cluster.get(id, "/v1/cluster")?.json(), id);
     let own = hashes_of(victim)?;

@@ -5,19 +5,21 @@ use serde_json::json;
 use std::fs;
 
 use super::{ActiveFault, FaultError, disk};
-use crate::check::full_disk::APP;
+use crate::check::delivery_despite_full_disk::APP;
 use crate::rng::Rng;
 use crate::support::now_ms;
 use crate::test_cluster::TestCluster;
 use crate::workload::{self, Request, WorkloadClient};
 
-/// Number of probe tasks: enough that each of three nodes almost certainly owns one.
+/// Number of tasks submitted to test delivery while a disk is full. It is large enough that each of
+/// three nodes almost certainly has to deliver one.
 const PROBES: u32 = 16;
-/// How long to wait until every node owns shards. On an overloaded machine the leader keeps them all.
+/// Maximum time to wait for the leader to assign shards to every node. On an overloaded machine
+/// this may never happen, because the leader keeps them all.
 const SPREAD_WAIT_MS: u64 = 10_000;
 const BALLAST_BYTES: u64 = 256 << 10;
-/// Log data to write: more than a follower will apply from memory while its disk writes are
-/// blocked.
+/// How many bytes to write to the Raft log while a follower's disk is full. This is more than the
+/// follower will apply from memory without being able to write it to disk.
 const UNSYNCED_BYTES: u64 = 5 * BALLAST_BYTES;
 
 pub fn stays_full(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
@@ -64,8 +66,9 @@ fn probe(cluster: &mut TestCluster, victim: u64, mut client: WorkloadClient) -> 
         })
     };
 
-    // The victim can append until its preallocated log file is used up. A conflicting submit takes
-    // space in the log and leaves the state unchanged.
+    // The node with the full disk can still append to its preallocated Raft log file, so use up
+    // that space. Do it with submits that conflict with an existing task: they are logged but
+    // change no state.
     let mut pending = vec![submit(cluster, &mut client)?];
     let mut ballast = workload::task(APP, &pending[0], now_ms(), &cluster.sink.url("ok"));
     ballast["target"]["http"]["body"] = json!("x".repeat(BALLAST_BYTES as usize));
@@ -83,7 +86,8 @@ fn probe(cluster: &mut TestCluster, victim: u64, mut client: WorkloadClient) -> 
     for _ in 1..PROBES {
         pending.push(submit(cluster, &mut client)?);
     }
-    // After the deadline, the checker reports the probes that are missing.
+    // Wait for the probe tasks to be delivered. A timeout is ignored here, because the checker
+    // reports any that are missing.
     wait_while_full(cluster, victim, |cluster| {
         while let Some(id) = pending.last() {
             let task = cluster

@@ -18,7 +18,8 @@ use crate::support::now_ms;
 use crate::test_cluster::TestCluster;
 use crate::workload;
 
-/// File name prefixes in a data directory. Losing all of them would be a wiped node.
+/// Name prefixes of the files in a node's data directory that this fault can delete. Deleting all
+/// of them would be the same as wiping the node.
 const FILE_PREFIXES: [&str; 5] = ["log.append", "log.witness", "state", "identity", "feed"];
 
 pub fn log(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
@@ -88,7 +89,8 @@ fn delete_files(
     Ok(fault)
 }
 
-/// Returns the names of the removed entries.
+/// Deletes the files and directories in `dir` whose names start with one of `prefixes`, and returns
+/// their names.
 fn remove(dir: &Path, prefixes: &[&str]) -> io::Result<Vec<String>> {
     let mut removed = Vec::new();
     for entry in fs::read_dir(dir)? {

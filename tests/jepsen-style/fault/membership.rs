@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{ActiveFault, FaultError};
 use crate::rng::Rng;
-use crate::support::http::Client;
+use crate::support::http_client::Client;
 use crate::support::{deadline, now_ms, sleep_for};
 use crate::test_cluster::TestCluster;
 

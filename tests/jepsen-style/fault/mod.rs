@@ -7,7 +7,7 @@
 mod bitrot;
 pub use bitrot::reported_hashes;
 pub mod clock;
-mod connections;
+mod delayed_and_corrupt_traffic;
 mod disk;
 mod full_disk;
 mod kill_and_pause;
@@ -20,7 +20,7 @@ mod webhook_receiver;
 
 use serde_json::Value;
 
-use crate::check::full_disk::FAULT as FULL_DISK;
+use crate::check::delivery_despite_full_disk::FAULT as FULL_DISK;
 use crate::rng::Rng;
 use crate::test_cluster::TestCluster;
 
@@ -177,13 +177,43 @@ pub const FAULTS: &[FaultKind] = &[
     kind(NETNS, "bridge", MEDIUM, packet_loss::bridge),
     kind(NETNS, "unplugged", MEDIUM, packet_loss::unplugged),
     kind(NETNS, "narrow", MEDIUM, packet_loss::narrow),
-    kind("wire", "delay", MEDIUM, connections::delay),
-    kind("wire", "half-open", MEDIUM, connections::half_open),
-    kind("wire", "truncate", MEDIUM, connections::truncate),
-    kind("wire", "corrupt", MEDIUM, connections::corrupt),
-    kind("client", "cut", SHORT, connections::client_cut),
-    kind("client", "delay", SHORT, connections::client_delay),
-    kind("client", "truncate", MEDIUM, connections::client_truncate),
+    kind("wire", "delay", MEDIUM, delayed_and_corrupt_traffic::delay),
+    kind(
+        "wire",
+        "half-open",
+        MEDIUM,
+        delayed_and_corrupt_traffic::half_open,
+    ),
+    kind(
+        "wire",
+        "truncate",
+        MEDIUM,
+        delayed_and_corrupt_traffic::truncate,
+    ),
+    kind(
+        "wire",
+        "corrupt",
+        MEDIUM,
+        delayed_and_corrupt_traffic::corrupt,
+    ),
+    kind(
+        "client",
+        "cut",
+        SHORT,
+        delayed_and_corrupt_traffic::client_cut,
+    ),
+    kind(
+        "client",
+        "delay",
+        SHORT,
+        delayed_and_corrupt_traffic::client_delay,
+    ),
+    kind(
+        "client",
+        "truncate",
+        MEDIUM,
+        delayed_and_corrupt_traffic::client_truncate,
+    ),
     kind("clock", "ahead", LONG, clock::jump_forward),
     kind("clock", "back", LONG, clock::jump_back),
     kind("clock", "little", LONG, clock::small_skew),

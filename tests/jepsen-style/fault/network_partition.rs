@@ -9,7 +9,8 @@ use crate::test_cluster::TestCluster;
 
 type Links = Vec<(u64, u64)>;
 
-/// Cuts the links. When the fault ends, it is an error if no traffic was blocked.
+/// Blocks the given network links between nodes. Ending the fault returns an error if no traffic
+/// was blocked, because it then tested nothing.
 fn cut(cluster: &mut TestCluster, (nodes, links): Topology) -> Result<ActiveFault, FaultError> {
     if cluster.proxies.unidentified_peers() > 0 {
         return Err(FaultError::Failed(

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::client::Request;
+use super::recording_http_client::Request;
 use super::{OpResult, WorkloadClient, task};
 use crate::support::now_ms;
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::client::Request;
+use super::recording_http_client::Request;
 use super::{OpResult, WorkloadClient, task};
 use crate::support::now_ms;
 
@@ -35,7 +35,8 @@ pub fn run(client: &mut WorkloadClient) {
     client.shared.sleep(pause);
 }
 
-/// Repeats the bulk request until `next` is null. Each request is a separate operation.
+/// Performs a paginated bulk action, sending requests until the response's `next` cursor is null.
+/// Each request is recorded as a separate operation in the history.
 fn send_bulk(client: &mut WorkloadClient, mut body: Value) {
     for _ in 0..REQUESTS_MAX {
         let (node, endpoint) = client.random_endpoint();

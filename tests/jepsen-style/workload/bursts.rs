@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Request, classify};
+use super::recording_http_client::{Request, classify};
 use super::{WorkloadClient, task};
 use crate::history_recorder::{Completion, OpInfo};
-use crate::support::http::HttpResponse;
+use crate::support::http_client::HttpResponse;
 use crate::support::now_ms;
 
 const APP: &str = "herd";
@@ -76,7 +76,8 @@ pub fn submit_batch(
     (accepted, rejected)
 }
 
-/// Classifies one line of a batch response like a response of its own.
+/// Classifies the result for one task in a batch response as ok, fail or unknown, in the same way
+/// as the response to a single submit.
 fn classify_line(line: &Value) -> (Completion, Value) {
     let Some(status) = line["status"].as_u64() else {
         return (Completion::Unknown, json!({ "error": "no status" }));

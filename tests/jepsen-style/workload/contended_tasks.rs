@@ -56,8 +56,9 @@ pub fn run(client: &mut WorkloadClient) {
     client.shared.sleep(pause);
 }
 
-/// Returns the id and body of a contended task, and whether this is its first operation. Replaces
-/// tasks that have used up their operations.
+/// Picks one of the few tasks that all clients contend for. Returns its id, its submit body, and
+/// whether this is the first operation on it. A task that has had `OPERATIONS_MAX` operations is
+/// replaced by a new one.
 fn pick(client: &mut WorkloadClient) -> (String, Value, bool) {
     let hot_tasks = client.hot_tasks.clone();
     let mut hot_tasks = hot_tasks.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,5 @@
-//! Workload: changes, cancels and runs of tasks that are due in a day. These race with nothing, so
-//! they succeed even on a slow machine.
+//! Workload: changes, cancels and manually runs tasks that are due in a day. These operations
+//! cannot race with a delivery, so they succeed even on a slow machine.
 
 use serde_json::json;
 

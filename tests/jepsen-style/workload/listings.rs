@@ -1,10 +1,10 @@
-//! Workload: complete paginated listings, each served by one node.
+//! Workload: lists tasks from the first page to the last, all from the same node.
 
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 use super::WorkloadClient;
-use super::client::{Request, checked_fields, classify};
+use super::recording_http_client::{Request, checked_fields, classify};
 use crate::history_recorder::{Completion, OpInfo};
 
 const FILTERS: [(&str, &str); 5] = [
@@ -14,7 +14,7 @@ const FILTERS: [(&str, &str); 5] = [
     ("herd", "&stage=scheduled"),
     ("retry", "&stage=dead"),
 ];
-/// Number of short listings by label after each long one.
+/// How many listings filtered by label the client makes after each long listing of tasks.
 const LABEL_LISTINGS: u32 = 3;
 /// Maximum number of pages in one listing.
 const PAGES_MAX: usize = 2_000;

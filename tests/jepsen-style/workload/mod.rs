@@ -5,13 +5,13 @@ mod app_pauses;
 mod async_completion;
 mod bulk_actions;
 mod bursts;
-mod client;
-mod consumer_partitions;
+mod consumer_shard_sets;
 mod contended_tasks;
 mod far_future;
 mod flooding_app;
 mod listings;
 mod reads;
+mod recording_http_client;
 mod retries;
 mod schedules;
 mod submits;
@@ -30,8 +30,8 @@ use crate::test_cluster::Endpoints;
 use crate::webhook_sink::Sink;
 
 pub use app_pauses::pause_or_resume;
-pub use client::{OpResult, Request, WorkloadClient};
 pub use listings::list_all;
+pub use recording_http_client::{OpResult, Request, WorkloadClient};
 pub use schedules::{fetch_schedule_report, perform_schedule_op};
 
 /// How many recently acknowledged tasks, and how many recent labels, are remembered for the clients
@@ -44,11 +44,13 @@ const THROTTLED_REST_MS: u64 = 3_000;
 /// Controls the intensity of the workload.
 #[derive(Default)]
 pub struct LoadControl {
-    /// Load multiplier; 0 means 1.
+    /// Factor by which the clients increase their request rate. 0 is treated as 1.
     multiplier: AtomicU64,
-    /// Whether the greedy application is flooding the cluster.
+    /// Whether the `greedy` fault is active, during which one application floods the cluster with
+    /// tasks.
     greedy: AtomicBool,
-    /// Whether clients pause between rounds.
+    /// Whether each client sleeps for an extra time after every iteration, to let a struggling
+    /// cluster recover.
     throttled: AtomicBool,
     /// Number of the flooding application's tasks that were accepted.
     pub accepted: AtomicU64,
@@ -148,7 +150,8 @@ impl WorkloadState {
         recent_tasks.push_back((app.into(), id.into()));
     }
 
-    /// Remembers a recently used `group` label.
+    /// Remembers a value of the task label `group` that was just used, so that other clients can
+    /// list tasks by it.
     fn remember_group(&self, group: &str) {
         let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
         if groups.len() == RECENT_MAX {
@@ -186,7 +189,8 @@ pub fn task(app: &str, id: &str, due_ms: u64, url: &str) -> Value {
 
 type ClientRound = fn(&mut WorkloadClient);
 
-/// The kinds of client: thread name, number of threads, and one round of work.
+/// The kinds of workload client, as (thread name, number of threads, function that each thread
+/// calls repeatedly).
 const CLIENTS: [(&str, usize, ClientRound); 13] = [
     ("distant", 1, far_future::run),
     ("submits", 2, submits::run),
@@ -200,7 +204,7 @@ const CLIENTS: [(&str, usize, ClientRound); 13] = [
     ("schedules", 1, schedules::run),
     ("pauses", 1, app_pauses::run),
     ("greedy", 1, flooding_app::run),
-    ("sets", 2, consumer_partitions::run),
+    ("sets", 2, consumer_shard_sets::run),
 ];
 
 /// The running workload threads.

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
-use super::client::Request;
+use super::recording_http_client::Request;
 use super::{OpResult, WorkloadClient};
 use crate::support::now_ms;
 use crate::support::schedule_workload::{self, ScheduleRequest};

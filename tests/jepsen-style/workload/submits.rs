@@ -35,7 +35,7 @@ pub fn run(client: &mut WorkloadClient) {
         client.submit(&body);
     }
     if client.rng.percent(5) {
-        // The same id with different content.
+        // Resubmit the same task id with different content, which should be a conflict.
         body["labels"] = json!({ "other": "yes" });
         client.submit(&body);
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::support::child_process::{Process, SpawnGuarded};
-use crate::support::node::{program, without_settings};
+use crate::support::node_process::{program, without_settings};
 use crate::support::skip;
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, symlink};
@@ -17,7 +17,8 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Starts a command that gets all but the end of a backup on standard input.
+/// Starts a CLI command and pipes all but the last bytes of a backup to its standard input, so that
+/// it blocks part-way. Returns the process and the open pipe.
 fn stalled(args: &[&str], tmpdir: &Path) -> (Process, std::process::ChildStdin) {
     let bytes = fs::read(GOLDEN).unwrap();
     let mut command = binary();
@@ -81,7 +82,8 @@ fn mount_point_is_used_if_large_enough_and_left_empty_if_not() {
     for verb in ["restore --dir \"$TMPDIR\"", "check --deep"] {
         let script =
             format!("timeout {limit} \"$0\" backup {verb} \"$1\" >&2; echo $?; ls -A \"$TMPDIR\"");
-        // The disk fills up at a different step each time, until everything fits.
+        // Retry with a little more free disk space each time, so that the command runs out of space
+        // at a different point, until it succeeds.
         let fits = (0..40).position(|step| {
             let output = on_tmpfs(8 + 4 * step * step, &script).unwrap();
             let (status, error) = (

@@ -1,7 +1,7 @@
 //! A restored cluster pauses its work until `backup resume` releases it.
 
 use super::*;
-use crate::support::receiver::Reply;
+use crate::support::mock_webhook_receiver::Reply;
 use crate::support::schedule_helpers::with;
 
 fn lease_fence(node: &Node, queue: &str) -> u64 {
@@ -21,8 +21,9 @@ fn level_7_backup_times_nothing_out_before_resume() {
     let expired = json!({ "app": "shop", "expires_at": now_ms() - 1_000 });
     let expired = with(task("expired", now_ms() - 2_000, &receiver.url), expired);
     submit_until_acked(&mut node.client(), &expired);
-    // Triggering this task also makes the node check attempt deadlines. Those in the backup have
-    // long passed, but must not expire before the resume.
+    // Submit a due task, because triggering it also makes the node look for timed-out attempts. The
+    // attempts restored from the backup are long past their deadlines, but must not time out before
+    // `backup resume`.
     submit_until_acked(
         &mut node.client(),
         &task("canary", now_ms() + 500, &receiver.url),

@@ -17,7 +17,8 @@ pub struct DstRow {
     pub fires_ms: [Vec<u64>; 2],
 }
 
-/// The `dst.gap` and `dst.overlap` values of the tables' two columns.
+/// The daylight saving policies that the two columns of each table stand for, as values of the
+/// schedule settings (`dst.gap`, `dst.overlap`).
 pub const POLICIES: [(&str, &str); 2] = [("skip", "once"), ("after", "twice")];
 
 /// The row names and their cron expressions.
@@ -30,7 +31,7 @@ pub const EXPRESSIONS: [(&str, &str); 5] = [
 ];
 
 impl DstTable {
-    /// Returns the time span that the table covers. No other occurrence falls within it.
+    /// Returns the period around the DST transition for which the table lists every fire time.
     pub fn span_ms(&self) -> RangeInclusive<u64> {
         let densest = self.rows.iter().find(|row| row.name == "`*/30`");
         let densest = &densest.expect("the table has a `*/30` row").fires_ms[0];

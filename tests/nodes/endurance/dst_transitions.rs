@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::dst_table_parser::{DstTable, EXPRESSIONS, POLICIES, dst_tables};
 use crate::support::cluster::Cluster;
-use crate::support::fake_clock::{faketime, set_fake_clock};
-use crate::support::receiver::Receiver;
+use crate::support::libfaketime::{faketime, set_fake_clock};
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::schedule_helpers::{RunEntry, create, planned_runs, wait_clean_audit, with};
 use crate::support::{now_ms, sleep_for, wait_for};
 
@@ -25,8 +25,9 @@ fn start_at(cluster: &mut Cluster, library: &Path, at_ms: u64) -> i64 {
     offset * 1_000
 }
 
-/// Builds a schedule in `zone` for each expression and DST policy of the tables. Returns (id, row,
-/// column, definition) tuples.
+/// Builds a schedule in time zone `zone` for each cell of the documented DST tables: a cron
+/// expression (row) combined with a DST policy (column). Returns (schedule id, row, column,
+/// definition) tuples.
 fn schedules(zone: &str, url: &str, extra: &Value) -> Vec<(String, usize, usize, Value)> {
     let city = zone.rsplit('/').next().unwrap().to_lowercase();
     let mut all = Vec::new();
@@ -43,7 +44,8 @@ fn schedules(zone: &str, url: &str, extra: &Value) -> Vec<(String, usize, usize,
     all
 }
 
-/// Asserts that the run history entries within the table's time span match the table.
+/// Asserts that a schedule's run history around a DST transition has the fire times that the
+/// documented table gives in `row` and `column`.
 #[track_caller]
 fn assert_documented(
     night: &DstTable,
@@ -138,7 +140,7 @@ fn run_through_transition(night: &DstTable, library: &Path) {
     for (_, _, _, definition) in &all {
         create(client, definition);
     }
-    // Also a schedule that fires every second.
+    // Add a schedule that fires every second throughout the transition.
     let every_second = json!({
         "id": "every.second", "crons": ["* * * * * ?"], "zone": night.zone,
         "target": { "http": { "url": receiver.url } }

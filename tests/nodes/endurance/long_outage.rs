@@ -5,15 +5,15 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use crate::support::cluster::Cluster;
-use crate::support::receiver::Receiver;
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::schedule_helpers::{create, definition, ok, planned_runs, wait_clean_audit};
 use crate::support::{now_ms, sleep_until, wait_for};
 
 const OUTAGE_MS: u64 = 600_000;
 const EVERY_MS: u64 = 30_000;
-/// Nodes stop and start this long after an occurrence, so that none is being planned at that moment
-/// and a leader is elected before the next.
+/// The test stops and starts the nodes this long after a schedule occurrence. That way no
+/// occurrence is being processed at that moment, and a leader is elected before the next one.
 const OFFSET_MS: u64 = 3_000;
 /// Number of occurrences during the outage.
 const MISSED: usize = (OUTAGE_MS / EVERY_MS) as usize;
@@ -51,7 +51,8 @@ fn cases() -> Vec<Case> {
             json!({ "catch_up": all("1h", 5) }),
             vec![(MISSED - 5, skipped), (5, "late")],
         ),
-        // An occurrence within the `misfire` threshold runs late under any policy.
+        // A missed occurrence that is late by less than the schedule's `misfire` threshold still
+        // runs, whatever the catch-up policy.
         (
             "patient",
             json!({ "catch_up": "skip", "misfire": "20m" }),
@@ -62,7 +63,8 @@ fn cases() -> Vec<Case> {
             json!({ "catch_up": all("1h", 100), "overlap": "queue_all" }),
             vec![(MISSED, "late")],
         ),
-        // All missed occurrences are processed together, while the first is still running.
+        // The missed occurrences are all processed at once, so the later ones overlap with the run
+        // of the first.
         (
             "alone",
             json!({ "catch_up": all("1h", 100), "overlap": "skip" }),

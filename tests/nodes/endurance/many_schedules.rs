@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::receiver::Receiver;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::schedule_helpers::{
     assert_repeats_explained, create, definition, ok, timestamp_ms, wait_clean_audit,
 };

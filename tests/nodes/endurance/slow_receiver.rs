@@ -1,12 +1,13 @@
-//! A receiver takes three schedule periods per run. Runs must never overlap, even across a leader
-//! failure, and the run history must record why each other occurrence was skipped.
+//! Tests a schedule whose webhook takes three times the schedule's interval to respond. Its runs
+//! must never overlap, even across a leader failure, and the run history must say why each
+//! occurrence in between was skipped.
 
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::support::cluster::Cluster;
-use crate::support::receiver::{ANY_TASK, Arrival, Receiver, Reply};
+use crate::support::mock_webhook_receiver::{ANY_TASK, Arrival, Receiver, Reply};
 use crate::support::schedule_helpers::{
     assert_repeats_explained, counts, create, definition, planned_runs, wait_clean_audit,
 };

@@ -1,17 +1,17 @@
 //! Worker leases across restarts, abandoned polls, cancels and scoped tokens.
 
-mod restarts;
+mod restarts_during_worker_polls;
 
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::net::{Shutdown, TcpStream};
 
 use crate::support::cluster::Cluster;
-use crate::support::node::Node;
-use crate::support::receiver::Receiver;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::Node;
 use crate::support::{now_ms, sleep_until, wait_for};
 
-/// Enough queues for every node of three to own some.
+/// Names of the test queues. There are enough that each of three nodes is responsible for some.
 const QUEUES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
 
 /// Sends an idempotent request, repeating it while the cluster is unavailable.
@@ -103,7 +103,8 @@ fn abandoned_polls_receive_no_tasks() {
         match how {
             "terminate" => assert!(cluster.node(polled).terminate().success()),
             "kill" => cluster.node(polled).kill(),
-            // A drop alone sends no FIN while a process being spawned holds a copy of the socket.
+            // Shut the socket down explicitly. Dropping it sends no FIN while a process that
+            // another test is spawning still holds a copy of it.
             _ => {
                 for poll in polls.drain(..) {
                     poll.shutdown(Shutdown::Both).unwrap();
@@ -229,8 +230,9 @@ fn repeated_request_returns_its_lease_from_any_owner() {
             submit(node, queue, &format!("{queue}-{n}"));
         }
     }
-    // A repeated poll must return the same lease, although it asks the queue owners in a random
-    // order and all of them have more tasks.
+    // Repeating a poll with the same request id must return the same worker lease. That must hold
+    // although each poll asks the nodes that own the queues in a random order, and all of them have
+    // other tasks to offer.
     for n in 0..20 {
         let poll = json!({ "worker": "w", "queues": QUEUES, "request": n.to_string() });
         let fetch = || request(node, "POST", "/v1/leases", &poll)["tasks"][0]["lease"].take();

@@ -2,16 +2,16 @@
 //! released version wrote, returns the same API responses, and resumes the unfinished work.
 //! `tests/nodes/released/README.md` describes how to regenerate the data.
 
-mod api_snapshot;
-mod generate_data;
+mod compare_api_responses;
+mod generate_fixture_data;
 
 use crate::support::cluster::Cluster;
-use crate::support::http::Client;
-use crate::support::node::binary;
-use crate::support::receiver::Receiver;
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::binary;
 use crate::support::schedule_helpers::ok;
 use crate::support::wait_for;
-use api_snapshot::{ApiSnapshot, differences, read_snapshot};
+use compare_api_responses::{ApiSnapshot, differences, read_snapshot};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -137,7 +137,8 @@ fn assert_work_resumes(client: &mut Client, receiver: &Receiver) {
         wait_delivered(id);
     }
     post("/v1/tasks/shop/accepted/done", json!({}));
-    // The last task that the group waits for.
+    // Run the last unfinished member of the task group, which releases the task that waits for the
+    // group.
     post("/v1/tasks/group/half-1/run", json!({}));
     wait_delivered("half");
     post("/v1/schedules/jobs.tick/run", json!({}));

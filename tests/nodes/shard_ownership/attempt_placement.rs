@@ -1,12 +1,13 @@
-//! Placement: which node executes an attempt, independently of the shard's owner.
+//! Tests of a task's `placement` setting, which selects the node that delivers the task. That need
+//! not be the node that owns the task's shard.
 
 use super::*;
-use crate::support::http::Client;
-use crate::support::receiver::{ANY_TASK, Arrival, Reply};
+use crate::support::http_client::Client;
+use crate::support::mock_webhook_receiver::{ANY_TASK, Arrival, Reply};
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::sleep_until;
-use crate::support::tasks::{APP, submit_all, submit_spread, wait_all_done};
+use crate::support::task_helpers::{APP, submit_all, submit_spread, wait_all_done};
 use serde_json::json;
 
 /// The setting for a node's labels, used for placement by label.
@@ -101,8 +102,8 @@ fn each_placement_selects_expected_nodes() {
     println!("random: {random:?}");
     assert!(random.len() > 1, "{random:?}");
 
-    // `hash` sends a task to the same node every time, owner or not, and the history names that
-    // node.
+    // With `hash` placement, a task is always delivered by the same node, whether or not that node
+    // owns its shard. The task's history names the node.
     let hashed = run(&cluster, &receiver, "hashed", &json!("hash"));
     assert_eq!(by_node(&hashed).len(), 3, "{:?}", by_node(&hashed));
     let mut client = cluster.client(1);
@@ -159,7 +160,8 @@ fn each_placement_selects_expected_nodes() {
     let after = by_node(&run(&cluster, &receiver, "lead-b", &json!("leader")));
     assert_eq!(after.into_keys().collect::<Vec<_>>(), [next]);
 
-    // `broadcast` runs once on every node, and again on all of them if one fails.
+    // With `broadcast` placement, every node delivers the task once. If one delivery fails, all
+    // nodes deliver it again.
     let all = run(&cluster, &receiver, "all", &json!("broadcast"));
     assert_eq!(by_node(&all), BTreeMap::from([(1, 24), (2, 24), (3, 24)]));
     receiver.script("odd", [500, 200].map(Reply::Status).to_vec());
@@ -183,7 +185,8 @@ fn each_placement_selects_expected_nodes() {
         "{error}"
     );
 
-    // If no node has the label, the task waits and can still be updated.
+    // A task whose placement requires a node label that no node has must wait, and can still be
+    // updated.
     let nowhere = placed_task(
         "nowhere",
         now_ms(),
@@ -229,8 +232,8 @@ fn overloaded_node_offloads_and_lost_executor_costs_one_redispatch() {
     cluster.node(3).env.push((LABELS.into(), "gpu=yes".into()));
     let mut cluster = cluster.start();
     wait_balanced(&cluster, full, &[1, 2, 3]);
-    // No delivery finishes before all have started, so the full node must offload the rest of its
-    // tasks.
+    // Hold back every response until all deliveries have started. The node that allows only two
+    // concurrent deliveries must then pass its other tasks to other nodes.
     receiver.script(ANY_TASK, vec![Reply::Gate]);
     let mut held = tasks("load", COUNT, now_ms(), 1, &receiver.url);
     for task in &mut held {

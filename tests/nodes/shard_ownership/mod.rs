@@ -6,8 +6,8 @@
 mod attempt_placement;
 use crate::support::background_load::{FULL, Load, LoadSize, SMALL};
 use crate::support::cluster::Cluster;
-use crate::support::receiver::Receiver;
-use crate::support::tasks::task;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::task_helpers::task;
 use crate::support::{now_ms, wait_for};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -165,7 +165,8 @@ fn drain_and_transfer(size: LoadSize) {
     let leader = cluster.wait_ready();
     let (drained, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
 
-    // Any node accepts the command, and responds when the drain is complete.
+    // Drain a node. The command can be sent to any node, which responds when the drained node owns
+    // no more shards.
     let view = cluster.operate(next, &["drain", &drained.to_string()]);
     let owned = view["shards"]["owned"].as_object().unwrap();
     assert!(!owned.contains_key(&drained.to_string()), "{owned:?}");

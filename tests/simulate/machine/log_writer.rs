@@ -38,7 +38,8 @@ pub fn open_log(
     Ok(log)
 }
 
-/// Replaces the log's writer thread.
+/// Performs the Raft log's disk writes in an async task. In production a dedicated thread does
+/// this.
 async fn run_writer(shared: Arc<MachineState>, mut writer: LogWriter, work: Arc<Notify>) {
     loop {
         shared.wait_for_space().await;

@@ -28,8 +28,8 @@ impl LostFiles {
     ];
 }
 
-/// A copy of a node's storage from before it lost files. It may be restored only while the node has
-/// not voted or appended.
+/// A copy of a node's storage, taken before the simulator deleted some of its files. Putting it
+/// back is safe only if the node has neither voted nor appended to its log since.
 pub struct IntactCopy {
     disks: Disks,
     archive: LogArchive,
@@ -79,7 +79,8 @@ impl Machine {
         self.intact.is_some()
     }
 
-    /// Undoes the loss after the node has refused to start.
+    /// Puts back the files that `lose_files` deleted. Called once the node has refused to start
+    /// without them.
     pub fn restore_files(&mut self) {
         if let Some(IntactCopy { disks, archive }) = self.intact.take() {
             self.install(disks);

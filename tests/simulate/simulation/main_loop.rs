@@ -1,7 +1,7 @@
 //! The main loop of a run: when work is submitted and when faults begin.
 
 use super::{WARM_UP_US, World, lock};
-use crate::check::full_disk;
+use crate::check::delivery_despite_full_disk;
 use crate::disk::Termination;
 use crate::faults::{Fault, FaultScript};
 use crate::machine::EPOCH_US;
@@ -11,10 +11,11 @@ use crate::workload::{self, Operation};
 /// One in this many seeds starts with a full disk as its only fault, if the run is long enough.
 const FULL_DISK_SEEDS: u64 = 6;
 const FULL_DISK_FROM_US: u64 = SETTLED_US + 500_000;
-/// Number of probe tasks, which fall due during the first part of the full-disk fault.
+/// Number of tasks submitted to check that delivery continues while a disk is full. They fall due
+/// during the first part of that fault.
 const PROBES: u64 = 30;
 const PROBE_INTERVAL_US: u64 = 100_000;
-const FULL_DISK_US: u64 = PROBES * PROBE_INTERVAL_US + full_disk::LATE_MAX_US;
+const FULL_DISK_US: u64 = PROBES * PROBE_INTERVAL_US + delivery_despite_full_disk::LATE_MAX_US;
 
 impl World {
     pub(super) fn run_main_loop(&mut self, plan: &Plan) {

@@ -10,7 +10,8 @@ use crate::model::Time;
 /// Length of a timestamp in the standard format: `1970-01-01T00:00:00.000Z`.
 const TIMESTAMP_LEN: usize = 24;
 
-/// Formats timestamps in one UTC offset, omitting the date on the reference day.
+/// Formats timestamps in a fixed UTC offset. The date is omitted for times on the day that the user
+/// asked about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalTimeFormat {
     offset: Offset,
@@ -18,7 +19,8 @@ pub struct LocalTimeFormat {
 }
 
 impl LocalTimeFormat {
-    /// Uses the offset of the timestamp `text`, or UTC if it has none. `at` sets the reference day.
+    /// Creates a format that uses the UTC offset written in the timestamp `text`, or UTC if it has
+    /// none. Times on the same day as `at` are formatted without a date.
     pub fn from_timestamp(text: &str, at: Time) -> LocalTimeFormat {
         let offset = Pieces::parse(text).ok().and_then(|p| p.to_numeric_offset());
         let mut local = LocalTimeFormat {
@@ -34,7 +36,8 @@ impl LocalTimeFormat {
         Some(self.offset.to_datetime(timestamp))
     }
 
-    /// Formats a time as `19:04:25.120`, preceded by the date unless it is on the reference day.
+    /// Formats a time as `19:04:25.120`, preceded by the date unless it is on the day that the user
+    /// asked about.
     pub fn format_time(&self, at: Time) -> String {
         let Some(civil) = self.civil(at) else {
             return at.to_string();
@@ -46,7 +49,8 @@ impl LocalTimeFormat {
         civil.strftime(format).to_string()
     }
 
-    /// Describes the reference day and offset: `2026-11-08, at UTC+08:00`.
+    /// Returns the date that formatted times omit, and their UTC offset, such as `2026-11-08, at
+    /// UTC+08:00`.
     pub fn describe(&self) -> String {
         let day = self.day.map_or(String::new(), |day| format!("{day}, "));
         let minutes = self.offset.seconds() / 60;

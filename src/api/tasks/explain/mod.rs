@@ -5,7 +5,7 @@
 //! which component delayed a task.
 
 mod current_status;
-pub(crate) mod incidents;
+pub(crate) mod failure_and_delay_summary;
 mod local_time;
 mod past_status;
 pub(crate) mod phrases;
@@ -18,7 +18,7 @@ use self::phrases::{
     ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
     shard_move_reason,
 };
-use crate::api::wire_format::stored_text::display_text;
+use crate::api::wire_format::stored_error_wording::display_text;
 use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
@@ -47,7 +47,7 @@ struct Narrator<'a> {
     triggered: Option<Time>,
     /// When the attempt was first dispatched, before any redispatch to another node or worker.
     first_dispatched: Option<Time>,
-    /// The cause of the most recent redispatch.
+    /// Why the attempt was most recently taken from its node or worker and dispatched again.
     redispatch_cause: RedispatchCause,
     attempts: Vec<(&'a Row, LatenessBreakdown)>,
     sentences: Vec<String>,
@@ -194,7 +194,8 @@ impl<'a> Narrator<'a> {
     fn redispatched(&mut self, row: &Row) {
         let previous = self.triggered.replace(row.at).unwrap_or(row.at);
         self.first_dispatched.get_or_insert(row.at);
-        // In the history entry for a redispatch, `by` holds the cause instead of a principal.
+        // This history entry records that the attempt was dispatched again. In such an entry, `by`
+        // holds the reason instead of the name of a caller.
         let cause = row.by.as_deref().unwrap_or_default();
         let (redispatch_cause, summary) = match cause {
             WATCHDOG => (RedispatchCause::Lost, "Its attempt was lost"),

@@ -1,7 +1,7 @@
 //! Describes a task's status at a past time, using only its history entries.
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
-use crate::api::wire_format::stored_text::display_text;
+use crate::api::wire_format::stored_error_wording::display_text;
 use crate::model::{Row, RowKind, Span, Spec, Stage, Task, Time};
 
 /// Describes what the task was doing at time `at`.
@@ -90,8 +90,8 @@ fn describe_attempt(last: &Row, after: &[Row], at: Time, executor: ExecutorKind)
     }
 }
 
-/// Returns the time between `at` and the task's nearest event. Zero if an attempt was running, or a
-/// retry was pending, at that time.
+/// Returns how close the task's activity was to time `at`: the distance to its nearest history
+/// event, or zero if an attempt was running or a retry was pending at that time.
 pub fn distance_to_activity(task: &Task, rows: &[Row], at: Time) -> Span {
     let started = rows.iter().find(|row| row.fence.attempt != 0);
     let finished = match task.stage.is_final() {
@@ -121,8 +121,8 @@ mod tests {
         crate::api::tasks::explain::tests::row(at, at, kind, attempt, until)
     }
 
-    /// Returns a history that is due at 10,000, starts at 10,002, times out after ten seconds, and
-    /// then succeeds on retry.
+    /// Returns the history of a task that is due at 10,000 ms, starts at 10,002 ms, times out after
+    /// ten seconds, and then succeeds on retry.
     fn rows() -> Vec<Row> {
         let mut retry = row(20_003, RowKind::Retry, 1, 21_000);
         retry.error = Some("no answer within 10s".into());

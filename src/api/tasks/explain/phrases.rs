@@ -1,8 +1,9 @@
-//! Phrases shared by explanations: lateness by cause, attempt outcomes and principals.
+//! Phrases shared by the plain-language explanations of tasks: why an attempt was late, how it
+//! ended, and who made a change.
 
 use std::cmp::Ordering;
 
-use crate::api::wire_format::stored_text::{display_principal, display_text};
+use crate::api::wire_format::stored_error_wording::{display_principal, display_text};
 use crate::model::{AttemptEnd, Paused, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
@@ -17,7 +18,8 @@ pub struct LatenessBreakdown {
     pub first_dispatched: Option<Time>,
     /// When the attempt was dispatched to the node that executed it.
     pub triggered: Option<Time>,
-    /// Why the attempt was redispatched between `first_dispatched` and `triggered`.
+    /// If the attempt was taken from the first node that it was dispatched to and dispatched again,
+    /// the reason.
     pub redispatch_cause: RedispatchCause,
     pub started: Time,
     pub queued: Span,
@@ -30,7 +32,7 @@ pub struct LatenessBreakdown {
 pub enum RedispatchCause {
     /// The task's shard moved to another node.
     ShardMoved,
-    /// The node that was to deliver the attempt on the shard owner's behalf never responded.
+    /// The node that was asked to deliver the attempt for another node never responded.
     NoResponse,
     /// The worker released its lease on the task.
     Released,
@@ -48,7 +50,8 @@ pub enum DelayCause {
 }
 
 impl DelayCause {
-    /// Returns a phrase that follows a duration, as in `2s in the queue of its target`.
+    /// Returns the cause as a phrase to put after the length of the delay, such as `in the queue of
+    /// its target` after `2s`.
     pub fn phrase(self) -> &'static str {
         match self {
             DelayCause::Submitted => "because it was submitted late",
@@ -154,7 +157,8 @@ impl LatenessBreakdown {
     }
 }
 
-/// Returns a sentence if no live node has the handler `name`.
+/// If no live node has registered the handler `name`, returns a sentence that tells the user that
+/// the task is waiting for one.
 pub fn explain_handler(name: &str, view: &LiveNodes) -> Option<String> {
     if view.live.iter().any(|node| node.handlers.contains(name)) {
         return None;
@@ -229,7 +233,8 @@ pub enum ExecutorKind {
 }
 
 impl ExecutorKind {
-    /// Derives the kind from the task's target. Defaults to `Receiver` if there is no spec.
+    /// Determines from the task's target whether an HTTP receiver, a handler or a worker executes
+    /// it. Assumes `Receiver` if the task's definition is unavailable.
     pub fn from_spec(spec: Option<&Spec>) -> ExecutorKind {
         match spec.map(|spec| &spec.target) {
             Some(Target::Handler(_)) => ExecutorKind::Handler,
@@ -258,7 +263,7 @@ pub fn describe_result(end: &AttemptEnd, executor: ExecutorKind) -> String {
     };
     match end.error.as_deref().map(display_text) {
         None => status,
-        // An error about an HTTP status already starts with that status.
+        // If the error text already starts with the HTTP status, do not repeat the status.
         Some(error) if error.starts_with(&status) => error.into_owned(),
         Some(error) => format!("{status}, {error}"),
     }

@@ -1,9 +1,10 @@
 //! `GET /v1/explain`: explains what happened around a given time, for example why order 31 timed
 //! out at 19:04:25.
 //!
-//! With a label, it describes the state of the matching tasks at that time. Without one, it
-//! summarises incidents by target, and cluster events. Both are derived from the log and are the
-//! same on every node, except for sentences that name the responding node.
+//! If the request selects tasks by label, the response describes their state at that time.
+//! Otherwise it summarises failures and delays by target, and lists cluster events. Both are
+//! derived from the Raft log and are the same on every node, except for sentences that name the
+//! responding node.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::incidents::{IncidentCollector, IncidentView, describe_cluster_events};
+use super::failure_and_delay_summary::{IncidentCollector, IncidentView, describe_cluster_events};
 use super::local_time::LocalTimeFormat;
 use super::past_status::{describe_status_at, distance_to_activity};
 use crate::api::request::Api;
@@ -29,11 +30,14 @@ use crate::state::{TaskFilter, TaskHistory, TimeWindowScan};
 /// Default window before and after the requested time.
 const DEFAULT_WINDOW: Span = Span::minutes(1);
 const MAX_WINDOW: Span = Span::hours(1);
-/// Lower limit for the window, which is narrowed when it contains too many events to scan.
+/// The time window to explain is narrowed if it contains too many events to scan, but never below
+/// this.
 const MIN_WINDOW: Span = Span::seconds(1);
-/// Maximum number of tasks explained in full, nearest first.
+/// Maximum number of tasks explained in full. Those active closest to the requested time come
+/// first.
 const MAX_EXPLAINED_TASKS: usize = 10;
-/// Maximum number of further tasks that are only named.
+/// Maximum number of tasks that a response lists by name only, in addition to those that it
+/// explains in full.
 const MAX_NAMED_TASKS: usize = 20;
 /// If the window ended at most this long ago, the response includes current circuit breaker states.
 const RECENT: Span = Span::minutes(1);
@@ -218,8 +222,9 @@ impl ExplainQuery {
         })
     }
 
-    /// Returns the histories of all tasks with the labels, and `true`. If there is more than a page
-    /// of them, returns only tasks that were active in the window, and `false`.
+    /// Returns the histories of the tasks that match the label filter, and whether the list is
+    /// complete. If the matches exceed one page, only tasks that were active in the requested time
+    /// window are returned.
     fn find_labelled(&self, cluster: &Cluster) -> Result<(Vec<TaskHistory>, bool), Busy> {
         let page = cluster.list(&self.filter, None, PAGE_MAX)?;
         let mut found = Vec::new();
@@ -238,7 +243,8 @@ impl ExplainQuery {
         Ok((found, false))
     }
 
-    /// Describes how many tasks match. `all` is the total, or `None` if there are too many to
+    /// Returns a sentence that says how many tasks match the label filter. `near` counts those
+    /// active around the requested time; `all` is the total, or `None` if there are too many to
     /// count.
     fn describe_count(&self, near: usize, all: Option<usize>) -> String {
         let labels = self.filter.labels.iter();
@@ -288,8 +294,9 @@ impl ExplainQuery {
         }
     }
 
-    /// Summarises incidents and cluster events. If the scan is cut off before it reaches the
-    /// requested time, retries with a narrower window.
+    /// Summarises the failures, delays and cluster events around the requested time. If the time
+    /// window holds so many events that the scan stops before reaching that time, retries with a
+    /// narrower window.
     fn explain_incidents(
         mut self,
         cluster: &Cluster,

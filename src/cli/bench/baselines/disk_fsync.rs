@@ -1,5 +1,5 @@
-//! Baseline for the disk (`f` in reports): one write plus one fdatasync, the minimum cost of a
-//! group commit.
+//! Measures the disk on its own, as a baseline for the benchmarks (labelled `f` in reports): one
+//! write plus one fdatasync, the minimum cost of a group commit.
 
 use anyhow::{Context as _, Result, anyhow};
 use std::fs::File;
@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
 
-/// Append sizes that represent a single task, moderate load and a full batch.
+/// The append sizes to measure, in bytes. They represent a log write with a single task, one under
+/// moderate load, and a full batch.
 pub const SIZES: [usize; 3] = [4 << 10, 64 << 10, 256 << 10];
 
 /// Latency and throughput of synced appends.

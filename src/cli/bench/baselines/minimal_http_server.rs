@@ -131,7 +131,8 @@ pub fn serve() -> Result<()> {
     })
 }
 
-/// The child process that runs the bare server. Stops when dropped.
+/// The child process that runs the minimal HTTP server, which stores nothing and serves as a
+/// baseline. Stops when dropped.
 pub struct BareServer {
     pub address: SocketAddr,
     child: Child,

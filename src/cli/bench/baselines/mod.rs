@@ -20,8 +20,8 @@ use crate::cli::terminal_output::plural;
 
 /// Batch size when measuring batch submits to the baseline HTTP server.
 const BATCH_LINES: usize = 1_000;
-/// Concurrent requests when measuring the HTTP client on its own. By default, a node allows more
-/// than this per target.
+/// Number of concurrent requests when measuring the HTTP client on its own. It is below a node's
+/// default concurrency limit per delivery target.
 const CLIENT_CONCURRENCY: usize = 64;
 /// Maximum duration of a disk measurement; a longer one would only add wear.
 const DISK_DURATION_MAX: Duration = Duration::from_secs(2);
@@ -46,8 +46,8 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
     Ok(())
 }
 
-/// Measures append plus fsync for one block size (baseline `f`). Returns the median latency in
-/// microseconds.
+/// Measures append plus fsync for one block size (the row labelled `f` in the report). Returns the
+/// median latency in microseconds.
 pub fn measure_fsync(bench: &mut BenchRun, size: usize, files: usize) -> Result<u64> {
     let label = format!("append and fsync {} KiB, {files} in parallel", size >> 10);
     bench.progress.step(&label);
@@ -63,7 +63,8 @@ pub fn measure_fsync(bench: &mut BenchRun, size: usize, files: usize) -> Result<
     Ok(p50)
 }
 
-/// Measures single submits to a minimal HTTP server that stores nothing (baseline `H`).
+/// Measures single submits to a minimal HTTP server that stores nothing (the row labelled `H` in
+/// the report).
 pub fn measure_single_submits(bench: &mut BenchRun, connections: usize) -> Result<LoadStats> {
     bench.progress.step(format!("H({connections})"));
     let label = format!(
@@ -73,8 +74,8 @@ pub fn measure_single_submits(bench: &mut BenchRun, connections: usize) -> Resul
     measure_bare_server(bench, "H", label, None, connections)
 }
 
-/// Measures batch submits to a minimal HTTP server that stores nothing (baseline `Hb`). Returns
-/// tasks per second.
+/// Measures batch submits to a minimal HTTP server that stores nothing (the row labelled `Hb` in
+/// the report). Returns tasks per second.
 pub fn measure_batch_submits(
     bench: &mut BenchRun,
     batch_size: usize,
@@ -127,7 +128,8 @@ fn measure_http_client(bench: &mut BenchRun) -> Result<()> {
     Ok(())
 }
 
-/// Measures timer jitter (baseline `j`). Returns p50 and p99 in microseconds.
+/// Measures how late a sleeping thread wakes up (the row labelled `j` in the report). Returns p50
+/// and p99 in microseconds.
 pub fn measure_jitter(bench: &mut BenchRun) -> Result<(u64, u64)> {
     bench.progress.step("j");
     let late = timer_jitter::measure(bench.duration());
@@ -151,7 +153,7 @@ fn measure_state_machine(bench: &mut BenchRun) -> Result<()> {
     Ok(())
 }
 
-/// Measures durable log appends (baseline `W`). Returns submits per second.
+/// Measures durable log appends (the row labelled `W` in the report). Returns submits per second.
 pub fn measure_log_appends(bench: &mut BenchRun) -> Result<f64> {
     bench.progress.step("W");
     let dir = bench.dir.join("floor-log");

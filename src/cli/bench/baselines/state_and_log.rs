@@ -19,13 +19,14 @@ const IN_FLIGHT_MAX: usize = 4;
 
 /// State machine throughput, in events per second.
 pub struct ApplyRates {
-    /// Rate for submits only.
+    /// Events applied per second when every event submits a task.
     pub submits: f64,
-    /// Rate for whole lifecycles: submit, trigger and done.
+    /// Events applied per second when each task has three: submitted, triggered and done.
     pub lifecycles: f64,
 }
 
-/// Measures how fast the state machine applies events in memory (baseline `A`).
+/// Measures how fast the state machine applies events in memory (the row labelled `A` in the
+/// report).
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -51,8 +52,8 @@ pub fn measure_apply(duration: Duration) -> Result<ApplyRates> {
     })
 }
 
-/// Measures how many submits per second can be written durably to the log, in maximum-size entries
-/// (baseline `W`).
+/// Measures how many submits per second can be written durably to the log, in log entries of the
+/// maximum size (the row labelled `W` in the report).
 ///
 /// # Errors
 /// Fails if the log cannot be opened or written.

@@ -105,8 +105,8 @@ pub fn submit_batches(count: u64, labelled: bool) -> Vec<Vec<Event>> {
         let ms = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (SPREAD_MS - 1);
         let when = When::At(Time(START.0 + 1 + ms));
         let label = labelled.then(|| ("order".to_owned(), n.to_string()));
-        // Encode the spec separately for each task, to be realistic: events read from the log do
-        // not share buffers.
+        // Encode the task's definition separately for each task instead of sharing one buffer,
+        // because events read from a real log do not share buffers either.
         let spec = Spec {
             target: Target::Http(Http {
                 url: "http://127.0.0.1:9/".into(),

@@ -6,14 +6,16 @@ use bytes::{Buf, BytesMut};
 
 /// Maximum size of a response head.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Prefix of a batch response line whose task was created.
+/// In the response to a batch submit, the line for a successfully created task starts with these
+/// bytes.
 const CREATED: &[u8] = b"{\"status\":201";
 
 /// The parts of a response that the load generator needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ParsedResponse {
     pub status: u16,
-    /// Number of body lines with status 201.
+    /// For a batch submit, the number of tasks created: the body has one line per task, and these
+    /// lines report status 201.
     pub created: u64,
 }
 

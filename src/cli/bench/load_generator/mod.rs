@@ -41,9 +41,10 @@ pub enum DueTimes {
     At(u64),
     /// All due at this time, in epoch milliseconds.
     Exactly(u64),
-    /// Spread evenly over a range in milliseconds, relative to the planned time of each submit.
+    /// Due times are spread evenly between `from` and `to` milliseconds after each task's planned
+    /// submit time.
     Within { from: u64, to: u64 },
-    /// Spread evenly over a range in milliseconds, relative to the start of the load.
+    /// Due times are spread evenly between `from` and `to` milliseconds after the load starts.
     Between { from: u64, to: u64 },
 }
 
@@ -63,7 +64,8 @@ pub struct Load {
     pub rate: Option<f64>,
     /// The load ends early after this many tasks.
     pub tasks_max: u64,
-    /// The next task number, shared by all loads for the same application.
+    /// The counter from which task ids are numbered. All load runs for one application share it, so
+    /// that ids are unique.
     pub numbers: Arc<AtomicU64>,
 }
 
@@ -82,9 +84,9 @@ pub struct LoadStats {
     /// Tasks whose submit was acknowledged after their due time.
     pub too_late: u64,
     pub seconds: f64,
-    /// Requests that were planned after the warm-up, in a fixed-rate run.
+    /// In a fixed-rate run, the number of requests that should have been sent after the warm-up.
     pub intended: u64,
-    /// How many of the `intended` requests were sent.
+    /// In a fixed-rate run, how many of the requests planned after the warm-up were actually sent.
     pub sent: u64,
 }
 
@@ -125,7 +127,7 @@ struct LoadRun {
 }
 
 impl Load {
-    /// Creates a load whose tasks are due in an hour.
+    /// Creates a load generator configuration that submits tasks due in an hour.
     pub fn new(servers: Vec<SocketAddr>, spec: RequestSpec) -> Load {
         Load {
             servers,
@@ -144,13 +146,13 @@ impl Load {
         Load { due, ..self }
     }
 
-    /// Targets a worker queue instead of a URL.
+    /// Sends the generated tasks to a worker queue instead of a URL.
     pub fn for_queue(self, queue: &str) -> Load {
         let spec = self.spec.for_queue(queue);
         Load { spec, ..self }
     }
 
-    /// Submits batches of `lines` tasks.
+    /// Submits the tasks in batches of `size`.
     pub fn batched(self, size: usize) -> Load {
         let spec = self.spec.with_lines(size);
         Load { spec, ..self }
@@ -218,7 +220,8 @@ impl LoadRun {
         self.begin + self.load.warm_up + self.load.duration
     }
 
-    /// Claims up to `tasks` of the remaining tasks, and returns how many were claimed.
+    /// Reserves up to `tasks` tasks from the total that this run may still submit, and returns how
+    /// many were reserved.
     fn claim(&self, tasks: u64) -> u64 {
         let take = |remaining: u64| Some(remaining.saturating_sub(tasks));
         let before = self
@@ -295,7 +298,8 @@ impl LoadConnection {
                     at
                 }
             };
-            // A fixed-rate run that has fallen behind drops its remaining requests.
+            // Stop when the run's time is up, even if a fixed-rate run has fallen behind and still
+            // has requests to send.
             if intended >= end || Instant::now() >= end {
                 return Ok(());
             }

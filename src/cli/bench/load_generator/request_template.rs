@@ -13,7 +13,7 @@ const PAYLOAD_BYTES: usize = 200;
 /// Target URL for tasks that are never meant to be delivered. Nothing listens there.
 pub const UNREACHABLE_URL: &str = "http://127.0.0.1:9/";
 
-/// The properties shared by all requests of a load.
+/// The properties shared by all submit requests that the load generator sends in one run.
 #[derive(Clone, Debug)]
 pub struct RequestSpec {
     pub app: String,
@@ -43,7 +43,7 @@ impl RequestSpec {
         }
     }
 
-    /// Targets a worker queue instead of a URL.
+    /// Sends the submitted tasks to a worker queue instead of a URL.
     pub fn for_queue(self, queue: &str) -> RequestSpec {
         let target = format!(r#"{{"queue":"{queue}","payload":{}}}"#, payload());
         RequestSpec { target, ..self }
@@ -106,9 +106,9 @@ impl RequestTemplate {
         self.bytes.push(b'\n');
     }
 
-    /// Fills in consecutive task numbers from `first`, and the due times from `due_ms`. The due
-    /// time is also part of the id, so that the receiver does not depend on what the server
-    /// reports.
+    /// Writes consecutive task numbers, starting at `first`, and the due times given by `due_ms`
+    /// into the prebuilt request. The due time is also written into each task id, so that the
+    /// benchmark's receiver can measure lateness without trusting the server.
     pub fn fill(&mut self, first: u64, due_ms: impl Fn(u64) -> u64) -> &[u8] {
         for line in 0..self.ids.len() {
             let number = first + line as u64;

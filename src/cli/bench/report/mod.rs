@@ -31,8 +31,8 @@ pub struct BenchReport {
 /// One result: a row of the report's table.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Measurement {
-    /// The row's short label: a baseline's letter (such as `f` or `H`), or a scenario's code (such
-    /// as `S1`) or name.
+    /// The short label of this row in the report: a letter for a baseline (such as `f` for fsync),
+    /// or a code (such as `S1`) or name for a scenario.
     pub id: &'static str,
     pub what: String,
     pub value: Option<f64>,
@@ -54,7 +54,7 @@ pub struct BaselineComparison {
     pub ratio: f64,
 }
 
-/// A goal, and whether it is met.
+/// A performance goal for a benchmark result, and whether the result meets it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Goal {
     pub text: String,
@@ -114,7 +114,7 @@ impl Measurement {
         }
     }
 
-    /// Sets the goal that the ratio to the baseline is at least `ratio`.
+    /// Adds the goal that this result must be at least `ratio` times its baseline.
     pub fn at_least(self, ratio: f64) -> Measurement {
         let met = self.against.as_ref().is_some_and(|a| a.ratio >= ratio);
         self.goal(format!("≥ {ratio:.2}"), met)
@@ -183,7 +183,8 @@ impl BenchReport {
         }
     }
 
-    /// Adds reconciled task counts. Any discrepancy invalidates the run.
+    /// Adds an application's task counts to the report. If the load generator, server and receiver
+    /// disagree on them, the benchmark run is marked as invalid.
     pub fn add_accounting(&mut self, accounting: TaskAccounting) {
         self.problems.extend(accounting.problems());
         self.books.push(accounting);

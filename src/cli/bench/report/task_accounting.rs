@@ -36,7 +36,7 @@ impl TaskAccounting {
         }
     }
 
-    /// Adds the submits of a load run.
+    /// Adds the numbers of tasks that were created and rejected in one run of the load generator.
     pub fn add_load(&mut self, stats: &LoadStats) {
         self.submitted += stats.created;
         self.refused += stats.rejected;
@@ -49,7 +49,8 @@ impl TaskAccounting {
         self.duplicates += arrivals.duplicates;
     }
 
-    /// Reconciles the counts with the response of `/v1/stats`.
+    /// Fills in the server's task counts from its `/v1/stats` response, for comparison with the
+    /// numbers submitted and received.
     pub fn reconcile(mut self, stats: &TaskStats) -> TaskAccounting {
         for (name, &count) in &stats.tasks {
             match Stage::ALL.into_iter().find(|stage| name == stage.name()) {

@@ -46,7 +46,8 @@ pub struct ClientImpact {
     pub max_lateness: Duration,
 }
 
-/// The number of tasks that a stopped probe submitted, and its receiver.
+/// What remains after the background submits have stopped: the number of tasks submitted, and the
+/// webhook receiver that recorded their deliveries.
 pub struct ProbeResult {
     pub submitted: u64,
     pub sink: BenchReceiver,
@@ -77,13 +78,15 @@ impl SubmitProbe {
         })
     }
 
-    /// Starts a new observation window.
+    /// Resets the longest gap between submits and the maximum lateness, so that they are measured
+    /// from now.
     pub fn start_window(&self) {
         lock(&self.gaps).longest = Duration::ZERO;
         self.sink.start_window();
     }
 
-    /// Returns the worst values since `start_window`.
+    /// Returns the longest gap between accepted submits and the maximum lateness since
+    /// `start_window` was called.
     pub fn window(&self) -> ClientImpact {
         let gaps = lock(&self.gaps);
         ClientImpact {

@@ -29,13 +29,16 @@ const DEFAULT_LAST_STEP: u64 = 1_000_000;
 const RATE: f64 = 500.0;
 /// Default number of connections for `growth`.
 const CONNECTIONS: usize = 16;
-/// Goal: the most memory that a node may use in addition to what it used with the smallest backlog.
+/// Goal: as the backlog of pending tasks grows, a node's memory may grow by at most this many bytes
+/// over its use at the smallest backlog.
 const GOAL_BYTES: f64 = 150.0 * MIB;
-/// Goal: the most CPU time per submit, as a multiple of that with the smallest backlog.
+/// Goal: with a large backlog of pending tasks, a submit may take at most this multiple of the CPU
+/// time that it takes with the smallest backlog.
 const GOAL_CPU: f64 = 1.25;
 /// The histogram metric of how long log entries wait to be applied.
 const APPLY_WAIT_METRIC: &str = "horolog_fold_wait_seconds";
-/// Goal for that wait, in seconds. Must be a bucket bound of [`APPLY_WAIT_METRIC`].
+/// Goal for how long a log entry may wait to be applied, in seconds. Must be a bucket bound of the
+/// histogram [`APPLY_WAIT_METRIC`].
 const APPLY_WAIT_MAX: &str = "0.005";
 /// Timeout for submitting the backlog; long enough for any number of tasks.
 const FILL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -116,7 +119,7 @@ impl BacklogCluster {
         .with_context(|| format!("the node has no metric {APPLY_WAIT_METRIC}"))
     }
 
-    /// Reconciles the task counts and stops the nodes.
+    /// Checks that the server has every submitted task, then stops the nodes.
     pub async fn finish(self, bench: &mut BenchRun) -> Result<()> {
         bench.reconcile(&self.target, self.accounting).await?;
         self.target.stop().await;

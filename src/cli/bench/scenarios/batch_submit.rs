@@ -16,7 +16,8 @@ use crate::cli::terminal_output::plural;
 /// Default number of connections. It is low because real bulk imports use only a few.
 const CONNECTIONS: usize = 4;
 
-/// The baseline rate for one batch size.
+/// The best throughput that this machine allows for one batch size, against which the cluster is
+/// compared.
 struct BatchBaseline {
     lines: usize,
     rate: f64,

@@ -1,8 +1,8 @@
-//! `horolog bench recover` (S8): kills and restarts a node while clients submit.
+//! `horolog bench recover` (`S8` in reports): kills and restarts a node while clients submit.
 //!
 //! Every acknowledged submit must survive. Each client retries its last submit, whose response was
 //! lost, so that all tasks can be accounted for. Some tasks become due while the node is down, and
-//! must arrive as soon as it is ready.
+//! must be delivered as soon as it is ready.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use std::time::Duration;
@@ -25,11 +25,14 @@ use crate::node::SystemClock;
 const CLIENTS: u64 = 8;
 /// How long clients submit before the node is killed.
 const LOAD_DURATION: Duration = Duration::from_secs(3);
-/// Time allowed, before the clients start, for submitting the tasks that will be overdue.
+/// Time allowed at the start of a round for submitting the tasks that will become due while the
+/// node is down.
 const PREPARE_DURATION: Duration = Duration::from_secs(4);
-/// Number of positions in the task list from which tasks are read back after the restart.
+/// To check that tasks survive the restart, they are sampled at this many evenly spaced positions
+/// in the task list.
 const SAMPLE_POSITIONS: u64 = 100;
-/// Number of tasks read back from each position.
+/// Number of tasks sampled at each position in the task list, to check that they survive the
+/// restart.
 const SAMPLE_SIZE: usize = 100;
 /// Number of tasks that become due while the node is down.
 const OVERDUE: u64 = 500;

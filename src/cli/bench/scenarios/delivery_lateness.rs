@@ -1,4 +1,5 @@
-//! `horolog bench lateness` (S4): how long after its due time a task arrives at the receiver.
+//! `horolog bench lateness` (`S4` in reports): how long after its due time a task arrives at the
+//! receiver.
 
 use anyhow::Result;
 use std::time::Duration;
@@ -26,7 +27,8 @@ const FILL_TIMEOUT: Duration = Duration::from_secs(3_600);
 const DUE_FROM_MS: u64 = 1_000;
 /// Longest delay from submit to due time, in milliseconds.
 const DUE_TO_MS: u64 = 60_000;
-/// Goals for p50 and p99 lateness above the machine's timer jitter, in microseconds.
+/// Goals for how far p50 and p99 delivery lateness may exceed this machine's timer jitter, in
+/// microseconds.
 const GOAL_US: (u64, u64) = (200, 1_000);
 
 /// Measures how late tasks are delivered, compared with this machine's timer jitter.
@@ -124,7 +126,8 @@ async fn measure_rate(
     Ok(())
 }
 
-/// Adds the goal for lateness in excess of the machine's timer jitter.
+/// Adds a goal to the result: delivery lateness may exceed this machine's timer jitter (`j50` at
+/// p50, `j99` at p99) by at most `GOAL_US`.
 fn with_goal(figure: Measurement, arrivals: &Arrivals, (j50, j99): (u64, u64)) -> Measurement {
     let at = |quantile| arrivals.lateness.value_at_quantile(quantile);
     let excess = (at(0.5).saturating_sub(j50), at(0.99).saturating_sub(j99));

@@ -1,4 +1,4 @@
-//! `horolog bench failover` (S9): how long deliveries pause when the leader is lost.
+//! `horolog bench failover` (`S9` in reports): how long deliveries pause when the leader is lost.
 //!
 //! Tasks are submitted in advance and become due at an even rate. Then the leader is killed or
 //! paused, or transfers leadership. The receiver measures the longest gap between deliveries, and
@@ -30,7 +30,8 @@ const RATE: f64 = 1_000.0;
 const LEAD_TIME: Duration = Duration::from_secs(2);
 /// Time from the first due time to the last.
 const DUE_PERIOD: Duration = Duration::from_secs(6);
-/// The fault is injected between these offsets from the first due time.
+/// The earliest and latest time at which the leader is disrupted, measured from when the first task
+/// is due.
 const FAULT_WINDOW: (Duration, Duration) =
     (Duration::from_millis(500), Duration::from_millis(1_500));
 /// How long a leader is paused.
@@ -169,7 +170,8 @@ impl FaultTrial {
         match self.fault {
             LeaderFault::Kill => target.kill(leader).await?,
             LeaderFault::Pause => target.signal(leader, Signal::STOP)?,
-            // Count a rejected transfer, but still measure the gap.
+            // If the cluster rejects the leadership transfer, count that and still measure the gap
+            // between deliveries.
             LeaderFault::Move => {
                 self.rejected += u32::from(target.transfer_leadership().await.is_err())
             }

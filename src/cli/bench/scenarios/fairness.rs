@@ -26,10 +26,11 @@ const NOISY_BATCH_SIZE: usize = 50;
 const CONNECTIONS: usize = 8;
 /// Range of delays from submit to due time, in milliseconds.
 const DUE_MS: (u64, u64) = (500, 1_500);
-/// Goal: the most that the noisy application may add to p99 lateness, in microseconds.
+/// Goal: the overloading application may raise the other application's p99 lateness by at most this
+/// many microseconds.
 const GOAL_US: u64 = 5_000;
-/// Goal for the fraction of the overloading application's submits that are rejected. 90% exceed the
-/// rate limit, but the limiter allows a burst.
+/// Goal: at least this fraction of the overloading application's submits is rejected. It is below
+/// the 90% that exceed the rate limit, because the limiter allows a burst.
 const GOAL_REJECTED: f64 = 0.8;
 
 pub fn run(bench: &mut BenchRun) -> Result<()> {

@@ -24,9 +24,11 @@ use crate::cli::block_on;
 const RATE: f64 = 3_000.0;
 const NODES: u16 = 3;
 const RESPONSE_DELAY: Duration = Duration::from_millis(20);
-/// Assumed submit rate, used to make sure that all tasks are submitted before the first is due.
+/// The assumed submit rate, used to set the first due time late enough that all tasks have been
+/// submitted by then.
 const SUBMITS_PER_SECOND: f64 = 15_000.0;
-/// The node is killed after this fraction of the phase.
+/// In the measurement that loses a node, the node is killed after this fraction of the measurement
+/// time.
 const KILL_FRACTION: f64 = 0.25;
 /// Goal for each node's share of the deliveries, in percent.
 const GOAL_SHARE: std::ops::RangeInclusive<f64> = 25.0..=42.0;

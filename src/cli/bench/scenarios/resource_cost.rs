@@ -1,4 +1,4 @@
-//! `horolog bench cost` (S12): resources used per task, from submit to completion.
+//! `horolog bench cost` (`S12` in reports): resources used per task, from submit to completion.
 
 use anyhow::Result;
 

@@ -31,11 +31,13 @@ const PENDING: u64 = 1_000_000;
 /// Default rate of background traffic, in tasks per second.
 const RATE: f64 = 100.0;
 const NODES: u16 = 3;
-/// Disk space per pending task: in the log, and in the store, which has free pages while it grows.
+/// Estimated disk space per pending task, in bytes. It covers the log and the state store,
+/// including the store's unused pages while it grows.
 const TASK_BYTES: u64 = 2_500;
-/// Fixed disk space per node.
+/// Estimated disk space that a node needs regardless of its number of tasks, in bytes.
 const NODE_BYTES: u64 = 1 << 30;
-/// Goal for both the longest gap between submits and the maximum lateness.
+/// Goal while nodes are added: neither the gap between accepted submits nor any task's lateness may
+/// exceed this.
 const GOAL: Duration = Duration::from_secs(1);
 /// How long a new node may take to catch up.
 const CATCH_UP_TIMEOUT: Span = Span::hours(6);
@@ -185,8 +187,8 @@ async fn replace_node(
     await_promotion(bench, backlog, probe, (new, &label), begin).await
 }
 
-/// Waits until the nodes reach the same log index and compares their state hashes. Returns the
-/// number of indexes compared on all nodes.
+/// Waits until the nodes reach the same log index, and checks that their state hashes agree.
+/// Returns the number of log indexes at which every node reported a hash.
 async fn compare_states(backlog: &BacklogCluster) -> Result<usize> {
     let check = async || {
         let mut hashes_at: BTreeMap<u64, Vec<Value>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! `horolog bench submit` (S1): single-task submits, due in an hour.
+//! `horolog bench submit` (`S1` in reports): submits one task per request, each due in an hour.
 
 use anyhow::Result;
 use std::sync::Arc;
@@ -18,10 +18,12 @@ use crate::cli::terminal_output::plural;
 const OPEN_LOOP_FRACTION: f64 = 0.5;
 /// The throughput goal applies only to the run with this many connections.
 const GOAL_CONNECTIONS: usize = 256;
-/// Goal for the median latency of a single client, as a multiple of its baseline.
+/// Goal: a single client's median submit latency may be at most this multiple of the machine's
+/// minimum, which is one fsync plus one HTTP round trip.
 const GOAL_LATENCY: f64 = 1.25;
 
-/// The baseline for one connection count.
+/// The results of a minimal HTTP server at one connection count, against which the cluster is
+/// compared.
 struct SubmitBaseline {
     connections: usize,
     stats: LoadStats,
@@ -114,8 +116,8 @@ async fn measure(
     Ok((stats, figure.durability(target.durability())))
 }
 
-/// Returns the median latency of one client on one node. Its baseline is one fsync plus one round
-/// trip to the bare server.
+/// Builds the report row for the median submit latency of one client on one node. It is compared
+/// with `baseline_us`: one fsync plus one round trip to a minimal HTTP server.
 fn single_client_latency(stats: &LoadStats, baseline_us: u64) -> Measurement {
     let p50 = stats.latency.value_at_quantile(0.5) as f64;
     let figure = Measurement::new("S1", "median of one client, one node")

@@ -1,5 +1,5 @@
-//! `horolog bench plateau` (S11): checks that a node's resource usage stops growing under steady
-//! load.
+//! `horolog bench plateau` (`S11` in reports): checks that a node's resource usage stops growing
+//! under steady load.
 //!
 //! Tasks are submitted at a steady rate and delivered a second later. The node purges them after
 //! the retention period, and their histories later, so usage must level off. The maximum of the
@@ -35,7 +35,8 @@ const GRACE: Duration = Duration::from_secs(15);
 /// Goal: peak usage in the last third of the run may be at most this multiple of the peak in the
 /// middle third.
 const GOAL: f64 = 1.10;
-/// Minimum number of checkpoints in each third of the run. Only checkpoints free space.
+/// Minimum number of checkpoints in each third of the run. Space is freed only at checkpoints, so
+/// usage cannot level off without them.
 const CHECKPOINTS: u32 = 4;
 /// Names of the measured quantities, in `UsageSample` order.
 const NAMES: [&str; 4] = [
@@ -72,7 +73,8 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
         ("HOROLOG_STORE_CHECKPOINT_AGE", checkpoint_age.to_string()),
         ("HOROLOG_RETENTION_DONE", bench.args.retention.to_string()),
         ("HOROLOG_HISTORY_RETENTION", bench.args.history.to_string()),
-        // The access log expires only after days, so it would keep growing.
+        // Turn off the access log: its files are kept for days, so it would grow throughout the
+        // benchmark.
         ("HOROLOG_ACCESS_LOG_DIR", "off".to_owned()),
     ];
     let size = bench.nodes(&[1])[0];
@@ -215,12 +217,13 @@ mod tests {
 
     #[test]
     fn distinguishes_plateau_from_continued_growth() {
-        // Grows for the first third, then oscillates.
+        // These samples grow during the first third of the run, then oscillate around a constant
+        // level.
         let level = samples(|n| 1_000 + 20 * n.min(30) + 50 * (n % 7));
         assert!(growth_ratio(&level, 0) <= GOAL);
         let rising = samples(|n| 1_000 + 20 * n);
         assert!(growth_ratio(&rising, 3) > GOAL);
-        // All-zero samples have no ratio.
+        // If every sample is zero, the growth ratio is 0/0, which is NaN.
         assert!(growth_ratio(&samples(|_| 0), 1).is_nan());
     }
 

@@ -161,7 +161,8 @@ fn stuck_targets_leave_memory_for_others() {
     assert!(push(&mut flows, &other) >= 50, "another application");
     assert_eq!(flows.unspill_all(), None, "as long as they are stuck");
     let first = flows.first_spilled();
-    // Capacity freed by one application becomes available to all.
+    // Pausing application `a1` frees its queue memory, which must become available to the other
+    // applications.
     flows.set_paused(&BTreeSet::from([App::from("a1")]), NOW.0);
     check_invariants(&flows);
     assert_eq!(flows.unspill_all(), first);

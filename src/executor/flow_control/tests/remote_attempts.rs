@@ -1,4 +1,4 @@
-//! Tests of flow control for outbound and inbound remote attempts.
+//! Tests of flow control for attempts that one node delivers on behalf of another.
 
 use super::*;
 
@@ -9,7 +9,8 @@ fn offloads_oldest_offloadable_attempts() {
     (1..=4).for_each(|n| assert!(flows.push(&hot, reference(n))));
     let one = dequeue_all(&mut flows);
     assert_eq!(seqs(&one), [1]);
-    // This queue has a concurrency slot reserved at its target, and has not used it yet.
+    // Add an attempt to a second queue, whose target reserves a concurrency slot for it. The
+    // attempt must still be available for moving to another node.
     assert!(flows.push(&cold, reference(6)));
     let offloaded: Vec<u64> = std::iter::from_fn(|| flows.dequeue_for_offload())
         .map(|(_, reference)| reference.id.0.0)
@@ -63,7 +64,8 @@ fn remote_failures_open_local_breaker() {
     assert!(flows.next_half_open().is_some() && flows.queued() == 4);
 }
 
-/// The owner enforces the target's limits, so local queues do not block an inbound attempt.
+/// An attempt that this node delivers for another node does not wait in the local queues, because
+/// that other node already enforces the target's limits.
 #[test]
 fn inbound_attempt_bypasses_queues() {
     let mut flows = flows(1, 2, 1_000);

@@ -1,13 +1,14 @@
 //! Recovery of a ring file: finds its end, tells a torn write from corruption, and makes the result
 //! durable.
 //!
-//! A record is synced before the next one is written, and a slot header before the slot's data. A
-//! crash can therefore tear only the last record. An intact record beyond an unreadable one, or
-//! beyond the end in a slot without a header, proves that synced data was lost.
+//! Each record is synced before the next one is written, and the header of each slot (fixed-size
+//! region of the file) before that slot's data. A crash can therefore tear only the last record. If
+//! an intact record follows an unreadable one, or lies beyond the end in a slot without a header,
+//! synced data was lost.
 //!
-//! Task bodies can imitate records, and a reused slot keeps old bodies beyond the end. So a log
-//! that ends in the zeroes of a completed append is not searched, and a match must contain its
-//! exact position.
+//! The search for such records must not be fooled by task bodies, which can look like records and
+//! stay behind in reused slots. So a log that ends in the zeroes of a completed append is not
+//! searched, and a record counts only if it contains its own exact position.
 
 use std::io;
 
@@ -72,7 +73,8 @@ impl Ring {
         Ok(())
     }
 
-    /// Builds the slot table. Returns the position of the first record, and the slots that have no
+    /// Reads the header of every slot (fixed-size region of the file) to find which part of the
+    /// record stream it holds. Returns the position of the first record, and the slots that have no
     /// valid header or are cut short by the end of the file.
     fn load_slots(&self) -> io::Result<(u64, Vec<u64>)> {
         let length = self.backend.len()?;
@@ -110,9 +112,11 @@ impl Ring {
         ))
     }
 
-    /// Fails if an intact record exists at or beyond `end`.
+    /// Fails if an intact record exists at or beyond `end`, where recovery stopped. That would mean
+    /// corruption in the middle of the log, not just a torn last write.
     fn check_end(&self, end: u64, headerless: Vec<u64>) -> io::Result<()> {
-        // Later chunks have slots only after an interrupted write or data loss.
+        // Choose the first chunk to search. The one that contains `end` is skipped if the last
+        // append completed. Later chunks exist only after an interrupted write or data loss.
         let first = end / self.chunk_bytes() + u64::from(self.is_terminated(end)?);
         let live = lock(&self.slots).by_chunk.clone().split_off(&first);
         let live = live.into_iter().map(|(chunk, slot)| (slot, Some(chunk)));
@@ -148,7 +152,7 @@ impl Ring {
         let length = self.chunk_bytes().min(self.backend.len()? - offset);
         let mut chunk = vec![0; length as usize];
         self.backend.read(offset, &mut chunk)?;
-        // The unused part of a new slot is zeroed.
+        // Skip the trailing blocks of zeroes, which are the unused part of a new slot.
         let used = chunk
             .chunks(BLOCK_BYTES)
             .rposition(|block| block != [0; BLOCK_BYTES]);
@@ -167,8 +171,9 @@ impl Ring {
             let plausible = position >= from
                 && position % self.chunk_bytes() == at as u64
                 && number.is_none_or(|number| position / self.chunk_bytes() == number);
-            // The second test finds a record that continues in the next slot. It reads by chunk, so
-            // it is only valid if this slot's chunk is known.
+            // `read_record` also finds a record that continues in the next slot. It reads by stream
+            // position, so it can be used only if it is known which chunk of the stream this slot
+            // holds.
             if plausible
                 && (starts_with_record(&chunk[at..], position)
                     || (number.is_some() && self.read_record(position)?.is_some()))
@@ -179,10 +184,11 @@ impl Ring {
         Ok(None)
     }
 
-    /// Rewrites the last record, `last..end`, and syncs the file.
+    /// Writes the last record, at `last..end`, again and syncs the file.
     ///
-    /// The previous process may have died before its sync. A sync alone is not enough: after a failed
-    /// one, Linux keeps the pages readable but no longer treats them as dirty.
+    /// The previous process may have died before syncing that record. Syncing without rewriting is
+    /// not enough: after a failed sync, Linux keeps the pages readable but no longer treats them as
+    /// dirty.
     fn persist_tail(&self, last: u64, end: u64) -> io::Result<()> {
         let mut block = vec![0; BLOCK_BYTES];
         for position in (last - last % BLOCK..end).step_by(BLOCK_BYTES) {

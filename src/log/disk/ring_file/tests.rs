@@ -117,8 +117,8 @@ fn open_small(disk: &SimDisk) -> io::Result<(Ring, Option<u64>)> {
     Ok((ring, last))
 }
 
-/// Creates a ring that has reused slots, and returns the positions of its live records. The newest
-/// slot has several records.
+/// Creates a ring file that has wrapped around and reused its space, and returns the positions of
+/// the records still in it. The most recently used slot holds several records.
 fn reused_ring() -> (SimDisk, Ring, Vec<u64>) {
     let disk = SimDisk::new();
     let ring = open_small(&disk).unwrap().0;
@@ -163,7 +163,8 @@ fn record_of_a_failed_sync_is_rewritten_on_opening() {
 fn only_the_last_record_may_be_torn() {
     let (disk, ring, positions) = reused_ring();
     for (n, position) in positions.iter().enumerate() {
-        // Offsets of the position, length, checksum and payload.
+        // Flip a bit in each part of the record in turn: its position, length, checksum and
+        // payload.
         for field in [0, 8, 12, 50] {
             let mut bytes = disk.bytes();
             bytes[ring.locate(position + field).unwrap().0 as usize] ^= 1;
@@ -221,8 +222,8 @@ fn imitation(ring: &Ring, position: u64, chunks: u64) -> Vec<u8> {
 
 #[test]
 fn content_that_imitates_records_never_blocks_an_intact_log() {
-    // For some of these distances, the fake records claim to be in the chunk that later reuses
-    // their slot.
+    // `chunks` is how far ahead in the stream the fake records claim to be. For some values, that
+    // is exactly the chunk that later reuses their part of the file.
     for chunks in [0, 1, 2, 3, 1_000_000] {
         let disk = SimDisk::new();
         let ring = open_small(&disk).unwrap().0;

@@ -18,7 +18,7 @@ const fn key(
 }
 
 /// Every setting, in the order of the documentation.
-#[rustfmt::skip] // Two lines each, so that it reads as a table.
+#[rustfmt::skip] // Keep each setting on two lines.
 pub const KEYS: &[Key] = &[
     key("http", Text, "--http",
         "listen address for clients"),

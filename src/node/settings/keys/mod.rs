@@ -29,7 +29,7 @@ pub struct Key {
     /// The dotted path used in the config file: `section.name`.
     pub path: &'static str,
     pub kind: Kind,
-    /// The `serve` flag for this setting, or empty if there is none.
+    /// The command-line flag of `horolog serve` for this setting, or empty if there is none.
     pub flag: &'static str,
     pub about: &'static str,
 }

@@ -164,7 +164,8 @@ fn unitless_duration_warns_or_fails() {
         let error = load(file, environment, &[]).unwrap_err();
         assert!(error.contains("7 ms; write 7d for days"), "{error}");
     }
-    // The unitless value in the file is not rejected, because the environment overrides it.
+    // A duration of `7` without a unit would be rejected, but here the environment overrides it, so
+    // it causes no error or warning.
     let overridden = load(
         "retention.done = 7",
         &[("HOROLOG_RETENTION_DONE", "7d")],

@@ -1,4 +1,5 @@
-//! Rewinds schedules that were planned into the future by a clock that ran ahead.
+//! Repairs schedules after a leader whose clock ran ahead has planned their occurrences far into
+//! the future: moves the point up to which they count as planned back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +9,9 @@ use super::Planner;
 use super::timer_queue::PlannedSchedule;
 use crate::calendar::Plan;
 use crate::model::{Ahead, Level, Rewind, Schedule, Span, Time, Version, proof_with};
-use crate::raft::proposal::leader_term::LeaderTerm;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
+use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 
 /// How far ahead of the clock a schedule can have been planned under normal clock skew. Anything
 /// further was planned by a wrong clock.
@@ -58,8 +59,9 @@ impl Planner {
     }
 }
 
-/// Counts and hashes, per schedule version, the occurrences already planned after `now`. Returns
-/// `None` if there is nothing to replan.
+/// Summarises the occurrences of schedule `s` that are already planned for times after `now`, as a
+/// count and a hash for each version of its definition. Returns `None` if nothing needs to be
+/// planned again.
 fn planned_ahead(s: &Schedule, now: Time) -> Option<Ahead> {
     s.due_version()?;
     let taken = |version: &Version| {

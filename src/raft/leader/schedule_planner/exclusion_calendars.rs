@@ -12,12 +12,14 @@ use crate::calendar::{Calendar, Plan, calendar_memo, current};
 use crate::model::{Event, Excluded, FireObserved, FireSchedules, Observed};
 use crate::state::{Memo, SharedState};
 
-/// Parsed calendars and their versions, keyed by the name of their metadata entry.
+/// A cache of parsed exclusion calendars (times at which schedules must not run) with their version
+/// numbers, keyed by the name under which each is stored.
 #[derive(Default)]
 pub(super) struct CalendarCache(BTreeMap<Arc<str>, (u64, Option<Arc<Calendar>>)>);
 
 impl CalendarCache {
-    /// Adds calendar exclusions to the event if any of its schedules uses a calendar.
+    /// If any schedule in `event` uses an exclusion calendar (times at which it must not run), adds
+    /// to the event which occurrences the calendar excludes.
     pub(super) fn with_exclusions(
         &mut self,
         event: FireSchedules,

@@ -14,7 +14,8 @@ const LOOKAHEAD: Span = Span::seconds(1);
 /// How far ahead occurrences are planned if runs must not overlap. It is short, because a slightly
 /// late run is better than one skipped because its predecessor was about to finish.
 const NO_OVERLAP_LOOKAHEAD: Span = Span::millis(20);
-/// A schedule whose planning is overdue by this much is catching up.
+/// A schedule that should have been planned this long ago counts as catching up, and is planned
+/// after the schedules that are on time.
 const CATCH_UP_THRESHOLD: Span = Span::seconds(5);
 
 /// The planning state of one schedule.
@@ -22,7 +23,7 @@ pub(super) struct PlannedSchedule {
     pub(super) input: PlannerInput,
     /// The parsed recurrence rule, or `None` if this release cannot parse it.
     pub(super) plan: Option<Plan>,
-    /// When the schedule must be planned next.
+    /// When the planner must next propose occurrences for this schedule.
     wake: Option<Time>,
 }
 
@@ -62,8 +63,8 @@ impl PlanQueue {
 
     fn insert(&mut self, input: PlannerInput, plan: Option<Plan>) {
         let next = plan.as_ref().and_then(|plan| plan.next_after(input.after));
-        // A schedule version that an update has replaced must still be planned up to the time at
-        // which it ends.
+        // If an update has replaced this version of the schedule, also wake up when the version
+        // ends, because it must still be planned up to that time.
         let next = next.into_iter().chain(input.until).min();
         let ahead = lookahead(&input);
         let wake = match input.has_startable {
@@ -104,8 +105,8 @@ impl PlanQueue {
         ranges
     }
 
-    /// Computes the range of occurrences for each due schedule in `wakes`, in order, with at most
-    /// `limit` occurrences in total.
+    /// For each schedule in `wakes` whose planning time has come, in order, computes the next
+    /// occurrences to propose. Stops at `limit` occurrences in total.
     fn due_ranges<'a>(
         &self,
         wakes: impl Iterator<Item = &'a (Time, Arc<str>)>,
@@ -145,8 +146,8 @@ impl PlanQueue {
         input.after = input.after.max(range.until);
         input.has_startable = false;
         if input.until.is_some_and(|until| until <= range.until) {
-            // This version of the schedule has ended; wait for the state machine to report the next
-            // one.
+            // An update replaced this version of the schedule, and it is now planned to its end.
+            // Set no timer: the state machine will report the next version.
             self.schedules.insert(
                 range.id,
                 PlannedSchedule {
@@ -181,7 +182,8 @@ pub(super) fn parse(input: &PlannerInput) -> Option<Plan> {
     }
 }
 
-/// Computes the occurrences up to `horizon`, at most `max` of them.
+/// Computes a schedule's next occurrences that are not planned yet, up to the time `horizon` and at
+/// most `max` of them.
 fn compute_range(input: &PlannerInput, plan: &Plan, horizon: Time, max: usize) -> Stretch {
     let all = plan.after(input.after).without_limit();
     let within = all.take_while(|planned| *planned <= horizon);

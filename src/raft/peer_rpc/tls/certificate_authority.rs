@@ -14,7 +14,7 @@ use crate::model::{NodeId, Span, Time};
 
 /// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATE: Span = Span::hours(1);
-/// Columns of a PEM line.
+/// The number of base64 characters per line in a PEM file.
 const PEM_COLUMNS: usize = 64;
 
 /// A CA that can issue certificates.

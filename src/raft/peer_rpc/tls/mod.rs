@@ -13,8 +13,8 @@
 //! report the misconfiguration.
 
 mod certificate_authority;
-mod errors;
-mod load_error;
+mod certificate_load_error;
+mod handshake_error_messages;
 mod pem_files;
 #[cfg(test)]
 mod tests;
@@ -36,12 +36,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Connecting, Network, PeerConnection, TransportAcceptor};
 use crate::model::{NodeId, Span, Time};
-use load_error::NodeNameError;
+use certificate_load_error::NodeNameError;
 use pem_files::TlsMaterial;
 
 pub use certificate_authority::{CertificateAuthority, IssueError, IssuedCertificate};
-pub(crate) use errors::explain_tls_error;
-pub use load_error::{PeerTlsError, TlsFileError};
+pub use certificate_load_error::{PeerTlsError, TlsFileError};
+pub(crate) use handshake_error_messages::explain_tls_error;
 pub use pem_files::{TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key};
 
 /// Warn when the certificate expires within this time.
@@ -49,8 +49,8 @@ const EXPIRY_WARNING: Span = Span::days(14);
 /// The first byte of every TLS connection: the handshake record type. A plain connection starts
 /// with the length of its `Hello`, which is never this value.
 pub(super) const TLS_HANDSHAKE_RECORD: u8 = 22;
-/// After a rejection, up to this many bytes are read and discarded, so that the reason arrives
-/// before a TCP reset.
+/// After rejecting a connection, this node reads and discards up to this many bytes before closing
+/// it. Closing with unread data would send a TCP reset, and the peer might never see the reason.
 const LINGER_BYTES: u64 = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -61,7 +61,8 @@ pub struct PeerTls {
     endpoints: RwLock<Arc<TlsEndpoints>>,
 }
 
-/// The client and server configuration built from one load of the files.
+/// The TLS client and server configurations, built from the certificate files as they were when
+/// last loaded.
 struct TlsEndpoints {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
@@ -170,7 +171,8 @@ impl Network for PeerTls {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            // A placeholder: the peer is identified by the node id in its certificate.
+            // The server name is only a placeholder: the peer is identified by the node id in its
+            // certificate.
             let name = ServerName::try_from("node.horolog").map_err(io::Error::other)?;
             let stream = connector.connect(name, stream).await?;
             let node = peer_node(stream.get_ref().1.peer_certificates())?;

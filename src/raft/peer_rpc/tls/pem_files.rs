@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::load_error::{FileProblem, PemItem, TlsFileError};
+use super::certificate_load_error::{FileProblem, PemItem, TlsFileError};
 use super::node_id_of;
 use crate::model::{NodeId, Time, unmarked};
 
@@ -82,8 +82,9 @@ impl TlsMaterial {
     }
 }
 
-/// Returns a certificate's expiry time. Verifies it at the maximum time and reads the date from the
-/// error, which works for any issuer because validity is checked first.
+/// Returns a certificate's expiry time. To get it, verifies the certificate as of a time far in the
+/// future and reads the date from the resulting "expired" error. That works for any issuer, because
+/// the dates are checked before the issuer.
 ///
 /// # Errors
 /// The certificate cannot be parsed.

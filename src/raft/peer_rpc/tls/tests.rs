@@ -49,7 +49,8 @@ struct TestCa {
 impl TestCa {
     fn new() -> TestCa {
         let dir = tempfile::tempdir().unwrap();
-        // The TLS handshake uses the system clock.
+        // Issue the certificate at the real time, because the TLS handshake checks it against the
+        // system clock.
         let (issuer, issued) = CertificateAuthority::new(real_now(), YEAR).unwrap();
         std::fs::write(dir.path().join("ca.pem"), issued.cert).unwrap();
         TestCa { dir, issuer }
@@ -140,7 +141,8 @@ async fn tls_mismatch_is_reported_on_both_sides() {
 #[tokio::test]
 async fn rejects_certificate_from_other_ca() {
     let (ca, other) = (TestCa::new(), TestCa::new());
-    // The dialer is the first to reject the other's certificate. Both CAs have the same name.
+    // The nodes have certificates from two different CAs that share a name. The connecting node
+    // checks first, so it is the one that rejects the other's certificate.
     let result = connect(other.tls(2), ca.tls(1), (2, 1)).await;
     assert_rejected(result, &["the peer's certificate", "CA"]);
     // A dialer that trusts both CAs is rejected by the acceptor, which trusts one.
@@ -237,7 +239,8 @@ fn load_errors_name_setting_and_file() {
         ("cluster.tls.key: .*mode 640.*chmod 600", |_, f| {
             std::fs::set_permissions(&f.key, PermissionsExt::from_mode(0o640)).unwrap();
             if std::fs::metadata(&f.key).unwrap().uid() == 0 {
-                // A key owned by root may be group-readable; see `check_key_permissions`.
+                // Give the key file an owner other than root, because `check_key_permissions`
+                // allows a key owned by root to be group-readable.
                 std::os::unix::fs::chown(&f.key, Some(12_345), None).unwrap();
             }
         }),

@@ -8,7 +8,7 @@ use super::{ShardAssigner, cause};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{Again, Assign, Boot, Fence, NodeId, Seq, Shard};
 use crate::raft::peer_rpc::rpc_kind;
-use crate::raft::shards::balance::ShardMove;
+use crate::raft::shards::plan_shard_moves::ShardMove;
 use crate::state::ShardRelease;
 
 impl ShardAssigner<'_> {
@@ -18,8 +18,9 @@ impl ShardAssigner<'_> {
         if from == 0 {
             return self.assign(to, shards, cause::START, &[]).await;
         }
-        // The owner may return at any moment, so deny it a lease until the assignment is committed.
-        // After that, it gets none before it has applied the assignment.
+        // The old owner may come back at any moment, so refuse to renew its dispatch lease until
+        // the new assignment is committed. From then on, it gets no lease until it has applied that
+        // assignment and so knows that it lost the shards.
         if !nodes
             .leases
             .deny(from, ctx.now(), nodes.lease_bound(ctx.timing))
@@ -32,8 +33,9 @@ impl ShardAssigner<'_> {
             count = shards.len(),
             "an owner's lease has expired; reassigning its shards"
         );
-        // An owner that still responds, for example one with a skewed clock, keeps its running
-        // attempts.
+        // If the old owner still responds (its lease may have expired only because its clock is
+        // skewed), ask which attempts it is running, so that it can finish them instead of their
+        // being dispatched again.
         let last_heard = nodes.registry.time_since_report(from, ctx.now());
         let still_running = match last_heard.is_some_and(|silent| silent < ctx.timing.owner_lease())
         {
@@ -92,7 +94,8 @@ impl ShardAssigner<'_> {
         response.await.ok()
     }
 
-    /// Commits the assignment, split into events that are each quick to apply.
+    /// Commits the assignment of `shards` to `node`. A large assignment is split into several
+    /// events, so that each is quick to apply.
     pub(super) async fn assign(
         &self,
         (node, boot): (NodeId, Boot),

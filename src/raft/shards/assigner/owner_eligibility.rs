@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::ShardAssigner;
 use crate::model::{Boot, NodeId};
 use crate::raft::common::timing_profiles::Timing;
-use crate::raft::node_monitoring::dispatch_lease::LeaseRequest;
-use crate::raft::shards::balance::{self, OwnerCandidate};
+use crate::raft::node_monitoring::shard_owner_leases::LeaseRequest;
+use crate::raft::shards::plan_shard_moves::{self, OwnerCandidate};
 use crate::state::Ownership;
 
 /// A node that lags by more than this many entries gets no new shards.
@@ -16,11 +16,14 @@ const MAX_LAG_ENTRIES: u64 = 10_000;
 /// The leader's assessment of a node as a shard owner.
 #[derive(Clone, Debug)]
 pub(super) struct OwnerStatus {
-    /// The node's boot counter, from a recent lease request.
+    /// How many times the node has started, as reported in a recent request for a dispatch lease.
+    /// An increase reveals a restart.
     pub(super) boot: Option<Boot>,
-    /// The node holds a lease, as far as the leader knows.
+    /// Whether the node holds a dispatch lease (the time-limited right to start attempts), as far
+    /// as the leader knows.
     pub(super) has_lease: bool,
-    /// The node certainly holds no lease.
+    /// Whether the node's dispatch lease has certainly expired, so that it starts no more attempts
+    /// and its shards can be reassigned.
     pub(super) lease_expired: bool,
     pub(super) draining: bool,
     /// The node may receive more shards.
@@ -67,8 +70,8 @@ impl ShardAssigner<'_> {
             Some(at) => now >= at + timing.owner_timeout(),
             None => now >= self.lease_deadline(node),
         };
-        // After a leadership transfer, an owner may still hold a longer lease from the previous
-        // leader.
+        // After a leadership transfer, the node may still hold a dispatch lease from the previous
+        // leader that lasts longer than this leader's leases, so wait for that one to expire too.
         let lease_expired = lease_expired
             && (self.prior_leases_expired
                 || now >= self.term_start + Timing::SLOWEST.lease_with_margin());
@@ -92,8 +95,8 @@ impl ShardAssigner<'_> {
         }
     }
 
-    /// Returns the time after which a node that was granted no lease in this term certainly holds
-    /// none.
+    /// For a node to which this leader has granted no dispatch lease, returns the time by which any
+    /// lease from an earlier leader has certainly expired.
     fn lease_deadline(&self, node: NodeId) -> Duration {
         let timing = self.deps.nodes.lease_bound(self.deps.ctx.timing);
         match self.prior_leases_expired && self.was_silent(node) {
@@ -102,7 +105,8 @@ impl ShardAssigner<'_> {
         }
     }
 
-    /// Returns whether the node has been silent since one lease length before this term started.
+    /// Returns whether the node's last status report arrived at least one dispatch lease's length
+    /// before this leader's term started.
     pub(super) fn was_silent(&self, node: NodeId) -> bool {
         let (now, lease) = (self.deps.ctx.now(), self.deps.ctx.timing.owner_lease());
         let silent = self.deps.nodes.registry.time_since_report(node, now);
@@ -113,7 +117,7 @@ impl ShardAssigner<'_> {
     pub(super) fn update_loads(&mut self, statuses: &BTreeMap<NodeId, OwnerStatus>) {
         let now = self.deps.ctx.now();
         let elapsed = now.saturating_sub(self.last_run).as_secs_f64();
-        let weight = (elapsed / balance::LOAD_AVERAGE_WINDOW.as_secs_f64()).min(1.0);
+        let weight = (elapsed / plan_shard_moves::LOAD_AVERAGE_WINDOW.as_secs_f64()).min(1.0);
         self.last_run = now;
         self.loads.retain(|node, _| statuses.contains_key(node));
         for (node, status) in statuses {

@@ -9,9 +9,10 @@ use crate::model::{Ahead, Cause, Fate, Outcome, Rewind, Schedule, Time};
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
-/// A rewind subtracts undone occurrences from the per-outcome totals. If an occurrence's run
-/// history entry was evicted, its outcome is unknown, so the totals are reduced in this order.
-/// Outcomes that occur in bulk come first.
+/// The order in which a schedule's per-outcome counters are decremented for undone occurrences
+/// whose outcome is unknown. Occurrences are undone if a clock that ran ahead planned them, and
+/// their outcome is unknown if they are no longer in the run history. Outcomes that occur in bulk
+/// come first.
 const UNCOUNT_ORDER: [Fate; 8] = [
     Fate::Coalesced,
     Fate::SkippedCatchUp,
@@ -24,8 +25,9 @@ const UNCOUNT_ORDER: [Fate; 8] = [
 ];
 
 impl State {
-    /// Undoes the occurrences that were planned while the clock was ahead. Skips a schedule if it
-    /// has been planned further since the rewind was proposed.
+    /// Undoes the schedule occurrences that were processed too early because the clock was ahead.
+    /// Leaves a schedule unchanged if more of its occurrences have been processed since this event
+    /// was proposed.
     pub(in crate::state) fn rewind(&mut self, entry: EntryContext, event: &Rewind) -> Outcome {
         let mut count = 0;
         for ahead in &event.schedules {
@@ -50,7 +52,8 @@ impl State {
         Outcome::Counted { count, more: false }
     }
 
-    /// Returns the outcome of an occurrence that already ran while the clock was ahead.
+    /// If the occurrence at `planned` already ran too early, because the clock was ahead, returns
+    /// the outcome that was recorded for it.
     pub(super) fn early_run_outcome(
         &self,
         s: &Schedule,
@@ -70,7 +73,8 @@ impl State {
     }
 }
 
-/// Removes occurrences after `to` from all counts, and cancels those that did not run.
+/// Undoes the schedule's occurrences after `to`, which a fast clock processed too early: subtracts
+/// them from the schedule's counters, and cancels those that did not run.
 fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ahead, to: Time) {
     let mut counted = 0u64;
     for (number, count, proof) in &ahead.taken {
@@ -99,7 +103,9 @@ fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ah
     for line in s.first..s.first + s.fires.len() as u64 {
         let Some(fire) = s.line(line) else { continue };
         let is_ahead = fire.planned > to && fire.planned <= ahead.after;
-        // Occurrences cancelled by an earlier rewind are no longer counted.
+        // Skip run history entries that this clock rewind does not undo: manual runs, backfills,
+        // occurrences outside the rewound period, and cancelled ones, which an earlier rewind
+        // already subtracted from the counters.
         if fire.cause != Cause::Planned || !is_ahead || fire.fate == Fate::Cancelled {
             continue;
         }
@@ -118,7 +124,7 @@ fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ah
     }
 }
 
-/// Clamps every start and end time in the schedule to `to`.
+/// Moves every start and end time in the schedule that is later than `to` back to `to`.
 fn clamp_times(s: &mut Schedule, to: Time) {
     for version in &mut s.versions {
         version.from = version.from.min(to);

@@ -75,8 +75,9 @@ impl State {
             }));
         }
         self.edit_schedule(&event.id, |_, s| {
-            // The previous version still applies to occurrences up to now that have not been
-            // planned yet. If the schedule was deleted, that version has already ended.
+            // End the schedule's previous version where the new one begins, which is not before
+            // now. Past occurrences that have not been processed yet thus still use the previous
+            // version. If the schedule was deleted, that version keeps its earlier end.
             let last = s.versions.back_mut();
             let from = last.as_ref().map_or(entry.now, |last| last.from);
             let from = from.max(entry.now).max(s.watermark);
@@ -150,8 +151,9 @@ impl State {
         if let Err(refusal) = self.live_schedule(&event.id, None) {
             return Outcome::Refused(refusal);
         }
-        // `backup resume` lifts every pause that a restore created. An operator's pause therefore
-        // replaces the restore's pause, so that the schedule stays paused.
+        // If a restore from backup paused this schedule, let an operator's pause replace that
+        // pause. Otherwise `backup resume`, which lifts every pause that a restore created, would
+        // resume the schedule.
         let replaces_restore =
             self.core.level >= Level::SAFETY && *event.by != *State::RESTORE_ACTOR;
         let new = self.edit_schedule(&event.id, |_, s| match (event.paused, s.paused.take()) {
@@ -205,8 +207,8 @@ impl State {
         }
         self.edit_schedule(&event.id, |state, s| {
             let watermark = s.watermark;
-            // Also end the versions that the planner has not reached, so that nothing fires after
-            // the deletion.
+            // End every version of the schedule, including those whose occurrences have not been
+            // processed yet, so that nothing runs after the deletion.
             s.versions
                 .retain(|v| v.from <= watermark || v.until.is_none());
             for version in &mut s.versions {

@@ -18,7 +18,7 @@ use crate::state::apply::State;
 use crate::state::records::EntryContext;
 use crate::state::records::task_record::NewRow;
 
-/// An occurrence whose outcome is not decided yet.
+/// One occurrence of a schedule, before it is decided whether to run, queue or skip it.
 pub(super) struct Occurrence {
     pub(super) version: u32,
     pub(super) planned: Time,
@@ -43,9 +43,9 @@ impl Occurrence {
 }
 
 impl State {
-    /// Processes the ranges of occurrences that the planner computed. A range is ignored unless it
-    /// starts where its schedule's processing ended: it was already applied, or the schedule has
-    /// changed.
+    /// Runs, queues or skips the schedule occurrences in `event`, which the leader computed as one
+    /// time range per schedule. A range is ignored unless it starts exactly where the schedule's
+    /// last processed range ended. If it does not, it is a duplicate or the schedule has changed.
     pub(in crate::state) fn fire(&mut self, entry: EntryContext, event: &FireObserved) -> Outcome {
         if self.core.tz != event.tz {
             self.core.tz = event.tz.clone();
@@ -67,7 +67,8 @@ impl State {
             }
             let as_planned = self.edit_schedule(&stretch.id, |state, s| {
                 state.apply_occurrences(entry, s, observed, event.now);
-                // When a version ends, the planner must be told about the next one.
+                // Check whether the schedule has moved on to its next version. If so, the leader's
+                // planner, which computes the occurrences, must be told to plan it again.
                 let same_version =
                     |(version, _): (&Version, Time)| version.number == stretch.version;
                 let same_version =
@@ -120,7 +121,8 @@ impl State {
             if let Some(excluded) = excluded {
                 occurrence.tag = Some(excluded.calendar.clone());
                 let fate = match excluded.instead {
-                    // An occurrence that a calendar excludes is recorded as skipped by a pause.
+                    // A calendar excludes this occurrence and nothing replaces it. Record it with
+                    // the same outcome as one skipped during a pause.
                     Instead::Nothing => Some(Fate::SkippedPaused),
                     Instead::Another => Some(Fate::Coalesced),
                     Instead::Later(at) => {
@@ -152,7 +154,8 @@ impl State {
         if reached_max_runs(s, stretch.version)
             && let (watermark, Some(version)) = (s.watermark, version_mut(s, stretch.version))
         {
-            // The version has reached `max_runs`, so it ends here.
+            // This version of the schedule has run `max_runs` times, so end it at the last
+            // processed time.
             version.until = Some(version.until.unwrap_or(watermark).min(watermark));
             s.next = None;
         }
@@ -204,7 +207,8 @@ impl State {
                 continue;
             }
             let at = match n {
-                // Keep the planned time, so that the reported delay is accurate.
+                // The first catch-up run keeps its original due time, so that its reported delay is
+                // accurate. The others are spaced `pace` apart.
                 0 => planned,
                 n => Time(entry.now.0.saturating_add(n * pace)).min(Time::MAX),
             };
@@ -212,7 +216,8 @@ impl State {
         }
     }
 
-    /// Applies the overlap policy to a due occurrence, which is then started, queued or skipped.
+    /// Starts, queues or skips a due occurrence, according to the schedule's policy for overlapping
+    /// with an unfinished earlier run.
     pub(super) fn apply_overlap_policy(
         &mut self,
         entry: EntryContext,
@@ -230,7 +235,8 @@ impl State {
         let busy = !s.running.is_empty() || !s.queue.is_empty();
         let overlap = match (o.cause, overlap) {
             (_, OverlapPolicy::Allow) => OverlapPolicy::Allow,
-            // A backfill runs every requested occurrence.
+            // A backfill must run every requested occurrence, so queue overlapping ones instead of
+            // skipping them.
             (Cause::Backfill, _) => OverlapPolicy::QueueAll,
             (_, overlap) => overlap,
         };
@@ -293,8 +299,8 @@ impl State {
         };
         let Some(seq) = seq else { return };
         match self.stage(seq).filter(|stage| stage.is_final()) {
-            // A completion for this task id arrived earlier, so the task finished as soon as it was
-            // submitted.
+            // A client reported this task id as complete before the task existed, so the run
+            // finished as soon as it was submitted. Record its end now.
             Some(stage) => s.rewrite(entry_number, |fire| fire.ended = Some((entry.now, stage))),
             None if s.running.len() < RUNNING_MAX => {
                 s.running.push(Running {
@@ -373,7 +379,8 @@ impl State {
         }
     }
 
-    /// Starts queued occurrences as far as the overlap policy allows.
+    /// Starts the occurrences that were waiting for earlier runs to finish, as many as the
+    /// schedule's overlap policy allows.
     fn start_queued(&mut self, entry: EntryContext, s: &mut Schedule) {
         for _ in 0..START_MAX {
             let allow = s

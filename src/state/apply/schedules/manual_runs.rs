@@ -55,8 +55,8 @@ impl State {
         self.manual_run_outcome(&event.id, &event.tag, true)
     }
 
-    /// Builds the result of a manual run request, including the run history entries with its
-    /// idempotency key `tag`.
+    /// Builds the response to a request to run schedule `id` manually. It lists the runs that were
+    /// recorded under the request's idempotency key, `tag`.
     fn manual_run_outcome(&self, id: &str, tag: &str, new: bool) -> Outcome {
         let Some(schedule) = self.table.schedule(id) else {
             return Outcome::Refused(Refusal::NoSchedule);

@@ -20,8 +20,8 @@ mod clock_rewind;
 mod definitions;
 mod fire_occurrences;
 mod manual_runs;
+mod preload_affected_tasks;
 mod run_completion;
-mod task_prefetch;
 mod withdraw_pending_runs;
 
 use std::collections::BTreeSet;
@@ -41,17 +41,19 @@ pub struct PlannerInput {
     pub created_index: u64,
     /// The time up to which the schedule's occurrences have been processed.
     pub watermark: Time,
-    /// The version to plan next.
+    /// The number of the schedule version whose occurrences are to be computed next. Each update of
+    /// a schedule creates a version.
     pub version: u32,
     pub plan: Arc<str>,
-    /// Exclusive lower bound on this version's occurrences.
+    /// This version of the schedule applies only to occurrences strictly after this time.
     pub after: Time,
-    /// Inclusive upper bound on this version's occurrences.
+    /// This version of the schedule applies only to occurrences up to and including this time.
     pub until: Option<Time>,
-    /// Whether runs may overlap, in which case occurrences can be decided slightly early.
+    /// Whether the schedule's runs may overlap. If so, an occurrence does not depend on whether
+    /// earlier runs have finished, and can be processed slightly before it is due.
     pub allows_overlap: bool,
-    /// Whether a deferred occurrence (queued, or held for catch-up) is ready, so that the next
-    /// `Fire` event will start it.
+    /// Whether a postponed occurrence (queued behind an earlier run, or missed and awaiting
+    /// catch-up) can now start. The next `Fire` event will start it.
     pub has_startable: bool,
 }
 
@@ -66,12 +68,14 @@ impl State {
         self.table.all_schedules()
     }
 
-    /// Returns whether any schedule needs replanning.
+    /// Returns whether any schedule has changed so that its next occurrences must be computed
+    /// again.
     pub fn needs_replanning(&self) -> bool {
         !self.table.schedules.needs_replan.is_empty()
     }
 
-    /// Returns and clears the set of schedules that need replanning.
+    /// Returns the ids of the schedules whose next occurrences must be computed again, and clears
+    /// that set.
     pub fn take_replan_ids(&mut self) -> BTreeSet<Arc<str>> {
         std::mem::take(&mut self.table.schedules.needs_replan)
     }
@@ -80,23 +84,26 @@ impl State {
         self.table.schedules.needs_replan.insert(id.clone());
     }
 
-    /// Returns the version of the time-zone data last used for planning, or an empty string.
+    /// Returns the version of the time-zone database last used to compute schedule occurrences, or
+    /// an empty string if there is none.
     pub fn tz_version(&self) -> &str {
         &self.core.tz
     }
 
-    /// Returns the planner's input for a schedule, or `None` if nothing is left to plan.
+    /// Returns the data needed to compute a schedule's next occurrences, or `None` if it has none
+    /// left.
     pub fn planner_input(&self, id: &str) -> Option<PlannerInput> {
         self.table.schedule(id).and_then(|s| to_planner_input(s))
     }
 
-    /// Returns the planner's input for up to `max` schedules after the id `after`.
+    /// Returns the data needed to compute the next occurrences of up to `max` schedules, starting
+    /// after the id `after`.
     pub fn planner_inputs_after(&self, after: Option<&str>, max: usize) -> Vec<PlannerInput> {
         let schedules = self.table.schedules_after(after).take(max);
         schedules.filter_map(|s| to_planner_input(s)).collect()
     }
 
-    /// Returns the planner's input for all schedules.
+    /// Returns the data needed to compute the next occurrences of every schedule.
     pub fn planner_inputs(&self) -> Vec<PlannerInput> {
         self.table
             .all_schedules()
@@ -113,8 +120,8 @@ fn version_mut(s: &mut Schedule, version: u32) -> Option<&mut Version> {
 /// watermark) and stays within one schedule version.
 fn is_next_range(s: &Schedule, range: &Stretch) -> bool {
     let Some((version, after)) = s.due_version() else {
-        // No schedule version has occurrences left. An empty range is still accepted, because it
-        // can start queued occurrences.
+        // The schedule has no occurrences left in any of its versions. Still accept a range without
+        // occurrences, because applying it can start runs that are queued behind an earlier run.
         return s.born == range.born
             && range.after == s.watermark
             && range.until == s.watermark
@@ -136,7 +143,8 @@ fn is_next_range(s: &Schedule, range: &Stretch) -> bool {
         && range.occurrences.len() <= FIRE_MAX
 }
 
-/// Records the final outcome of a queued occurrence.
+/// Records what finally happened to an occurrence that was queued behind an earlier run, in its run
+/// history entry `entry_number`.
 fn resolve_queued(
     s: &mut Schedule,
     entry: EntryContext,
@@ -167,7 +175,8 @@ fn set_run_outcome(
     });
 }
 
-/// Drops past pauses once all occurrences up to their end have been processed.
+/// Forgets the schedule's past pause intervals that can no longer affect an occurrence, because all
+/// occurrences up to their end have been processed.
 fn prune_pauses(s: &mut Schedule) {
     let watermark = s.watermark;
     s.pauses.retain(|(_, until)| *until > watermark);
@@ -184,14 +193,15 @@ fn prune_versions(s: &mut Schedule) {
     }
 }
 
-/// Returns whether a version has reached `max_runs`.
+/// Returns whether this version of the schedule has already run as often as its `max_runs` setting
+/// allows.
 fn reached_max_runs(s: &Schedule, version: u32) -> bool {
     let version = s.version_of(version);
     version.is_some_and(|v| v.definition.max_runs.is_some_and(|max| v.runs >= max))
 }
 
-/// Returns whether a deferred occurrence (queued, or held for catch-up) is ready, so that the next
-/// `Fire` event will start it.
+/// Returns whether a postponed occurrence (queued behind an earlier run, or missed and awaiting
+/// catch-up) can now start. The next `Fire` event will start it.
 fn has_startable_occurrence(s: &Schedule) -> bool {
     !s.held.is_empty() || s.running.is_empty() && !s.queue.is_empty()
 }

@@ -8,8 +8,8 @@ use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
 impl State {
-    /// Updates the schedule, if any, whose run has reached a final stage, so that the next run can
-    /// start.
+    /// Called when task `seq` finishes. If the task is a run of a schedule, records the end of the
+    /// run, so that the schedule's next run can start.
     pub(in crate::state) fn on_run_finished(
         &mut self,
         entry: EntryContext,
@@ -31,8 +31,9 @@ impl State {
         }
     }
 
-    /// Repairs a run that its schedule lists as running although it has finished, was purged
-    /// (`stage` is `None`) or is missing from the run index. Returns whether anything changed.
+    /// Repairs the bookkeeping for task `seq`, which schedule `id` lists as running although the
+    /// task has finished, was purged (`stage` is `None`) or is missing from the task-to-schedule
+    /// index. Returns whether anything changed.
     pub(in crate::state) fn repair_run(
         &mut self,
         entry: EntryContext,
@@ -68,8 +69,8 @@ impl State {
         self.table.schedules.runs.remove(&seq).is_some()
     }
 
-    /// Marks a run history entry as missed if it says queued but is not in the schedule's queue.
-    /// Returns whether anything changed.
+    /// Repairs a run history entry that shows an occurrence as queued although it is not in the
+    /// schedule's queue, by marking it as missed. Returns whether anything changed.
     pub(in crate::state) fn repair_queued_entry(
         &mut self,
         entry: EntryContext,

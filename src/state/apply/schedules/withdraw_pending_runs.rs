@@ -1,9 +1,10 @@
-//! Withdraws runs that were planned but are not due yet when their schedule is deleted or paused.
-//! With `jitter` or paced catch-up, a run may be due a day after it was planned.
+//! Stops runs whose task already exists but is not due yet when their schedule is deleted or
+//! paused. With `jitter`, or when missed runs are spread out to catch up, a task may be created a
+//! day before it is due.
 //!
 //! Deleting a schedule cancels such runs immediately. Pausing lets them wait: a run that becomes
-//! due during the pause is skipped. If the schedule is resumed first, the run happens on time and
-//! only once, because it is not planned again.
+//! due during the pause is skipped. If the schedule is resumed first, the run happens on time, and
+//! only once, because no second task is created for it.
 
 use super::version_mut;
 use crate::bugs::{self, Bug};
@@ -13,8 +14,8 @@ use crate::state::records::EntryContext;
 use crate::state::records::task_record::NewRow;
 
 impl State {
-    /// Returns whether the cluster's feature level lets a pause or a deletion withdraw runs that
-    /// are already planned. At lower levels, every planned run executes.
+    /// Returns whether pausing or deleting a schedule also stops runs whose task exists but is not
+    /// due yet. This needs a high enough cluster feature level; below it, such runs still execute.
     fn can_withdraw_runs(&self) -> bool {
         self.core.level >= Level::DEFAULTS
     }
@@ -84,15 +85,17 @@ impl State {
         }
     }
 
-    /// Returns whether a run is a planned (not manual) occurrence that has not been triggered yet.
+    /// Returns whether a run comes from the schedule's own timing, not from a manual request, and
+    /// its task has not been triggered yet.
     fn is_pending_planned_run(&self, s: &Schedule, run: Running) -> bool {
         let task = self.table.task(run.seq);
         let pending = task.is_some_and(|t| t.stage == Stage::Scheduled && t.fence.attempt == 0);
         pending && self.is_planned(s, run)
     }
 
-    /// Returns whether a run was planned rather than requested. If its run history entry was
-    /// evicted, the task id decides: only a planned run's id contains a version number.
+    /// Returns whether a run comes from the schedule's own timing, not from a manual request. If
+    /// the run is no longer in the run history, this is read from its task id, which contains a
+    /// schedule version number only for such runs.
     fn is_planned(&self, s: &Schedule, run: Running) -> bool {
         let by_id = || {
             let id = &self.table.task(run.seq)?.key.id;
@@ -133,7 +136,8 @@ impl State {
         }
         s.rewrite(run.line, |fire| {
             fire.fate = fate;
-            // Clear the calendar's name, because no calendar caused this skip.
+            // For a regular (not manual) occurrence, `tag` names the calendar that excluded it.
+            // Clear that name, because no calendar caused this skip.
             fire.tag = fire.tag.take().filter(|_| fire.cause != Cause::Planned);
             fire.decided = entry.now;
             fire.index = entry.index;

@@ -15,7 +15,7 @@ use crate::state::{
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ModelTask {
     pub(super) seq: u64,
-    /// The digest of the original submit.
+    /// The hash of the content with which the task was first submitted.
     digest: Digest,
     stage: Stage,
     due: u64,
@@ -146,7 +146,8 @@ impl ModelChecker {
     }
 
     fn submit(&mut self, key: Key, due: u64, labels: u8) {
-        // Sometimes resubmit the original content.
+        // Sometimes resubmit an existing task with its original content, to test idempotent
+        // submits.
         let known = self.model.get(&key).cloned();
         let (when, spec) = match &known {
             Some(known) if labels.is_multiple_of(2) => {
@@ -261,7 +262,8 @@ impl ModelChecker {
         let reason = match (stage, outcome) {
             (None, _) => Outcome::Refused(Refusal::Unknown),
             (Some(stage), _) if is_allowed(stage) => return false,
-            // The owner would have to withdraw the attempt first.
+            // This rejection is expected: the task has a pending attempt, which its owner node
+            // would have to withdraw first.
             (Some(Stage::Triggered), Outcome::Refused(Refusal::Withdraw { .. })) => return true,
             (Some(stage), _) => Outcome::Refused(Refusal::Stage { stage }),
         };

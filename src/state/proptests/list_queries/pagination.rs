@@ -17,7 +17,8 @@ pub(super) struct PagedScan {
 }
 
 impl ModelChecker {
-    /// Returns the model's matching keys after `after`.
+    /// Returns the task keys that a list query should return according to the reference model:
+    /// those that match `filter` and sort after `after`.
     fn expected(&self, filter: &TaskFilter, after: Option<&Key>) -> Vec<Key> {
         let matching = self.model.iter().filter(|(key, known)| {
             after.is_none_or(|after| *key > after) && known.matches_filter(key, filter)
@@ -101,7 +102,8 @@ impl ModelChecker {
         }
     }
 
-    /// Asserts that an uninterrupted scan returns exactly the model's list.
+    /// Pages through the whole task list with no changes between pages, and asserts that the result
+    /// equals the reference model's.
     pub(super) fn check_full_scan(&mut self, seed: &FilterSeed, limit: usize) {
         let filter = seed.filter(self.now);
         let (mut seen, mut after) = (Vec::new(), None);
@@ -119,7 +121,8 @@ impl ModelChecker {
         }
     }
 
-    /// Removes from `required` the tasks that were purged or no longer match the scan's filter.
+    /// Updates the set of tasks that the current paginated scan must return, by removing those that
+    /// were purged or no longer match its filter.
     pub(super) fn update_required(&mut self) {
         if let Some(scan) = &mut self.scan {
             let model = &self.model;

@@ -10,8 +10,8 @@ use crate::model::Key;
 const BITS_PER_ID: u64 = 10;
 /// Bits probed per id. Seven is optimal for ten bits, but five is cheaper and almost as accurate.
 const PROBES: u64 = 5;
-/// Minimum capacity, which takes 1.25 MiB. Small in tests, which create thousands of stores and
-/// must exercise growth.
+/// Minimum number of task ids that the filter is sized for; such a filter takes 1.25 MiB. Small in
+/// tests, which create thousands of stores and must make the filter grow.
 const IDS_MIN: u64 = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 
 /// A Bloom filter that supports concurrent inserts and look-ups.
@@ -22,8 +22,8 @@ pub(super) struct BloomFilter {
 }
 
 impl BloomFilter {
-    /// Creates a filter for 1.5 times `ids`, so that rebuilds read each id at most three times on
-    /// average as the store grows.
+    /// Creates a filter with capacity for 1.5 times `ids` task ids. A full filter is rebuilt by
+    /// reading every id, and this headroom limits the rebuilds to three reads per id on average.
     pub(super) fn for_ids(ids: u64) -> BloomFilter {
         let capacity = (ids + ids / 2).max(IDS_MIN);
         let words = (capacity * BITS_PER_ID).div_ceil(64);

@@ -6,10 +6,11 @@
 use redb::{CursorError, Key, Table, Value};
 use std::ops::Bound;
 
-/// Minimum number of adjacent rows for which a cursor is worthwhile. After fewer, rows are inserted
-/// individually.
+/// Inserting through a cursor pays off only if at least this many rows go into the same gap between
+/// existing keys. If fewer did, the following rows are inserted one by one.
 const RUN_MIN: usize = 16;
-/// Maximum number of individual inserts before trying the cursor again.
+/// Maximum number of rows inserted one by one before trying the faster, cursor-based insertion
+/// again.
 const SINGLE_INSERTS_MAX: usize = 1_024;
 
 /// Inserts rows whose keys are strictly ascending. `key` and `value` convert them to the table's

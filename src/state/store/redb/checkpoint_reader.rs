@@ -13,8 +13,8 @@ use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
 use crate::state::records::task_record::Record;
 use crate::state::store::{CheckpointMeta, StoreImage, StoreResult};
 
-/// A read view that keeps the database open, so that an outgoing snapshot survives when the store
-/// is replaced by an incoming one.
+/// A read-only view of one checkpoint. It keeps the database open, so that a snapshot being sent
+/// from it stays readable even if this node installs a received snapshot meanwhile.
 pub(super) struct RedbImage {
     pub(super) view: ReadView,
     pub(super) blocks: Option<BlockChecker>,

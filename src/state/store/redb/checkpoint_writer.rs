@@ -14,7 +14,7 @@ use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Row, Seq, Time};
 use crate::state::records::CompletionMark;
 use crate::state::records::archived_task::{ArchiveSize, removal_limit};
-use crate::state::records::change_layer::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::task_record::{Record, truncate_history};
 use crate::state::store::{CheckpointMeta, CheckpointWriter, StoreFault, StoreResult};
 
@@ -26,8 +26,8 @@ pub(super) struct RedbWriter {
 
 impl CheckpointWriter for RedbWriter {
     fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()> {
-        // Add keys to the Bloom filter before the file, so that a concurrent reader gets at worst a
-        // false positive.
+        // Add the new task keys to the Bloom filter before writing them to the file, so that a
+        // concurrent reader gets at worst a false positive.
         layer
             .ids
             .by_key()
@@ -70,7 +70,8 @@ fn live_tasks(layer: &Layer) -> impl Iterator<Item = (u64, &Record, &TaskDelta)>
     deltas.filter_map(|(seq, delta)| Some((seq.0, &**delta.record.as_ref()?, delta)))
 }
 
-/// Returns the stored tasks that the changes in `layer` purge.
+/// Returns the sequence numbers of the tasks that are in the store but have been purged according
+/// to the buffered changes in `layer`.
 fn purged_tasks(layer: &Layer) -> impl Iterator<Item = u64> {
     let is_purged = |delta: &TaskDelta| delta.record.is_none() && delta.old_index.is_some();
     let deltas = layer
@@ -110,7 +111,8 @@ fn write_labels(table: &mut Table<(u128, &[u8]), u64>, layer: &Layer) -> WriteRe
     Ok(())
 }
 
-/// Moves tasks between the waiting, finished and open indexes. Sorted writes touch fewer pages.
+/// Updates the store's indexes of waiting, finished and in-flight tasks from the buffered changes
+/// in `layer`. Writes in sorted order, which touches fewer pages.
 fn write_stage_indexes(txn: &WriteTransaction, layer: &Layer) -> WriteResult {
     let mut moves: Vec<(Seq, Option<IndexEntry>, Option<IndexEntry>)> = Vec::new();
     for (

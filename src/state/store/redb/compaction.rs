@@ -15,13 +15,14 @@ use crate::state::store::StoreResult;
 
 /// Smaller files are never compacted.
 const MIN_FILE_BYTES: u64 = 8 << 20;
-/// Maximum number of rows to compact, which takes a few tens of milliseconds.
+/// A store with more rows than this is not compacted. Compacting this many blocks the state machine
+/// for a few tens of milliseconds.
 const ROWS_MAX: u64 = 10_000;
 /// Compact only if at most 1/N of the file is in use.
 const MAX_USED_DIVISOR: u64 = 4;
 /// Compact only if at most 1/N of the disk is free.
 const LOW_SPACE_DIVISOR: u64 = 5;
-/// Free space that compaction may need before it releases any.
+/// Minimum free disk space for compaction, which may grow the file before shrinking it.
 const MIN_FREE_BYTES: u64 = 2 << 20;
 
 impl RedbStore {
@@ -34,7 +35,8 @@ impl RedbStore {
         if !worthwhile || Arc::strong_count(&self.db) > 1 {
             return Ok(());
         }
-        // An open read transaction would block compaction. The caller opens a new one.
+        // Close the store's read transaction by swapping in an empty view, because an open one
+        // would block compaction. The caller opens a new one.
         self.view = empty_view()?;
         match Arc::get_mut(&mut self.db) {
             Some(db) => compact(db),
@@ -63,7 +65,8 @@ pub(super) fn should_compact(db: &Database, blocks: &BlockChecker) -> StoreResul
 pub(super) fn compact(db: &mut GuardedDatabase) -> StoreResult<()> {
     match db.get_mut().compact() {
         Err(CompactionError::Storage(e)) => Err(read_error(e)),
-        // A reader is active; a later checkpoint tries again.
+        // Either compaction succeeded, or an active reader prevented it. That is not an error,
+        // because a later checkpoint tries again.
         _ => Ok(()),
     }
 }

@@ -1,4 +1,5 @@
-//! The integrity checks that a scrub runs on each row and on the totals, and the resulting report.
+//! The checks that a scrub (a full integrity check of the store) runs on each row and on the
+//! totals, and the resulting report.
 
 use redb::{ReadableTable, ReadableTableMetadata};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,7 @@ use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Row, Schedule, Seq, Time};
 use crate::state::records::CompletionMark;
 use crate::state::records::archived_task::ArchiveSize;
-use crate::state::records::change_layer::IndexEntry;
+use crate::state::records::changes_between_checkpoints::IndexEntry;
 use crate::state::records::label_index::{LabelHash, labels};
 use crate::state::records::schedule_hash::{is_intact, schedule_hash};
 use crate::state::records::state_hash::StateHash;
@@ -20,7 +21,8 @@ use crate::state::store::{CheckpointMeta, StoreResult};
 
 /// Maximum number of problems listed individually.
 const FINDINGS_MAX: usize = 1_000;
-/// Approximate cost of checking one history row, in bytes read.
+/// Checking one task history event is counted as reading about this many bytes, to pace the
+/// integrity check.
 const ROW_BYTES: usize = 128;
 
 /// The result of verifying a store.
@@ -44,7 +46,8 @@ impl VerifyReport {
     }
 }
 
-/// Checks rows and accumulates the totals that the indexes and the checkpoint must match.
+/// Checks each stored row for corruption, and keeps running totals. At the end, these must match
+/// the index sizes and the counts and hash saved with the checkpoint.
 #[derive(Default)]
 pub(super) struct IntegrityChecker {
     pub(super) report: VerifyReport,
@@ -290,7 +293,8 @@ impl IntegrityChecker {
     fn find_orphans(&mut self, view: &ReadView) -> StoreResult<()> {
         let record = |seq: u64| -> StoreResult<Option<Record>> {
             let row = view.tasks.get(seq).map_err(read_error)?;
-            // An undecodable record has already been reported.
+            // Treat an undecodable task record as missing. An earlier check has already reported
+            // it.
             Ok(row.and_then(|row| decode_checked::<Record>("", row.value()).ok()))
         };
         let index_entry = |seq: u64| Ok(record(seq)?.map(|record| IndexEntry::of(&record.task)));

@@ -44,15 +44,16 @@ pub use self::integrity_checks::VerifyReport;
 pub use self::offline_verify::verify_store;
 pub use self::scrub::StoreScrub;
 
-/// Files up to this size get a full page check, including redb's own metadata, when they are
-/// opened. That takes a quarter of a second. For larger files only `log verify` checks pages; rows
-/// are still checked on read and by the scrub.
+/// When a store file of at most this size is opened, every page is verified, including redb's own
+/// metadata. That takes up to a quarter of a second. The pages of a larger file are verified only
+/// by the `log verify` command, but its rows are still checked on every read and by the background
+/// scrub.
 const CHECK_ON_OPEN_MAX_BYTES: u64 = 256 << 20;
 
 /// A store in a redb database, with a Bloom filter over its keys.
 pub struct RedbStore {
     db: Arc<GuardedDatabase>,
-    /// The underlying file, or `None` on a simulated disk.
+    /// Verifies the block checksums of the underlying file. `None` on a simulated disk.
     blocks: Option<BlockChecker>,
     view: ReadView,
     bloom: Arc<BloomFilter>,
@@ -166,12 +167,14 @@ impl RedbStore {
         };
         let fill = move || {
             if let Err(e) = catch_corruption(READING, fill) {
-                // Look-ups fall back to the table, where the error reaches the caller.
+                // Only log the error. Without the Bloom filter, look-ups read the table directly,
+                // and report any read error to their caller.
                 tracing::warn!("cannot fill the Bloom filter: {e}");
             }
         };
         if self.blocks.is_none() {
-            // A simulation is single-threaded and its stores are small.
+            // In a simulation, fill the filter on this thread: simulations are single-threaded, and
+            // their stores are small.
             fill();
             return Ok(());
         }

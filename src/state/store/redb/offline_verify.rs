@@ -38,8 +38,8 @@ pub fn verify_store(path: &Path) -> StoreResult<VerifyReport> {
     Ok(report)
 }
 
-/// Runs a scrub to completion. Read errors become findings, because corrupt pages may make rows
-/// unreadable.
+/// Runs a scrub (a full integrity check of the store) to completion. A read error is listed as a
+/// problem in the report instead of being returned, because corrupt pages may make rows unreadable.
 fn run_scrub(db: Arc<GuardedDatabase>, blocks: Option<BlockChecker>) -> VerifyReport {
     let failed = |message: String| VerifyReport {
         findings: vec![message],
@@ -329,7 +329,7 @@ mod tests {
             ids.insert((&*key, 9), 1_000).unwrap();
         });
         assert!(output.contains("`past-ids` has 2 rows"), "{output}");
-        // Remove the entry together with its index entry.
+        // Remove the archived task together with its entry in the archive's key index.
         let output = findings_after(&|txn| {
             let mut past = txn.open_table(ARCHIVE).unwrap();
             assert!(past.remove(place).unwrap().is_some());
@@ -427,8 +427,8 @@ mod tests {
                 Err(_) => true,
             }
         });
-        // Expect at least two detections: one in the task record and one in the id index. Any other
-        // flipped offsets are in freed pages.
+        // At least two of the bit flips must be detected: the one in the task record and the one in
+        // the id index. Any others hit freed pages, which are not checked.
         assert!(caught.count() >= 2, "{offsets:?}");
     }
 }

@@ -125,7 +125,8 @@ impl ReadView {
             .collect()
     }
 
-    /// Returns the archived task at an indexed position. A missing entry is an error.
+    /// Returns the archived task that finished at `at` and has the sequence number `seq`. The
+    /// caller found it in an index, so it is an error if it is missing.
     pub(super) fn archived_task(&self, at: Time, seq: Seq) -> StoreResult<ArchiveEntry> {
         let row = self.archive.get((at.0, seq.0)).map_err(read_error)?;
         let missing = || StoreFault(format!("archived task {} is not in the store", seq.0));
@@ -151,7 +152,8 @@ impl ReadView {
 /// An undecoded row of the archive table.
 pub(super) type ArchiveRow = (Time, Seq, redb::AccessGuard<'static, &'static [u8]>);
 
-/// Decodes an archived task and checks that it belongs at the position (`at`, `seq`).
+/// Decodes an archived task, and checks that its finish time and sequence number are `at` and
+/// `seq`, under which it was stored.
 pub(super) fn decode_archived(at: Time, seq: Seq, bytes: &[u8]) -> StoreResult<ArchiveEntry> {
     let (archived, rows): ArchiveEntry =
         decode_checked(&format!("archived task {}", seq.0), bytes)?;

@@ -20,10 +20,11 @@ use crate::log::{BLOCK_BYTES, BlockChecker, GuardedDatabase, LogScrubStep};
 use crate::model::Seq;
 use crate::state::store::StoreResult;
 
-/// Approximate cost of checking a row's index entries, in bytes read.
+/// Checking a row's index entries is counted as reading about this many bytes, to pace the
+/// integrity check.
 const LOOKUP_BYTES: usize = 256;
 
-/// A scrub in progress.
+/// The state of a scrub: an incremental integrity check of the whole store.
 pub struct StoreScrub {
     view: ReadView,
     // Keeps the file open even if an incoming snapshot replaces it.
@@ -41,7 +42,7 @@ enum StoreScrubPhase {
     Marks(Vec<u8>),
     /// Checking schedules, after this id.
     Schedules(String),
-    /// Checking archived tasks, after this position.
+    /// Checking archived tasks, continuing after this (finish time, sequence number).
     Archive(Option<(u64, u64)>),
     Totals,
     /// Checking file blocks, from this block number.

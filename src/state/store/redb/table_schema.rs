@@ -8,13 +8,14 @@ use crate::state::store::StoreFault;
 
 /// Sequence number → task record.
 pub(super) const TASKS: TableDefinition<u64, &[u8]> = TableDefinition::new("tasks");
-/// `app`, a zero byte, `id` → sequence number. Zero sorts before every allowed character, so keys
-/// sort by (app, id).
+/// Maps a task's key to its sequence number. The key is encoded as `app`, a zero byte, then `id`.
+/// Zero sorts before every allowed character, so keys sort by (app, id).
 pub(super) const IDS: TableDefinition<&[u8], u64> = TableDefinition::new("ids");
-/// (label hash, key as in [`IDS`]) → sequence number.
+/// The label index: maps (label hash, task key) to the task's sequence number. The task key is
+/// encoded as in [`IDS`].
 pub(super) const LABELS: TableDefinition<(u128, &[u8]), u64> = TableDefinition::new("labels");
-/// Waiting tasks by (due time, sequence number). Can be read in batches however many tasks share a
-/// due time.
+/// Waiting tasks by (due time, sequence number). Each task has its own row, so that even many tasks
+/// with the same due time can be read in batches.
 pub(super) const WAITING: TableDefinition<(u64, u64), ()> = TableDefinition::new("far");
 pub(super) const OPEN: TableDefinition<u64, ()> = TableDefinition::new("open");
 /// Finished tasks by (retention class, finish time, sequence number).
@@ -23,7 +24,8 @@ pub(super) const FINISHED: TableDefinition<(u8, u64, u64), ()> = TableDefinition
 pub(super) const HISTORY: TableDefinition<(u64, u32), &[u8]> = TableDefinition::new("history");
 /// (finish time, sequence number) → archived task with its history.
 pub(super) const ARCHIVE: TableDefinition<(u64, u64), &[u8]> = TableDefinition::new("past");
-/// (key as in `IDS`, sequence number) → finish time of an archived task.
+/// Maps an archived task's (key, sequence number) to its finish time. The task key is encoded as in
+/// `IDS`.
 pub(super) const ARCHIVE_IDS: TableDefinition<(&[u8], u64), u64> = TableDefinition::new("past-ids");
 pub(super) const MARKS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("marks");
 pub(super) const SCHEDULES: TableDefinition<&str, &[u8]> = TableDefinition::new("schedules");
@@ -35,7 +37,8 @@ pub(super) const CHECKPOINT_META: &str = "saved";
 /// Key in [`META`] for the size of the archive.
 pub(super) const ARCHIVE_SIZE: &str = "past-size";
 
-/// Recovery advice for corruption errors. The other nodes hold the same data.
+/// Recovery advice for the operator, appended to corruption errors. It relies on the other nodes of
+/// a cluster holding the same data.
 pub(super) const RECOVERY_HINT: &str = "move state/state.redb aside and try again, which rebuilds it if the \
      log reaches back far enough. Otherwise replace this node: add one with a new id and an empty \
      directory, or, if it is the only node, run `horolog backup restore`";

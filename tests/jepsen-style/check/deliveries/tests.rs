@@ -1,4 +1,4 @@
-//! Runs that the delivery checker must accept or reject.
+//! Unit tests of the delivery checker, using constructed histories that it must accept or reject.
 
 use super::super::sample_run_builder::{
     RunBuilder, at, fence, ms, outcome, submit, task, task_event, us,

@@ -14,12 +14,13 @@ mod sequential_spec;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashSet};
 
-use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::load_recorded_run::{Completion, Op, RecordedRun, TaskKey};
 use super::{Findings, Verdict, schedules};
 use sequential_spec::{PossibleStates, Step, stage_names};
 
 const NAME: &str = "linearizability";
-/// Maximum number of search states for one task.
+/// The linearizability search gives up on a task, and reports it as undecided, after visiting this
+/// many states.
 const MAX_STATES: usize = 200_000;
 /// The result of searching for a linearization.
 enum SearchResult {
@@ -151,8 +152,9 @@ pub fn check(run: &RecordedRun) -> Verdict {
             content,
         };
         if op.f == "submit" && op.is_ok() && op.status() == 200 {
-            // The receiving node may have forwarded the submit to the leader twice, after losing
-            // the first response. The existing task may thus stem from this very operation.
+            // A response saying that the task already exists may refer to the task that this same
+            // submit created: the receiving node may have forwarded it to the leader twice, after
+            // losing the first response.
             steps.push(Step {
                 response: &Value::Null,
                 end: Completion::Unknown,
@@ -173,7 +175,8 @@ pub fn check(run: &RecordedRun) -> Verdict {
     }
     let tasks = by_key.len();
     for ((app, id), mut steps) in by_key {
-        // Only 4xx rejections reveal anything about the task's state.
+        // Drop rejected operations unless their status is 4xx, because other errors reveal nothing
+        // about the task's state.
         steps.retain(|step| {
             step.end != Completion::Fail
                 || (400..500).contains(&step.response["status"].as_u64().unwrap_or(0))
@@ -250,8 +253,9 @@ fn add_listing_reads<'a>(run: &'a RecordedRun, by_key: &mut BTreeMap<TaskKey, Ve
     }
 }
 
-/// Adds a bulk operation, with an unknown outcome, to every task of its application that ever had
-/// the filter's labels.
+/// Adds a bulk operation to the history of every task that it could have matched: each task of its
+/// application that ever had the filter's labels. Whether it affected the task is treated as
+/// unknown.
 fn add_bulk_steps<'a>(op: &'a Op, by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>) {
     let filter = &op.request["filter"];
     let app = filter["app"].as_str().or(op.app.as_deref());
@@ -314,7 +318,8 @@ mod tests {
             );
         });
         later.passes(NAME);
-        // Once observed, the cancel cannot be undone.
+        // Once a read has shown the task as cancelled, a later read that shows it as not cancelled
+        // is a violation.
         let undone = RunBuilder::valid_with(|b| {
             b.op("cancel", "d", json!({}), 3_600, "unknown", json!(null));
             b.op(

@@ -4,15 +4,15 @@
 use serde_json::Value;
 
 use super::super::json_helpers::{duration_ms, timestamp_ms};
+use super::super::load_recorded_run::{Completion, Op};
 use super::super::model::{STAGES, transition};
-use super::super::recorded_run::{Completion, Op};
 
-/// How long before its due time a task can be triggered: the leader triggers 250 ms ahead, and
-/// twice 500 ms of clock skew can go undetected.
+/// How long before its due time a task may already be in the `triggered` stage. The leader triggers
+/// tasks 250 ms early, and two clocks may each be off by an undetected 500 ms.
 const MAX_TRIGGER_LEAD_US: u64 = 1_250_000;
 
-/// A bit set of stages, indexed like [`STAGES`]. The next higher bit means that the task does not
-/// exist.
+/// A set of task stages: bit `i` stands for [`STAGES`]`[i]`. One further bit, above these, stands
+/// for "the task does not exist".
 type StageSet = u16;
 const ABSENT: StageSet = 1 << STAGES.len();
 
@@ -93,7 +93,8 @@ impl PossibleStates {
         (self.stages != 0).then_some(self)
     }
 
-    /// Narrows the state to match a response; `None` if they contradict each other.
+    /// Keeps only the task states that are consistent with an API response. Returns `None` if there
+    /// are none.
     fn narrow_to(mut self, response: &Value) -> Option<PossibleStates> {
         if let Some(stage) = response["stage"].as_str() {
             self.stages &= stage_set(&[stage]);
@@ -122,8 +123,8 @@ pub struct Step<'a> {
     pub op: &'a Op,
     /// The part of the request that applies to this task.
     pub request: &'a Value,
-    /// The kind of operation (`f` as in Jepsen). `bulk` and `list` are translated to single-task
-    /// kinds.
+    /// The kind of operation, called `f` as in Jepsen. Bulk operations and listings appear here as
+    /// the equivalent operation on a single task.
     pub f: &'a str,
     pub response: &'a Value,
     pub end: Completion,
@@ -164,8 +165,8 @@ impl Step<'_> {
         match (status, self.f) {
             (404, _) => (!state.exists()).then_some(state),
             (409, "submit") => (state.exists() && state.content != self.content).then_some(state),
-            // A triggered attempt may already have started, before the log records that, and then
-            // cannot be withdrawn.
+            // A cancel or change may also get 409 while the task is still `triggered`: its delivery
+            // may have started before the log records that, and can then no longer be stopped.
             (409, "cancel" | "change") => state.retain_stages(|stage| {
                 let to = transition(self.f, stage);
                 stage != "absent" && (to == "-" || to.starts_with("withdraw"))
@@ -190,15 +191,16 @@ impl Step<'_> {
         if state.exists() {
             let known = !(created && self.end == Completion::Ok) && state.content == self.content;
             return match (self.end, known) {
-                // The response has the index of the repeated submit, which may be later than the
-                // task's last change.
+                // The response to a duplicate submit carries that submit's own log index, which may
+                // be later than the task's last change.
                 (Completion::Ok, true) => {
                     let index = state.index;
                     let observed = self.observe(PossibleStates { index: 0, ..state })?;
                     Some(PossibleStates { index, ..observed })
                 }
                 (Completion::Ok, false) => None,
-                // A repeated submit changes nothing, whatever its lost response was.
+                // The task already exists, so this submit changes nothing, whatever its unknown
+                // response was.
                 _ => Some(state),
             };
         }
@@ -228,7 +230,8 @@ impl Step<'_> {
         }
     }
 
-    /// Applies the transition table's row for `verb` to every possible stage.
+    /// Maps each stage that the task may be in to the stage that the operation `verb` leads to,
+    /// according to the transition table.
     fn apply_transition(&self, state: PossibleStates, verb: &str) -> Option<PossibleStates> {
         let again = self.request["again"] == true;
         let mut to = 0;
@@ -270,7 +273,8 @@ impl Step<'_> {
         if state.stages & stage_set(&["done", "dead", "cancelled"]) != 0 {
             state.due_ms = (0, false);
         }
-        // With `wait`, the response shows the task's eventual state.
+        // Do not compare the state with the response: with `wait`, the response shows the task as
+        // it was later, not right after this operation.
         self.apply_transition(state, "run")
     }
 

@@ -7,7 +7,8 @@ use super::{Attempt, AttemptEnding, EntryInfo, Model, earliest};
 
 /// Maximum number of tasks that one `Trigger` event processes.
 const TRIGGER_MAX: u64 = 8_192;
-/// How long after a delivery's timeout the attempt fails for lack of an outcome.
+/// If no outcome is reported within a delivery's timeout plus this grace period, the attempt counts
+/// as failed.
 pub(super) const OUTCOME_GRACE_MS: u64 = 30_000;
 /// How far ahead of the leader's clock a time reported by another node may be.
 const MAX_CLOCK_LEAD_MS: u64 = 1_000;
@@ -30,8 +31,9 @@ impl Model {
                 self.trigger_attempt(at, *seq, "triggered", *instant);
             }
         }
-        // If the batch limit left due tasks behind, all tasks are processed only up to the
-        // millisecond before the last triggered one.
+        // Compute the time up to which all due tasks have been triggered. If the batch limit was
+        // hit, that is one millisecond before the last triggered task, because others may be due in
+        // the same millisecond.
         let reached = match (more, due.last()) {
             (false, _) => until,
             (true, Some((instant, _))) => instant.saturating_sub(1),
@@ -40,8 +42,8 @@ impl Model {
         self.triggered_until = self.triggered_until.max(reached);
     }
 
-    /// Returns the attempt that a node reports on. Records a violation if the log never triggered
-    /// it.
+    /// Finds the attempt, by task sequence number and fencing token, whose start or outcome a node
+    /// reports. Records a violation if the log never triggered that attempt.
     fn reported_attempt(
         &mut self,
         at: EntryInfo,
@@ -140,7 +142,8 @@ impl Model {
         };
         attempt.reported = Some(report);
         let attempt = attempt.clone();
-        // The lease checker decides whether a worker started early.
+        // Check that the attempt did not start early. Attempts of queue tasks are skipped here,
+        // because the checker of worker leases covers them.
         if !expired && !attempt.queued {
             self.check_not_early(
                 at,
@@ -159,7 +162,7 @@ impl Model {
             ));
         }
         if !self.is_open_attempt(seq, fence) {
-            return; // A stale outcome is recorded but changes nothing.
+            return; // The attempt is no longer the task's current one, so its outcome is recorded but does not change the task.
         }
         match kind {
             "accepted" => {
@@ -237,7 +240,8 @@ impl Model {
         self.run_ended(at, seq, stage);
     }
 
-    /// Records how the task's open attempt ended, if it has one.
+    /// Records `ending` as the way in which the task's unfinished attempt ended. Does nothing if
+    /// there is no such attempt.
     pub(super) fn close(&mut self, seq: u64, ending: AttemptEnding) {
         let task = &self.tasks[&seq];
         let open = matches!(task.stage, "triggered" | "running" | "accepted");
@@ -264,7 +268,7 @@ impl Model {
         let fence = (epoch << 32) | attempt;
         self.edit(at, seq, |task| {
             if task.is_final() {
-                task.due = instant; // A finished task starts a new series of attempts.
+                task.due = instant; // Running a finished task again resets its due time and its count of attempts.
                 task.tries = 0;
             }
             task.stage = "triggered";

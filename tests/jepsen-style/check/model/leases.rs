@@ -5,15 +5,17 @@ use serde_json::Value;
 use super::attempts::OUTCOME_GRACE_MS;
 use super::{EntryInfo, Model, parse_attempt_list};
 
-/// A lease that the log granted.
+/// A worker's lease on a queue task, as granted in the Raft log.
 #[derive(Clone, Debug)]
 pub struct Lease {
     pub index: u64,
     pub worker: String,
     pub queue: String,
-    /// Number of running tasks in the queue, including this one.
+    /// Number of tasks in the queue that were running when this lease was granted, including the
+    /// leased task.
     pub in_queue: u64,
-    /// Number of those running tasks that have the same concurrency key.
+    /// Number of tasks in the queue with the leased task's fairness key that were running when
+    /// this lease was granted.
     pub in_key: u64,
 }
 

@@ -10,8 +10,8 @@
 //! started or was withdrawn. Such errors are collected in [`Model::violations`].
 
 mod attempts;
-mod client_events;
-mod consumer_partitions;
+mod client_task_operations;
+mod consumer_shard_sets;
 mod leases;
 mod schedules;
 mod transition_table;
@@ -19,16 +19,17 @@ mod transition_table;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::expected_retry_policy::TaskPolicy;
 use super::json_helpers::timestamp_ms;
-use super::recorded_run::{TaskKey, TaskVersion};
-use super::retry_policy::TaskPolicy;
-pub use consumer_partitions::{Popped, ShardSets};
+use super::load_recorded_run::{TaskKey, TaskVersion};
+pub use consumer_shard_sets::{Popped, ShardSets};
 pub use schedules::{RunHistoryEntry, Schedule};
 pub use transition_table::{STAGES, transition};
 
 /// Number of shards in a cluster.
 const SHARDS: u64 = 64;
-/// Maximum number of records of each kind that one `Retire` event purges.
+/// Maximum number of items that one `Retire` (purge) event removes. The limit applies separately to
+/// dead tasks, other finished tasks, and completions reported for tasks that were never submitted.
 const RETIRE_MAX: u64 = 4_096;
 
 /// How an attempt ended, according to the log.
@@ -40,13 +41,16 @@ pub enum AttemptEnding {
     Done,
     Failed,
     Expired,
-    /// The outcome, or the completion of an accepted attempt, did not arrive in time.
+    /// The attempt timed out: either its outcome was not reported in time, or the receiver
+    /// responded with 202 and did not complete the task in time.
     Deadline,
-    /// The attempt was dispatched again, because its node lost the attempt or the task's shard.
+    /// The attempt was replaced by a new one, because its node lost track of it or no longer owns
+    /// the task's shard.
     Redispatched,
     /// The task was cancelled or changed before the attempt started.
     Withdrawn,
-    /// A later run of the schedule replaced it. A delivery in flight is not interrupted.
+    /// The task was a schedule run, and was cancelled in favour of a later run of the same
+    /// schedule. A delivery in flight is not interrupted.
     Replaced,
     /// A client reported the task's result through the API.
     Completed,
@@ -69,8 +73,9 @@ pub struct Attempt {
     /// Whether the attempt waits in a queue for a worker instead of being delivered.
     pub queued: bool,
     pub ending: AttemptEnding,
-    /// The reported outcome, even if stale: its log index, HTTP status, and milliseconds queued for
-    /// the target.
+    /// The outcome that a node reported for this attempt, even if it came too late to affect the
+    /// task: (log index of the report, HTTP status, milliseconds that the attempt waited for its
+    /// turn at the target).
     pub reported: Option<(u64, u64, u64)>,
 }
 
@@ -89,7 +94,8 @@ pub struct ModelTask {
     tries: u64,
     version: u64,
     pub index: u64,
-    /// The `when` and `spec` of the first submit, for comparison with repeated submits.
+    /// The due time (`when`) and definition (`spec`) from the task's first submit. They tell
+    /// whether a later submit is a duplicate or a conflict.
     content: (Value, Value),
     policy: TaskPolicy,
 }
@@ -132,8 +138,9 @@ pub struct ModelResult {
     pub task: Option<TaskVersion>,
     /// Whether the event changed the task.
     pub changed: bool,
-    /// Whether the shard's owner must first withdraw a dispatched attempt. The request is then
-    /// logged again, and the client sees only the second result.
+    /// Whether the request can take effect only after the node that is to deliver the task has
+    /// withdrawn its pending attempt. The request is then written to the log a second time, and the
+    /// client sees only that second result.
     pub needs_withdrawal: bool,
 }
 
@@ -171,12 +178,15 @@ pub struct Model {
     pub leases: BTreeMap<(TaskKey, u64), leases::Lease>,
     /// Results of client events, by log index and task.
     pub results: BTreeMap<(u64, TaskKey), Vec<ModelResult>>,
-    /// The tasks and operations for which the owner was asked to withdraw an attempt.
+    /// Each task and operation (such as `cancel`) for which the node that was to deliver the task
+    /// was asked to withdraw its pending attempt.
     pub withdrawal_requests: BTreeSet<(TaskKey, &'static str)>,
     pub schedules: BTreeMap<String, Schedule>,
-    /// The version of each named metadata entry, such as a calendar.
+    /// The current version number of each named metadata entry, such as a calendar. Writes are
+    /// compare-and-swap on this number.
     metadata_versions: BTreeMap<String, u64>,
-    /// The schedule of each unfinished run, by task sequence number.
+    /// Maps the sequence number of each unfinished task that a schedule created to that schedule's
+    /// id.
     runs: BTreeMap<u64, String>,
     /// Every task that a schedule created.
     pub schedule_runs: BTreeSet<TaskKey>,
@@ -189,7 +199,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// Applies one exported event.
+    /// Applies one event from the exported Raft log to the reference model.
     pub fn apply(&mut self, kind: &str, at: EntryInfo, event: &Value) {
         match kind {
             "submit" | "cancel" | "change" | "run" | "complete" => {
@@ -199,7 +209,7 @@ impl Model {
             "started" => self.started(at, event),
             "accepted" | "done" | "failed" => self.apply_outcome(kind, at, event),
             "lease" => self.lease(at, event),
-            // Progress is added to the task's history and does not change its state.
+            // A progress report is only added to the task's history, so the model ignores it.
             "progress" => {}
             "assign" => self.assign(at, event),
             "again" => self.redispatch_lost(at, event),
@@ -219,8 +229,8 @@ impl Model {
             "keepmemo" => self.write_metadata(at, event),
             // The feature level determines which events and rules apply to later entries.
             "raise" => self.level = self.level.max(event["level"].as_u64().unwrap_or(0)),
-            // A repair event counts as a violation, because it proves that the state was wrong
-            // before.
+            // A `mend` event repairs the state machine. It counts as a violation, because it proves
+            // that the state was wrong before.
             "mend" => self.violations.push(format!(
                 "index {}: the state was repaired: {}",
                 at.index, event["repairs"]
@@ -254,15 +264,13 @@ impl Model {
             .rfind(|version| version.index <= index)
     }
 
-    // Ownership and retention.
-
     fn assign(&mut self, at: EntryInfo, event: &Value) {
         self.epoch += 1;
         let shards = event["shards"].as_array().into_iter().flatten();
         let shards: BTreeSet<u64> = shards.filter_map(Value::as_u64).collect();
-        // Redispatch the former owner's unfinished attempts, except those that the event lists in
-        // `kept` as continuing there. Attempts that continue on an even earlier owner are not
-        // redispatched either.
+        // The shard has a new owner, so dispatch the former owner's unfinished attempts again. Skip
+        // those that are still running on a previous owner: the ones in this event's `kept` list,
+        // and any kept by an earlier change of owner.
         let kept = parse_attempt_list(&event["kept"]);
         let former_owner =
             |task: &ModelTask| self.owners.get(&shard(&task.key)).copied().unwrap_or(0);
@@ -291,8 +299,8 @@ impl Model {
         self.redispatch(at, lost);
     }
 
-    /// Replaces the open attempts of `tasks`. One that had not started keeps its time; a running
-    /// one restarts immediately.
+    /// Ends the unfinished attempt of each of `tasks` and triggers a new one. The new attempt keeps
+    /// the planned start time if the old one had not started, and is due immediately otherwise.
     fn redispatch(&mut self, at: EntryInfo, tasks: Vec<u64>) {
         for seq in tasks {
             let task = &self.tasks[&seq];
@@ -369,7 +377,8 @@ impl Model {
     }
 }
 
-/// Returns up to `max` of the earliest `(time, seq)` entries at or before `until`.
+/// Returns the first `max` or fewer `(time, task sequence number)` pairs in `set` whose time is at
+/// or before `until`.
 fn earliest(set: &BTreeSet<(u64, u64)>, until: u64, max: usize) -> Vec<(u64, u64)> {
     set.range(..=(until, u64::MAX)).take(max).copied().collect()
 }

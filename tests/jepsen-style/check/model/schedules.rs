@@ -1,5 +1,5 @@
 //! Reference model of schedules, written from docs/schedules.md: their versions, and the outcome of
-//! each occurrence that the planner proposes. `../schedule_occurrences.rs` computes which
+//! each occurrence that the planner proposes. `../expected_occurrences.rs` computes which
 //! occurrences there should be.
 
 mod calendars;
@@ -8,9 +8,9 @@ mod unstarted_runs;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
+use super::super::expected_retry_policy::TaskPolicy;
 use super::super::json_helpers::{duration_ms, timestamp_ms};
-use super::super::recorded_run::TaskKey;
-use super::super::retry_policy::TaskPolicy;
+use super::super::load_recorded_run::TaskKey;
 use super::{AttemptEnding, EntryInfo, Model, ModelTask};
 
 /// An occurrence is late if its task is created more than this after its planned time.
@@ -18,7 +18,7 @@ const LATE_MS: u64 = 1_000;
 const MISFIRE_MS: u64 = 60_000;
 /// Maximum number of queued occurrences per schedule, regardless of its settings.
 const QUEUED_MAX: usize = 1_000;
-/// Maximum number of queued occurrences that one entry starts.
+/// Maximum number of a schedule's queued occurrences that are started while applying one log entry.
 const START_BATCH_MAX: usize = 64;
 
 /// A run history entry: an occurrence and its outcome.
@@ -34,7 +34,8 @@ pub struct RunHistoryEntry {
     pub index: u64,
     /// Time of that log entry, in milliseconds.
     pub decided: u64,
-    /// Whether the occurrence waited for an earlier run or was part of a catch-up.
+    /// Whether the occurrence's start was deferred, either until an earlier run finished or because
+    /// it was missed in an outage and caught up later.
     pub waited: bool,
     pub key: TaskKey,
     /// The time and stage at which the run's task first finished.
@@ -51,7 +52,8 @@ pub struct ScheduleVersion {
     runs: u64,
 }
 
-/// An occurrence that may become a run.
+/// One time at which a schedule is due. Depending on the schedule's policies, it either creates a
+/// task (a run) or is skipped.
 #[derive(Clone, Debug)]
 struct Occurrence {
     version: u64,
@@ -67,7 +69,7 @@ pub struct Schedule {
     id: String,
     created_index: u64,
     pub versions: Vec<ScheduleVersion>,
-    /// The time up to which occurrences have been planned.
+    /// All of the schedule's occurrences up to this time have been processed.
     pub planned_until: u64,
     paused: Option<u64>,
     pauses: Vec<(u64, u64)>,
@@ -89,7 +91,8 @@ impl Schedule {
         self.versions.iter_mut().find(|v| v.number == number)
     }
 
-    /// Returns the version to plan next, and the time after which planning continues.
+    /// Returns the version of the schedule's definition whose occurrences must be processed next,
+    /// and the time after which those occurrences begin.
     fn next_version(&self) -> Option<(&ScheduleVersion, u64)> {
         let spans = self.versions.iter();
         let mut spans = spans.map(|v| (v, v.from.max(self.planned_until)));
@@ -110,8 +113,8 @@ impl Schedule {
         })
     }
 
-    /// Returns whether a proposed range of occurrences starts where planning last stopped, and lies
-    /// within the current version.
+    /// Returns whether a proposed time range of occurrences continues exactly where the last one
+    /// ended, and lies within the period of one version of the schedule's definition.
     fn is_next_range(&self, range: &Value, occurrences: &[(u64, u64)]) -> bool {
         let number = |name: &str| range[name].as_u64();
         let (after, until) = (timestamp_ms(&range["after"]), timestamp_ms(&range["until"]));
@@ -135,7 +138,7 @@ impl Schedule {
         }
     }
 
-    /// Returns the key of the occurrence's task.
+    /// Returns the application and id of the task that is created for `occurrence`.
     fn key(&self, occurrence: &Occurrence) -> TaskKey {
         let (group, name) = self.id.split_once('.').unwrap_or(("", &self.id));
         let id = match (occurrence.cause, &occurrence.tag) {
@@ -328,7 +331,8 @@ impl Model {
         self.start_queued(at, schedule);
     }
 
-    /// Starts the missed occurrences that the catch-up policy selected, once all of them are known.
+    /// After an outage, starts those of the schedule's missed occurrences that its catch-up policy
+    /// selected. Called once all missed occurrences are known.
     fn start_catch_up(&mut self, at: EntryInfo, schedule: &mut Schedule, catch_up: &Value) {
         let pace = duration_ms(&catch_up["all"]["pace"]).unwrap_or(0);
         for (n, (version, planned)) in (0..).zip(std::mem::take(&mut schedule.missed_backlog)) {
@@ -344,7 +348,9 @@ impl Model {
         }
     }
 
-    /// Applies the overlap policy: starts, queues, coalesces or skips the occurrence.
+    /// Decides what happens to an occurrence, given that an earlier run of the schedule may still
+    /// be active. The schedule's overlap policy starts it, queues it, merges it with a queued one,
+    /// or skips it.
     fn apply_overlap_policy(
         &mut self,
         at: EntryInfo,
@@ -399,8 +405,8 @@ impl Model {
         }
     }
 
-    /// Creates the task of an occurrence. `history_index` locates its run history entry if the
-    /// occurrence was queued.
+    /// Creates the task for one occurrence of a schedule. If the occurrence was queued, it already
+    /// has a run history entry, and `history_index` is that entry's position.
     fn create_run(
         &mut self,
         at: EntryInfo,
@@ -464,7 +470,8 @@ impl Model {
         seq
     }
 
-    /// Starts queued occurrences while no run is active, or while overlap is allowed.
+    /// Starts the schedule's queued occurrences one by one, as long as none of its runs is active
+    /// or its policy allows concurrent runs.
     fn start_queued(&mut self, at: EntryInfo, schedule: &mut Schedule) {
         for _ in 0..START_BATCH_MAX {
             let last = schedule.versions.last();
@@ -526,7 +533,8 @@ impl Model {
         }
     }
 
-    /// Records that a task finished. If it was a run, its schedule may start the next one.
+    /// Records that a task finished. If a schedule created the task, that schedule's next queued
+    /// occurrence may now start.
     pub(super) fn run_ended(&mut self, entry_info: EntryInfo, seq: u64, stage: &'static str) {
         let schedule_id = self.runs.remove(&seq);
         let Some(schedule) = schedule_id.and_then(|id| self.schedules.get_mut(&id)) else {

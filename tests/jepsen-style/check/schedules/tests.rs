@@ -1,4 +1,4 @@
-//! Runs that the schedule checker must accept or reject.
+//! Unit tests of the schedule checker, using constructed histories that it must accept or reject.
 
 use super::super::sample_run_builder::{RunBuilder, assign, at, fence, ms, outcome, spec, us};
 use super::NAME;
@@ -16,7 +16,8 @@ fn put(overrides: Value) -> Value {
     json!({ "id": "app.tick", "create": true, "if_version": null, "definition": definition })
 }
 
-/// Builds a `Fire` event that plans the range `(after, until]`.
+/// Builds a `Fire` event, which states that the schedule's occurrences in the time range `(after,
+/// until]` are those in `planned`.
 fn fire(now: u64, after: u64, until: u64, planned: &[u64]) -> Value {
     let pairs: Vec<Value> = planned.iter().map(|p| json!([at(*p), at(*p)])).collect();
     json!({ "now": at(now), "stretches": [{
@@ -106,7 +107,8 @@ fn detects_missing_duplicate_and_unplanned_occurrences() {
         reported_entries(b).push(history_entry(8_500, 30, ("fired", Value::Null), true))
     });
     unplanned.fails(NAME, "I-21: node 1: app.tick: 1800000008500");
-    // The run history and the log agree, but both lack an occurrence.
+    // Drop one occurrence from both the schedule's run history and the Raft log. The checker must
+    // notice although the two still agree.
     let lost = valid_run_with(|b| {
         reported_entries(b).remove(0);
         b.entry(33)["event"] = fire(9_000, 8_000, 9_000, &[]);
@@ -153,7 +155,8 @@ fn detects_policy_violations() {
     early.fails(NAME, "I-24: app.tick");
 }
 
-/// A paused node reports the outcome of an attempt long after it was redispatched.
+/// A node whose process was paused reports an attempt's outcome long after the attempt was
+/// dispatched again. The checker must not treat this as overlapping schedule runs.
 #[test]
 fn redispatched_attempt_does_not_count_as_overlap() {
     let mut b = RunBuilder::valid();
@@ -198,7 +201,7 @@ fn detects_wrong_catch_up_outcomes() {
         let lines = planned.into_iter().zip(outcomes);
         let lines = lines.map(|(at, (kind, ran))| history_entry(at, 27, (kind, Value::Null), ran));
         b.schedule_report = Some(node_report(lines.collect(), 9_500));
-        // The fault that caused the outage.
+        // Record a node kill that accounts for the outage.
         b.fault("kill", 5_500, 9_400);
         b
     };

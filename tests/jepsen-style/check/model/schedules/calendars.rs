@@ -23,7 +23,8 @@ impl Model {
         }
     }
 
-    /// Writes a metadata entry by compare-and-swap on its version.
+    /// Applies a write to a named metadata entry, such as a calendar. It takes effect only if the
+    /// entry has the version number that the event expects.
     pub(in super::super) fn write_metadata(&mut self, at: EntryInfo, event: &Value) {
         let name = event["name"].as_str().unwrap_or_default();
         let known = self.metadata_versions.get(name).copied().unwrap_or(0);

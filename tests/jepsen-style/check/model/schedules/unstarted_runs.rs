@@ -1,11 +1,11 @@
-//! Reference model of withdrawing runs that are planned but not yet started when their schedule is
-//! paused or deleted.
+//! Reference model of how pausing or deleting a schedule cancels the tasks that it has created
+//! ahead of time but that have not started.
 
 use super::super::{AttemptEnding, EntryInfo, Model};
 use super::Schedule;
 
-/// The feature level from which pausing or deleting a schedule withdraws its unstarted runs. Below
-/// it, they still run.
+/// From this cluster feature level on, pausing or deleting a schedule cancels the tasks that it has
+/// created but that have not started. At lower levels those tasks still run.
 const WITHDRAWAL_LEVEL: u64 = 4;
 
 impl Model {
@@ -14,15 +14,16 @@ impl Model {
         task.is_some_and(|task| task.stage == "scheduled" && task.attempt == 0)
     }
 
-    /// Returns whether an occurrence that is processed late would run immediately, although it is
-    /// due during a pause.
+    /// Returns whether the occurrence's due time has already passed and lies within a pause of its
+    /// schedule. Creating its task now would then run it despite the pause.
     pub(super) fn would_run_during_pause(&self, schedule: &Schedule, due: u64, now: u64) -> bool {
         self.level >= WITHDRAWAL_LEVEL
             && due <= now
             && schedule.paused.is_some_and(|since| due > since)
     }
 
-    /// Withdraws a planned run that falls due while its schedule is paused. Returns whether it did.
+    /// Cancels the unstarted task `seq` if it is a regular (not manual) run of a schedule that was
+    /// paused before the task's due time. Returns whether it was cancelled.
     pub(in super::super) fn skip_if_paused(&mut self, at: EntryInfo, seq: u64, due: u64) -> bool {
         let Some(id) = self.runs.get(&seq).cloned() else {
             return false;

@@ -168,7 +168,7 @@ public final class Client {
         return task(new Call("GET", path(app, id), null));
     }
 
-    /** Cancels a task that has not started. No delivery starts after a successful cancellation. */
+    /** Cancels a pending or leased task. No delivery starts after a successful cancellation. */
     public Task cancel(String app, String id) {
         return task(new Call("DELETE", path(app, id), null));
     }

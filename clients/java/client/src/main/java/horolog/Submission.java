@@ -103,7 +103,7 @@ public final class Submission {
         return this;
     }
 
-    /** Makes the task a group, which becomes due once this many child tasks have finished. */
+    /** Makes the task a group, which becomes due once this many members have finished. */
     public Submission waitsFor(int tasks) {
         waitsFor = tasks;
         return this;

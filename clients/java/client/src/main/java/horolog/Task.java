@@ -58,6 +58,6 @@ public record Task(
         }
     }
 
-    /** Outcome counts of a group's child tasks. */
+    /** Outcome counts of a group's members. */
     public record Group(int tasks, int done, int dead, int cancelled) {}
 }

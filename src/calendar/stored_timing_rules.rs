@@ -1,0 +1,73 @@
+//! The JSON form in which a schedule's timing rules are stored. It includes the cron dialect
+//! options, so a later change of the defaults cannot change when the schedule fires.
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::cron_dialect::Reading;
+use super::named_calendar::CalendarsSpec;
+use super::occurrence_times::Plan;
+use super::unparsed_timing_rules::PlanSpec;
+
+/// The stored JSON form of a plan.
+#[derive(Serialize)]
+struct StoredPlan<'a> {
+    #[serde(flatten)]
+    spec: &'a PlanSpec,
+    #[serde(flatten)]
+    reading: Reading,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    calendars: Option<&'a CalendarsSpec>,
+}
+
+/// Serialises a plan, its dialect options and its calendar settings as one JSON object.
+///
+/// # Errors
+/// Does not fail with the current field types.
+pub fn to_text(
+    spec: &PlanSpec,
+    reading: Reading,
+    calendars: Option<&CalendarsSpec>,
+) -> Result<String, serde_json::Error> {
+    serde_json::to_string(&StoredPlan {
+        spec,
+        reading,
+        calendars,
+    })
+}
+
+/// Parses the output of `to_text`.
+///
+/// # Errors
+/// The text is not a valid stored plan.
+pub fn from_text(text: &str) -> Result<(PlanSpec, Reading), serde_json::Error> {
+    parse_stored(text).map(|(spec, reading, _)| (spec, reading))
+}
+
+fn parse_stored(
+    text: &str,
+) -> Result<(PlanSpec, Reading, Option<CalendarsSpec>), serde_json::Error> {
+    let mut fields: Map<String, Value> = serde_json::from_str(text)?;
+    let mut reading = Map::new();
+    for name in ["dialect", "day_rule"] {
+        reading.extend(fields.remove_entry(name));
+    }
+    let calendars = fields.remove("calendars");
+    let calendars = calendars.map(serde_json::from_value).transpose()?;
+    let spec = serde_json::from_value(Value::Object(fields))?;
+    let reading = serde_json::from_value(Value::Object(reading))?;
+    Ok((spec, reading, calendars))
+}
+
+impl Plan {
+    /// Parses a stored plan.
+    ///
+    /// # Errors
+    /// Returns a message if the text is invalid or not supported by this version.
+    pub fn from_text(name: &str, text: &str) -> Result<Plan, String> {
+        let (spec, reading, calendars) = parse_stored(text).map_err(|e| e.to_string())?;
+        let mut plan = Plan::read(name, &spec, reading).map_err(|e| e.to_string())?;
+        plan.calendars = calendars;
+        Ok(plan)
+    }
+}

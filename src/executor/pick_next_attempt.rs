@@ -1,0 +1,282 @@
+//! Dispatch: picks the next attempt to start and the node that executes it.
+//!
+//! An attempt needs a concurrency permit to start. If none is available when it falls due, it joins
+//! the queue for its application and target, and each released permit goes to the next attempt in
+//! line. Once it has a permit, the attempt runs locally, on another node or on all nodes, or waits
+//! if no node is eligible. An overloaded node also offloads queued attempts to other nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::flow_control::{AttemptRef, DeliveryPermit, TargetFeedback};
+use super::locked_state::{Core, NodeChoice};
+use super::prepare_attempt::PreparedAttempt;
+use super::run_attempt::AttemptSlot;
+use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
+use crate::model::{NodeId, Placement};
+use crate::raft::LiveNodes;
+
+/// Queueing delay after which attempts are offloaded to other nodes regardless of this node's load.
+const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
+/// Minimum interval between checks whether queued attempts should move to other nodes. Each check
+/// scans all targets.
+const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Inner {
+    /// Reads the due attempts from the replicated state. Starts those for which a concurrency
+    /// permit is available immediately, and queues the rest.
+    pub fn dispatch_due(self: &Arc<Self>, due: Vec<AttemptRef>) {
+        let found = self.prepare(due.into_iter().map(|r| (None, r)).collect());
+        let view = self.cluster_view_for(found.iter().flatten().map(Box::as_ref));
+        // Declare this before taking the lock, so that it is dropped after the lock is released. It
+        // holds `AttemptSlot`s, whose `Drop` takes the same lock.
+        let mut placed = Vec::new();
+        let mut core = self.lock();
+        for found in found {
+            match found {
+                Ok(prepared) => {
+                    placed.extend(self.place_attempt(&mut core, (prepared, None), view.as_ref()));
+                }
+                Err((_, stale)) => core.attempts.remove(stale.id),
+            }
+        }
+        drop(core);
+        // Start local attempts first.
+        placed.sort_by_key(|(_, slot)| slot.is_remote());
+        for (prepared, slot) in placed {
+            self.spawn(prepared, slot);
+        }
+    }
+
+    /// Grants permits to queued attempts until there are no more permits or no more attempts.
+    pub fn dispatch_queued(self: &Arc<Self>) {
+        loop {
+            let monotonic = self.clock.steady();
+            let mut core = self.lock();
+            let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), monotonic);
+            if taken.is_empty() {
+                taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
+            }
+            let wake = core.needs_reload();
+            drop(core);
+            if wake {
+                self.timer.wake();
+            }
+            if taken.is_empty() {
+                return;
+            }
+            let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
+            let taken = taken
+                .into_iter()
+                .map(|(key, r, _)| (Some(key), r))
+                .collect();
+            let found = self.prepare(taken);
+            // Two kinds of attempt need no choice of node. One that would only go to another node
+            // under overload runs here, because it has got a local permit. One that has expired is
+            // not delivered at all.
+            let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
+            let placed = found.iter().flatten().map(Box::as_ref);
+            let placed = placed.filter(|p| !runs_locally(&p.reference));
+            let view = self.cluster_view_for(placed);
+            for (found, permit) in found.into_iter().zip(permits) {
+                match found {
+                    Ok(prepared) => {
+                        let placed = match runs_locally(&prepared.reference) {
+                            true => Some(self.with_slot(prepared, NodeChoice::Local, Some(permit))),
+                            false => {
+                                let mut core = self.lock();
+                                self.place_attempt(
+                                    &mut core,
+                                    (prepared, Some(permit)),
+                                    view.as_ref(),
+                                )
+                            }
+                        };
+                        if let Some((prepared, slot)) = placed {
+                            self.spawn(prepared, slot);
+                        }
+                    }
+                    Err((key, stale)) => {
+                        let now = (self.clock.wall(), self.clock.steady());
+                        let mut core = self.lock();
+                        core.attempts.remove(stale.id);
+                        key.iter().for_each(|key| {
+                            core.release_permit(key, permit, TargetFeedback::NONE, now)
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the live nodes and their load, if any of these attempts might run on another node.
+    fn cluster_view_for<'a>(
+        &self,
+        mut prepared: impl Iterator<Item = &'a PreparedAttempt>,
+    ) -> Option<LiveNodes> {
+        let remote_nodes = self.remote_nodes.get()?;
+        let load = self.lock().load();
+        let placed = prepared.any(|prepared| {
+            prepared.handler().is_some() || *self.placement(prepared) != Placement::Owner
+        });
+        (placed || load >= self.settings.placement_threshold).then(|| remote_nodes.cluster_view())
+    }
+
+    /// Chooses the node that executes an attempt. `permit` is `None` for an attempt that has just
+    /// become due, and set for one that was just taken from its queue. If the attempt should start
+    /// now, returns it with a guard that holds its concurrency permit.
+    fn place_attempt(
+        self: &Arc<Self>,
+        core: &mut Core,
+        (mut prepared, permit): (Box<PreparedAttempt>, Option<DeliveryPermit>),
+        view: Option<&LiveNodes>,
+    ) -> Option<(Box<PreparedAttempt>, AttemptSlot)> {
+        let placement = self.placement(&prepared);
+        prepared.reference.offloadable =
+            *placement == Placement::Owner && prepared.handler().is_none();
+        let (wall, monotonic) = (self.clock.wall(), self.clock.steady());
+        let acquire = |core: &mut Core,
+                       prepared: &PreparedAttempt,
+                       permit: Option<DeliveryPermit>| {
+            permit.or_else(|| core.acquire_or_enqueue(&prepared.key, prepared.reference, monotonic))
+        };
+        let run_locally =
+            |core: &mut Core, prepared: Box<PreparedAttempt>, permit: Option<DeliveryPermit>| {
+                let permit = acquire(core, &prepared, permit)?;
+                Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+            };
+        let empty_view = LiveNodes::default();
+        let view = match view {
+            Some(view) => view,
+            // This node cannot execute the attempt and does not know the other nodes yet. Use an
+            // empty node list, so that the attempt waits for an eligible node.
+            None if !self.can_execute(&prepared) => &empty_view,
+            None => return run_locally(core, prepared, permit),
+        };
+        // If this node may not start attempts at the moment, or the application is paused, queue
+        // the attempt locally. Its node is chosen later.
+        if !core.may_start(monotonic) || core.flows.is_paused(&prepared.key.app) {
+            return run_locally(core, prepared, permit);
+        }
+        let offloadable = prepared.reference.offloadable;
+        let permit = match offloadable {
+            true => permit,
+            // Get a concurrency permit first, or else queue the attempt and return. That way its
+            // node is chosen only once, when it is about to start.
+            false => Some(acquire(core, &prepared, permit)?),
+        };
+        let query = (
+            self.placement(&prepared),
+            prepared.dispatch.key.hash(),
+            prepared.handler(),
+        );
+        let threshold = (self.settings.placement_threshold, false);
+        match core.choose(query, view, threshold, monotonic) {
+            NodeChoice::Local => run_locally(core, prepared, permit),
+            NodeChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
+            NodeChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
+                let (id, key) = (prepared.reference.id, &prepared.key);
+                core.attempts.mark_waiting_for_node(id);
+                core.hold_until(id, self.placement_retry_at(prepared.reference));
+                permit.into_iter().for_each(|permit| {
+                    core.release_permit(key, permit, TargetFeedback::NONE, (wall, monotonic))
+                });
+                None
+            }
+            choice => Some(self.assign_remote(core, prepared, choice, permit)),
+        }
+    }
+
+    fn with_slot(
+        self: &Arc<Self>,
+        prepared: Box<PreparedAttempt>,
+        choice: NodeChoice,
+        permit: Option<DeliveryPermit>,
+    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+        let slot = AttemptSlot::new(self, &prepared, choice, permit);
+        (prepared, slot)
+    }
+
+    /// Records that other nodes will execute the attempt: adds it to their load, and frees its
+    /// share of this node's concurrency limit. It still counts against the target's concurrency
+    /// limit.
+    fn assign_remote(
+        self: &Arc<Self>,
+        core: &mut Core,
+        prepared: Box<PreparedAttempt>,
+        choice: NodeChoice,
+        permit: Option<DeliveryPermit>,
+    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+        for node in choice.nodes() {
+            core.outbound.add(*node);
+        }
+        core.dispatch_requested |= permit.is_some();
+        let permit = permit.map(|permit| core.flows.convert_to_outbound(permit));
+        self.with_slot(prepared, choice, permit)
+    }
+
+    /// Moves queued attempts to other nodes for as long as this node is overloaded and another is
+    /// not.
+    pub fn offload(self: &Arc<Self>) {
+        let Some(remote_nodes) = self.remote_nodes.get() else {
+            return;
+        };
+        let (threshold, wall) = (self.settings.placement_threshold, self.clock.wall());
+        let late = |core: &Core| {
+            let oldest = core.flows.oldest_due();
+            oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER)
+        };
+        {
+            let (mut core, monotonic) = (self.lock(), self.clock.steady());
+            let has_backlog = core.flows.queued() > 0 && core.may_start(monotonic);
+            if !has_backlog || monotonic < core.outbound.next_offload_at {
+                return;
+            }
+            core.outbound.next_offload_at = monotonic + OFFLOAD_INTERVAL;
+            if core.load() < threshold && !late(&core) {
+                return;
+            }
+        }
+        let view = remote_nodes.cluster_view();
+        let mut placed = Vec::new();
+        let mut core = self.lock();
+        let mut offloaded = Vec::new();
+        while offloaded.len() < LOOKUP_BATCH_SIZE {
+            let (monotonic, late) = (self.clock.steady(), late(&core));
+            let query = (&Placement::Owner, 0, None);
+            let choice = core.choose(query, &view, (threshold, late), monotonic);
+            let NodeChoice::Remote(node) = choice else {
+                break;
+            };
+            let Some((key, reference)) = core.dequeue_for_offload() else {
+                break;
+            };
+            // Add the attempt to the chosen node's load right away, so that it is taken into
+            // account when choosing a node for the next attempt.
+            core.outbound.add(node);
+            offloaded.push((node, (Some(key), reference)));
+        }
+        drop(core);
+        let (nodes, requests): (Vec<NodeId>, Vec<_>) = offloaded.into_iter().unzip();
+        let found = self.prepare(requests);
+        let mut core = self.lock();
+        nodes.iter().for_each(|node| core.outbound.remove(*node));
+        for (node, found) in nodes.into_iter().zip(found) {
+            match found {
+                Ok(prepared) => {
+                    placed.push(self.assign_remote(
+                        &mut core,
+                        prepared,
+                        NodeChoice::Remote(node),
+                        None,
+                    ));
+                }
+                Err((_, stale)) => core.attempts.remove(stale.id),
+            }
+        }
+        drop(core);
+        for (prepared, slot) in placed {
+            self.spawn(prepared, slot);
+        }
+    }
+}

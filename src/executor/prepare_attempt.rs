@@ -1,0 +1,156 @@
+//! Prepares due attempts for delivery: reads each one from the replicated state, decodes its task's
+//! definition, and works out which delivery queue it joins, which node may execute it, and by when
+//! it must start.
+
+use std::time::Duration;
+
+use super::AttemptId;
+use super::flow_control::{AttemptRef, FlowKey, TargetKey};
+use super::metrics::AttemptResult;
+use super::shared_state::Inner;
+use crate::model::{CodecError, Placement, Spec, Target, Time};
+use crate::state::Dispatch;
+
+/// Minimum and maximum delay before looking again for a node, when none can currently execute an
+/// attempt. Within these bounds, the delay is half of how overdue the attempt is, so new attempts
+/// are retried quickly and a large, old backlog costs little.
+pub(super) const PLACEMENT_RETRY_DELAY: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(15));
+
+/// A due attempt with its task's decoded definition. It is large, so it is passed around boxed.
+pub(super) struct PreparedAttempt {
+    pub key: FlowKey,
+    pub reference: AttemptRef,
+    pub dispatch: Dispatch,
+    pub spec: Result<Spec, CodecError>,
+}
+
+/// An attempt to look up, with the key of its (application, target) queue if that is already known.
+pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
+
+impl PreparedAttempt {
+    /// Returns the handler name, if the target is a handler.
+    pub fn handler(&self) -> Option<&str> {
+        self.spec.as_ref().ok()?.target.handler()
+    }
+}
+
+impl Inner {
+    /// Reads the attempts from the replicated state and decodes their task definitions. If an
+    /// attempt has ended or been superseded in the meantime, its request is returned as `Err`, so
+    /// that the caller can release any concurrency permit that it holds.
+    pub fn prepare(
+        &self,
+        requests: Vec<LookupRequest>,
+    ) -> Vec<Result<Box<PreparedAttempt>, LookupRequest>> {
+        let ids: Vec<AttemptId> = requests.iter().map(|(_, reference)| reference.id).collect();
+        let found = (self.source.dispatch)(&ids);
+        let mut found = found.into_iter();
+        requests
+            .into_iter()
+            .map(|(key, reference)| {
+                let Some(dispatch) = found.next().flatten() else {
+                    self.metrics.count(AttemptResult::Stale);
+                    return Err((key, reference));
+                };
+                let spec = decode_spec(&dispatch);
+                let key = key.unwrap_or_else(|| flow_key(&dispatch, &spec));
+                let reference = AttemptRef {
+                    bytes: dispatch.spec.len(),
+                    deadline: start_deadline(&dispatch, &spec),
+                    ..reference
+                };
+                Ok(Box::new(PreparedAttempt {
+                    key,
+                    reference,
+                    dispatch,
+                    spec,
+                }))
+            })
+            .collect()
+    }
+
+    /// Returns the task's placement rule (which node executes it), or this node's default rule.
+    pub fn placement<'a>(&'a self, prepared: &'a PreparedAttempt) -> &'a Placement {
+        let own = prepared
+            .spec
+            .as_ref()
+            .ok()
+            .and_then(|spec| spec.placement.as_ref());
+        own.unwrap_or(&self.settings.placement)
+    }
+
+    /// Returns whether this node has the attempt's handler, or the attempt needs none.
+    pub fn can_execute(&self, prepared: &PreparedAttempt) -> bool {
+        let handlers = &self.settings.handlers;
+        prepared
+            .handler()
+            .is_none_or(|name| handlers.contains(name))
+    }
+
+    /// Returns whether the attempt's deadline has passed.
+    pub fn is_past_deadline(&self, reference: AttemptRef) -> bool {
+        let now = self.clock.wall();
+        reference.deadline.is_some_and(|until| until <= now)
+    }
+
+    /// Returns when to look again for a node, for an attempt that no node can currently execute.
+    pub fn placement_retry_at(&self, reference: AttemptRef) -> Time {
+        let now = self.clock.wall();
+        let late = now.since(reference.at).std() / 2;
+        let retry_at = now.plus(
+            late.clamp(PLACEMENT_RETRY_DELAY.0, PLACEMENT_RETRY_DELAY.1)
+                .into(),
+        );
+        let until = reference.deadline.filter(|until| *until > now);
+        until.map_or(retry_at, |until| retry_at.min(until))
+    }
+}
+
+/// Returns the deadline for starting the attempt: the earlier of `expires_at` and `due + max_age`.
+fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> Option<Time> {
+    let spec = spec.as_ref().ok()?;
+    let expires = spec.expires_at.filter(|_| dispatch.may_expire);
+    let age = spec.retry.as_ref().and_then(|retry| retry.max_age);
+    expires
+        .into_iter()
+        .chain(age.map(|age| dispatch.due.plus(age)))
+        .min()
+}
+
+pub(super) fn decode_spec(dispatch: &Dispatch) -> Result<Spec, CodecError> {
+    Spec::decode(&dispatch.spec)
+}
+
+pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> FlowKey {
+    FlowKey {
+        app: dispatch.key.app.clone(),
+        target: target_key(spec),
+    }
+}
+
+/// Returns the string that identifies the task's target for flow control. Deliveries to the same
+/// scheme, host and port, or to the same handler, share queues and limits.
+fn target_key(spec: &Result<Spec, CodecError>) -> TargetKey {
+    let target = spec.as_ref().ok().and_then(|spec| target_of(&spec.target));
+    target.unwrap_or_default().into()
+}
+
+/// Returns the key that identifies a target: `scheme://host:port`, `handler:bean.method` or
+/// `queue:name`.
+pub fn target_of(target: &Target) -> Option<String> {
+    let http = match target {
+        Target::Http(http) => http,
+        Target::Handler(handled) => return Some(format!("handler:{}", handled.name())),
+        Target::Queue(work) => return Some(format!("queue:{}", work.queue)),
+    };
+    let uri: http::Uri = http.url.parse().ok()?;
+    let scheme = uri.scheme_str()?;
+    let port = uri
+        .port_u16()
+        .unwrap_or(if scheme == "https" { 443 } else { 80 });
+    Some(format!(
+        "{scheme}://{}:{port}",
+        uri.host()?.to_ascii_lowercase()
+    ))
+}

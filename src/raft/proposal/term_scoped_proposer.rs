@@ -1,0 +1,65 @@
+//! A handle for proposing events during one term of this node's leadership.
+
+use openraft::async_runtime::WatchReceiver;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::priority_queue::ProposalClass;
+use super::proposer::Proposer;
+use super::result::ProposalResult;
+use crate::model::Event;
+use crate::raft::consensus::local_replica_handle::Replica;
+
+/// Delay before the leader's background work retries a failed proposal or checks again for a
+/// condition that raises no notification.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// A term in which this node is, or was, the leader.
+pub(crate) struct LeaderTerm {
+    pub(crate) number: u64,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) proposer: Arc<Proposer>,
+}
+
+impl LeaderTerm {
+    /// Returns the current term if this node is the leader.
+    pub(crate) fn current(replica: &Arc<Replica>, proposer: &Arc<Proposer>) -> Option<LeaderTerm> {
+        Some(LeaderTerm {
+            number: replica.leader_term()?,
+            replica: replica.clone(),
+            proposer: proposer.clone(),
+        })
+    }
+
+    /// Returns whether this node still leads this term.
+    pub(crate) fn is_current(&self) -> bool {
+        self.replica.leader_term() == Some(self.number)
+    }
+
+    /// Waits until this node no longer leads this term.
+    pub(crate) async fn ended(&self) {
+        let Some(raft) = self.replica.raft() else {
+            return;
+        };
+        let mut metrics = raft.server_metrics();
+        while self.is_current() {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Retries an event until it is committed or the term ends. Returns whether it was committed.
+    pub(crate) async fn commit(&self, event: Event) -> bool {
+        while self.is_current() {
+            let events = vec![event.clone()];
+            let results = self.proposer.propose(ProposalClass::Trigger, events).await;
+            if matches!(results.first(), Some(ProposalResult::Committed { .. })) {
+                return true;
+            }
+            #[allow(clippy::disallowed_methods)] // Retry delay.
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        false
+    }
+}

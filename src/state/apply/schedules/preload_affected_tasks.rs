@@ -1,0 +1,78 @@
+//! Loads into memory the tasks that a schedule event may touch, before the event is applied.
+
+use crate::model::{Cause, Key, RunSchedule, Schedule, Stretch, Time};
+use crate::state::apply::State;
+use crate::state::store::StoreFault;
+
+impl State {
+    pub(in crate::state) fn prefetch_stretch(
+        &mut self,
+        stretch: &Stretch,
+    ) -> Result<(), StoreFault> {
+        let Some(s) = self.table.schedule(&stretch.id).cloned() else {
+            return Ok(());
+        };
+        let planned = stretch
+            .occurrences
+            .iter()
+            .map(|(at, _)| (stretch.version, *at));
+        let held = s.held.iter().copied();
+        for (version, planned) in planned.chain(held) {
+            self.prefetch_occurrence(&s, version, &s.key(version, planned, Cause::Planned, None))?;
+        }
+        self.prefetch_schedule(&s)
+    }
+
+    pub(in crate::state) fn prefetch_manual_run(
+        &mut self,
+        event: &RunSchedule,
+    ) -> Result<(), StoreFault> {
+        let Some(s) = self.table.schedule(&event.id).cloned() else {
+            return Ok(());
+        };
+        let tag = Some(&*event.tag);
+        let number = s.version().map_or(0, |v| v.number);
+        for planned in &event.planned {
+            self.prefetch_occurrence(&s, number, &s.key(number, *planned, Cause::Backfill, tag))?;
+        }
+        self.prefetch_occurrence(&s, number, &s.key(number, Time(0), Cause::Manual, tag))?;
+        self.prefetch_schedule(&s)
+    }
+
+    /// Loads into memory the task for a schedule occurrence, and its follow-up tasks. The
+    /// follow-ups are needed because the task finishes immediately if its id was reported as
+    /// complete before it existed.
+    fn prefetch_occurrence(
+        &mut self,
+        s: &Schedule,
+        version: u32,
+        key: &Key,
+    ) -> Result<(), StoreFault> {
+        self.table.prefetch_key(key)?;
+        let version = s.version_of(version).or(s.version());
+        let task = version.map(|version| &version.definition.task);
+        task.map_or(Ok(()), |task| self.prefetch_chain(key, task))
+    }
+
+    fn prefetch_schedule(&mut self, s: &Schedule) -> Result<(), StoreFault> {
+        for queued in &s.queue {
+            let key = s.key(
+                queued.version,
+                queued.planned,
+                queued.cause,
+                queued.tag.as_deref(),
+            );
+            self.prefetch_occurrence(s, queued.version, &key)?;
+        }
+        let mut running = s.running.iter();
+        running.try_for_each(|run| self.table.prefetch_seq(run.seq))
+    }
+
+    /// Loads into memory the tasks of a schedule's unfinished runs, because deleting the schedule
+    /// may cancel them.
+    pub(in crate::state) fn prefetch_runs(&mut self, id: &str) -> Result<(), StoreFault> {
+        let running = self.table.schedule(id).map(|s| s.running.clone());
+        let mut running = running.into_iter().flatten();
+        running.try_for_each(|run| self.table.prefetch_seq(run.seq))
+    }
+}

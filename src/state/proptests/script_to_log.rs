@@ -1,0 +1,317 @@
+//! Turns a random sequence of test actions into encoded log entries for the state machine.
+
+use super::black_box_checker::InvariantChecker;
+use super::generators::{
+    GROUP, GROUP_KEY, MEMBER, MEMBER_KEYS, ScriptAction, ScriptStep, key, spec,
+};
+use super::{State, empty};
+use crate::model::*;
+use crate::state::tests::{self, assign_all};
+
+/// Converts a sequence of test actions into encoded log entries.
+pub(super) fn log(steps: &[ScriptStep]) -> Vec<Vec<u8>> {
+    let mut builder = LogBuilder::new();
+    steps.iter().for_each(|step| builder.run_step(step));
+    builder.commit_entry();
+    builder.log
+}
+
+/// Builds a log, applying and checking each entry as it is added.
+pub(super) struct LogBuilder {
+    pub(super) state: State,
+    pub(super) log: Vec<Vec<u8>>,
+    pub(super) checker: InvariantChecker,
+    pending: Vec<Event>,
+    now: u64,
+    stamp: u64,
+    boot: u64,
+    /// Every attempt ever triggered.
+    triggered: Vec<(Seq, Fence)>,
+}
+
+impl LogBuilder {
+    pub(super) fn new() -> LogBuilder {
+        let mut builder = LogBuilder {
+            state: empty(),
+            log: Vec::new(),
+            checker: InvariantChecker::default(),
+            pending: vec![assign_all(1, 1).into()],
+            now: 10_000,
+            stamp: 0,
+            boot: 1,
+            triggered: Vec::new(),
+        };
+        builder.commit_entry();
+        builder
+    }
+
+    pub(super) fn run_step(&mut self, step: &ScriptStep) {
+        self.now = self.now.saturating_add_signed(step.clock_delta);
+        let events = match step.action {
+            ScriptAction::Grouped { kind } => self.grouped(kind),
+            _ => self.event(&step.action).into_iter().collect(),
+        };
+        self.pending.extend(events);
+        if !step.batch_with_next {
+            self.commit_entry();
+        }
+    }
+
+    /// Applies the pending events as one log entry.
+    pub(super) fn commit_entry(&mut self) {
+        self.stamp = self.stamp.max(self.now);
+        let batch = Batch {
+            stamp: Time(self.stamp),
+            now: Time(self.now),
+            events: std::mem::take(&mut self.pending),
+        };
+        self.log.push(batch.encode());
+        let index = self.log.len() as u64;
+        let triggered_until = self.state.triggered_until();
+        self.state.prepare(&batch).unwrap();
+        let mut changes = Vec::new();
+        let outcomes = self.state.apply(index, batch.clone(), &mut changes);
+        for change in &changes {
+            if let Change::Triggered { seq, fence, .. } = change {
+                self.triggered.push((*seq, *fence));
+            }
+        }
+        self.state.audit();
+        self.checker
+            .check_entry(&self.state, triggered_until, &batch, &outcomes, &changes);
+    }
+
+    fn event(&mut self, action: &ScriptAction) -> Option<Event> {
+        let by = tests::by();
+        Some(match *action {
+            ScriptAction::Submit {
+                key: n,
+                due,
+                variant,
+            } => self.submit(key(n), due, variant),
+            ScriptAction::Grouped { .. } => return None,
+            ScriptAction::Cancel { key: n, variant } => Event::from(Cancel {
+                key: key(n),
+                if_match: self.if_match(n, variant),
+                withdrawn: self.withdrawn(n, variant),
+                by,
+            }),
+            ScriptAction::Change {
+                key: n,
+                due,
+                variant,
+            } => Event::from(ChangeTask {
+                key: key(n),
+                if_match: self.if_match(n, variant),
+                withdrawn: self.withdrawn(n, variant),
+                when: due.map(|due| self.when(due, variant)),
+                spec: (variant > 1).then(|| spec(&key(n), variant).encode()),
+                by,
+            }),
+            ScriptAction::Run { key: n, again } => Event::from(Run {
+                key: key(n),
+                if_match: None,
+                again,
+                by,
+            }),
+            ScriptAction::Complete {
+                key: n,
+                ok,
+                variant,
+            } => self.complete(n, ok, variant),
+            ScriptAction::Pause { key: n, paused } => match paused {
+                true => tests::pause(&key(n).app).into(),
+                false => tests::resume(&key(n).app).into(),
+            },
+            ScriptAction::Set { kind, total } => {
+                let name = "eu".into();
+                match kind {
+                    0 => Event::from(MakeSet {
+                        name,
+                        total: (total > 0).then_some(total),
+                        by,
+                    }),
+                    2 if total % 3 == 0 => Event::from(Raise {
+                        level: Level(total),
+                    }),
+                    1 | 2 => Event::from(FillSets {
+                        name: (kind == 1).then_some(name),
+                        window: Span(u64::from(total) * 1_000),
+                        by,
+                    }),
+                    _ => Event::from(PopShard { name, by }),
+                }
+            }
+            ScriptAction::Trigger { ahead, max } => tests::trigger(self.now + ahead, max).into(),
+            ScriptAction::Started { pick } => match self.pick_open(pick)? {
+                task if is_fetched(&task.spec) => self.lease(&task, pick).into(),
+                task => tests::started(&task).into(),
+            },
+            ScriptAction::Report { pick, kind, delay } => {
+                self.report(&self.pick_open(pick)?, kind, delay)
+            }
+            ScriptAction::LateReport { pick, kind } => {
+                self.report(&self.pick_any_attempt(pick)?, kind, 0)
+            }
+            ScriptAction::Assign { node, part } => self.assign(node, part),
+            ScriptAction::Purge { age, history, max } => {
+                let mut event = tests::retire(self.now.saturating_sub(age), self.now / 2, max);
+                event.history_up_to = Time(self.now.saturating_sub(history));
+                event.into()
+            }
+        })
+    }
+
+    fn when(&self, due: i64, variant: u8) -> When {
+        match variant {
+            0 => When::After(Span(due.unsigned_abs())),
+            1 if due < 0 => When::Now,
+            // Round the due time to 50 ms, so that several tasks often share one.
+            _ => When::At(Time(self.now.saturating_add_signed(due) / 50 * 50)),
+        }
+    }
+
+    fn submit(&self, key: Key, due: i64, variant: u8) -> Event {
+        // Derive the spec from the key and `variant` alone, so that some submits exactly repeat an
+        // earlier one. The original content cannot be read back from the state.
+        let spec = spec(&key, variant);
+        let when = match variant {
+            5 => When::Now,
+            // Delay a group task long enough for some of its members to finish first.
+            _ if spec.next.waits_for.is_some() => When::After(Span::seconds(15)),
+            _ => self.when(due, variant),
+        };
+        let encoded = spec.encode();
+        let digest = Spec::digest(&encoded, when);
+        Event::from(Submit {
+            key,
+            when,
+            spec: encoded,
+            digest,
+            by: tests::by(),
+        })
+    }
+
+    fn grouped(&self, kind: u8) -> Vec<Event> {
+        let part = MEMBER_KEYS[usize::from(kind) % MEMBER_KEYS.len()];
+        match kind {
+            0..=3 => {
+                let parts = MEMBER_KEYS.map(|part| self.submit(key(part), 400, MEMBER));
+                let group = self.submit(key(GROUP_KEY), 0, GROUP);
+                [group].into_iter().chain(parts).collect()
+            }
+            4..=10 => vec![self.complete(part, kind != 7, 0)],
+            _ => vec![Event::from(Cancel {
+                key: key(part),
+                if_match: None,
+                withdrawn: self.withdrawn(part, 0),
+                by: tests::by(),
+            })],
+        }
+    }
+
+    fn complete(&self, n: u8, ok: bool, variant: u8) -> Event {
+        let (key, asked) = (key(n), self.withdrawn(n, variant));
+        let fence = self
+            .state
+            .task(&key)
+            .unwrap()
+            .map(|task| task.fence.number());
+        Event::from(Complete {
+            key,
+            fence: match variant {
+                1 => fence,
+                2 => fence.map(|number| number ^ 1),
+                _ => None,
+            },
+            asked,
+            ok,
+            error: None,
+            result: None,
+            mark: variant == 3,
+            by: tests::by(),
+        })
+    }
+
+    fn report(&self, task: &Task, kind: u8, delay: u64) -> Event {
+        let not_before = Span(if kind == 5 { delay } else { 0 });
+        let mut event = tests::failed_with(task, Verdict::Retry { not_before });
+        // Simulate clock skew: the end time may be in the leader's past or future.
+        event.end.ended = Time((self.now + delay).saturating_sub(300));
+        match kind {
+            7 if is_fetched(&task.spec) => Event::from(Progress {
+                seq: task.seq,
+                fence: task.fence,
+                progress: "{}".into(),
+            }),
+            0 | 1 => tests::done(task).into(),
+            2 | 3 => tests::accepted(task).into(),
+            4 => tests::failed_with(task, Verdict::Expired).into(),
+            6 => tests::failed_with(task, Verdict::Final).into(),
+            _ => event.into(),
+        }
+    }
+
+    fn assign(&mut self, node: u64, part: u8) -> Event {
+        self.boot += 1;
+        let mut event = assign_all(node, self.boot);
+        event
+            .shards
+            .retain(|shard| part < 100 || shard.0 % 7 == u16::from(part) % 7);
+        let picked = [self.pick_open(part), self.pick_any_attempt(u16::from(part))];
+        let picked = picked.into_iter().flatten().map(|t| (t.seq, t.fence));
+        let picked = picked.collect();
+        match part % 3 {
+            0 => event.kept = picked,
+            1 => {
+                let cause = "watchdog".into();
+                let attempts = picked;
+                return Again { attempts, cause }.into();
+            }
+            _ => {}
+        }
+        event.into()
+    }
+
+    /// Picks a task that has an unfinished attempt.
+    fn pick_open(&self, pick: u8) -> Option<Task> {
+        let mut open: Vec<Seq> = self.state.table.open().keys().map(|(_, s)| *s).collect();
+        open.extend(self.state.queues().flat_map(|(_, queue)| queue.all()));
+        let seq = open.get(usize::from(pick) % open.len().max(1))?;
+        self.state.task_by_seq(*seq).unwrap()
+    }
+
+    /// Builds an event that leases `task` to a worker. It usually comes from the node that owns the
+    /// queue, and sometimes from another node.
+    fn lease(&self, task: &Task, pick: u8) -> Lease {
+        let queue = Ticket::of(&task.spec).unwrap().queue;
+        Lease {
+            node: self.state.queue_owner_node(queue) + u64::from(pick.is_multiple_of(5)),
+            worker: "w".into(),
+            attempts: vec![(task.seq, task.fence)],
+        }
+    }
+
+    fn pick_any_attempt(&self, pick: u16) -> Option<Task> {
+        let (seq, fence) = *self
+            .triggered
+            .get(usize::from(pick) % self.triggered.len().max(1))?;
+        let task = self.state.task_by_seq(seq).unwrap()?;
+        Some(Task { fence, ..task })
+    }
+
+    fn withdrawn(&self, n: u8, variant: u8) -> Option<Fence> {
+        let task = self.state.task(&key(n)).unwrap()?;
+        let late = variant == 3 && n.is_multiple_of(4);
+        (variant > 0 && (late || task.stage == Stage::Triggered)).then_some(task.fence)
+    }
+
+    fn if_match(&self, n: u8, variant: u8) -> Option<(Seq, u32)> {
+        let task = self.state.task(&key(n)).unwrap()?;
+        match variant {
+            2 => Some((task.seq, task.version)),
+            3 if n.is_multiple_of(4) => Some((task.seq, task.version + 1)),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! A layer: the changes between two checkpoints.
+//!
+//! As in a one-level LSM tree, the *dirty* layer buffers changes in memory. A checkpoint *freezes*
+//! it in constant time and writes it to the store in the background. The layer is then *settled*:
+//! it duplicates the store and serves as a read cache until the next layer settles.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
+use crate::state::records::archived_task::ArchivedTask;
+use crate::state::records::label_index::{LabelHash, labels};
+use crate::state::records::task_record::Record;
+use crate::state::records::{CompletionMark, RetentionClass};
+
+/// The secondary index in which the store lists a task, derived from the task's stage and time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexEntry {
+    /// The task waits until this time.
+    Waiting(Time),
+    /// An attempt is in flight, or the task awaits completion.
+    Open,
+    /// The task finished at this time.
+    Finished(RetentionClass, Time),
+}
+
+impl IndexEntry {
+    pub(crate) fn of(task: &Task) -> IndexEntry {
+        match (task.stage.is_waiting(), RetentionClass::of(task.stage)) {
+            (true, _) => IndexEntry::Waiting(task.at),
+            (false, Some(class)) => IndexEntry::Finished(class, task.at),
+            (false, None) => IndexEntry::Open,
+        }
+    }
+}
+
+/// The change to one task between two checkpoints.
+#[derive(Clone, Debug, Default)]
+pub struct TaskDelta {
+    /// Where the store indexed the task before this change (as waiting, in flight or finished), or
+    /// `None` for a new task.
+    pub old_index: Option<IndexEntry>,
+    /// The current record, or `None` if the task was purged.
+    pub record: Option<Box<Record>>,
+    /// History events added since the previous checkpoint, oldest first. Empty if the task was
+    /// purged and its history is not being archived.
+    pub rows: Vec<Row>,
+}
+
+/// The task keys that were added or removed between two checkpoints. Their hashes are also kept in
+/// a set, so that most look-ups of an absent key, such as a new task's, need no string comparison.
+#[derive(Default)]
+pub struct KeyChanges {
+    by_key: BTreeMap<Key, Option<Seq>>,
+    hashes: BTreeSet<u64>,
+}
+
+impl KeyChanges {
+    fn insert(&mut self, key: Key, seq: Option<Seq>) {
+        self.hashes.insert(key.hash());
+        self.by_key.insert(key, seq);
+    }
+
+    /// Returns the sequence number recorded for the task key `key`, whose hash is `hash`. Returns
+    /// `Some(None)` if the key was removed, and `None` if it has no change here.
+    pub(crate) fn get(&self, key: &Key, hash: u64) -> Option<Option<Seq>> {
+        let may_contain = self.hashes.contains(&hash);
+        may_contain.then(|| self.by_key.get(key).copied()).flatten()
+    }
+
+    /// Returns all changes, sorted by key.
+    pub fn by_key(&self) -> &BTreeMap<Key, Option<Seq>> {
+        &self.by_key
+    }
+}
+
+/// An in-memory buffer of all changes to the state between two checkpoints.
+#[derive(Default)]
+pub struct Layer {
+    pub deltas: BTreeMap<Seq, TaskDelta>,
+    /// Keys that were added (`Some`) or removed (`None`).
+    pub ids: KeyChanges,
+    /// Label index entries that were added (`Some`) or removed (`None`).
+    pub(crate) labels: BTreeMap<(LabelHash, Key), Option<Seq>>,
+    /// Completions that arrived before their task was submitted: added (`Some`) or removed
+    /// (`None`).
+    pub(crate) marks: BTreeMap<Key, Option<CompletionMark>>,
+    /// Schedules that were changed (`Some`) or removed (`None`).
+    pub schedules: BTreeMap<Arc<str>, Option<Arc<Schedule>>>,
+    /// Tasks that were purged and added to the archive during this checkpoint interval, by finish
+    /// time.
+    pub archived: BTreeMap<(Time, Seq), ArchivedTask>,
+    /// The finish time of each archived task, by key.
+    pub archived_ids: BTreeMap<(Key, Seq), Time>,
+    /// The (finish time, sequence number) of finished tasks: one set for done or cancelled tasks,
+    /// and one for dead ones. An element is stale if the task's record no longer matches it.
+    pub(crate) finished: [BTreeSet<(Time, Seq)>; 2],
+    /// The (due time, sequence number) of waiting tasks that are due too far in the future to be in
+    /// the timer queue yet. An element is stale if the task's record no longer matches it.
+    pub(crate) beyond_horizon: BTreeSet<(Time, Seq)>,
+}
+
+impl Layer {
+    pub fn is_empty(&self) -> bool {
+        self.deltas.is_empty() && self.marks.is_empty() && self.schedules.is_empty()
+    }
+
+    /// Adds a task to the key and label indexes.
+    pub(crate) fn index_task(&mut self, task: &Task) {
+        self.ids.insert(task.key.clone(), Some(task.seq));
+        for label in labels(&task.spec) {
+            self.labels
+                .insert((label, task.key.clone()), Some(task.seq));
+        }
+    }
+
+    /// Removes a task from the key and label indexes.
+    pub(crate) fn unindex_task(&mut self, task: &Task) {
+        self.ids.insert(task.key.clone(), None);
+        for label in labels(&task.spec) {
+            self.labels.insert((label, task.key.clone()), None);
+        }
+    }
+
+    /// Updates the label index after a task's spec has changed.
+    pub(crate) fn relabel(&mut self, old_spec: &[u8], task: &Task) {
+        if bugs::on(Bug::LabelIndexForgotten) {
+            return;
+        }
+        let (old, new) = (labels(old_spec), labels(&task.spec));
+        for label in old.iter().filter(|label| !new.contains(label)) {
+            self.labels.insert((*label, task.key.clone()), None);
+        }
+        for label in new.iter().filter(|label| !old.contains(label)) {
+            self.labels
+                .insert((*label, task.key.clone()), Some(task.seq));
+        }
+    }
+
+    /// Returns up to `max` task keys that this change buffer added (`Some`) or removed (`None`), in
+    /// order, starting after `after`. With `label`, returns the changes to that label's index
+    /// instead.
+    pub(crate) fn keys_after(
+        &self,
+        label: Option<LabelHash>,
+        after: Option<&Key>,
+        max: usize,
+    ) -> Vec<(Key, Option<Seq>)> {
+        let Some(label) = label else {
+            let from = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
+            let ids = self.ids.by_key.range((from, Bound::Unbounded)).take(max);
+            return ids.map(|(key, seq)| (key.clone(), *seq)).collect();
+        };
+        let labelled = self.labels.range((label.after(after), Bound::Unbounded));
+        labelled
+            .take_while(|((of, _), _)| *of == label)
+            .take(max)
+            .map(|((_, key), seq)| (key.clone(), *seq))
+            .collect()
+    }
+
+    /// Returns whether this change buffer records the task as finished. Used only by the deliberate
+    /// [`bugs`] that tests inject.
+    pub(crate) fn is_final(&self, seq: Seq) -> bool {
+        let record = self
+            .deltas
+            .get(&seq)
+            .and_then(|delta| delta.record.as_ref());
+        record.is_some_and(|record| record.task.stage.is_final())
+    }
+
+    /// Adds a purged task to the archive.
+    pub(crate) fn add_archived(&mut self, archived: ArchivedTask) {
+        let position = archived.position();
+        self.archived_ids
+            .insert((archived.task.key.clone(), position.1), position.0);
+        self.archived.insert(position, archived);
+    }
+}
+
+/// Returns whether the task is waiting and due at exactly `at`.
+pub(crate) fn is_due_at(record: &Record, at: Time) -> bool {
+    record.task.stage.is_waiting() && record.task.at == at
+}
+
+/// Returns whether the task has a deadline at exactly `at`.
+pub(crate) fn has_deadline_at(record: &Record, at: Time) -> bool {
+    has_deadline(record.task.stage) && record.task.at == at
+}
+
+pub(crate) fn has_deadline(stage: Stage) -> bool {
+    matches!(stage, Stage::Running | Stage::Accepted)
+}
