@@ -55,7 +55,7 @@ impl fmt::Display for PlanError {
             write!(f, ", column {column}")?;
         }
         if self.found.is_empty() && self.column.is_none() {
-            return write!(f, ": expected {}", self.allowed);
+            return write!(f, ": found nothing; expected {}", self.allowed);
         }
         write!(f, ": found {:?}; expected {}", self.found, self.allowed)
     }

@@ -136,7 +136,7 @@ fn explains_waiting_and_late_submit() {
         explained.contains("because it was submitted late"),
         "{explained}"
     );
-    assert!(explained.contains("before it was submitted"), "{explained}");
+    assert!(explained.contains("after its due time of"), "{explained}");
 }
 
 #[test]

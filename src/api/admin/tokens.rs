@@ -54,7 +54,7 @@ pub struct Tokens {
     pub tokens: Vec<TokenView>,
 }
 
-/// An API token's metadata in a response. Like [`Token`], but a client can still parse it if a
+/// An API token's metadata in a response. Like `Token`, but a client can still parse it if a
 /// newer server sends a role that the client does not know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TokenView {

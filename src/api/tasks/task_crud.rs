@@ -12,7 +12,7 @@ use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::PreparedSubmit;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::request_body::Json;
-use crate::api::wire_format::task_request::{Submission, check_expiry};
+use crate::api::wire_format::task_request::{ReplacePolicy, Submission, check_expiry};
 use crate::api::wire_format::task_response::{TaskView, decode_spec};
 use crate::api::wire_format::url_params::{Params, TaskKey};
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW};
@@ -34,7 +34,8 @@ pub async fn submit(
     submitter: Submitter,
     Json(submission): Json<Submission>,
 ) -> ApiResult {
-    let is_replace = submission.replace.is_some();
+    // Match without borrowing: a borrow would keep `submission` in the future across the await.
+    let is_replace = matches!(submission.replace, Some(ReplacePolicy::Final));
     let PreparedSubmit { key, event } = api.prepare_submit(submission, &submitter)?;
     let written = api
         .propose_for_task(ProposalClass::Submit, event, &key)
