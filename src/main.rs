@@ -1,10 +1,10 @@
 //! Entry point of the `horolog` binary. All logic is in the library.
 #![forbid(unsafe_code)]
 
-/// Uses mimalloc because it returns the memory that a checkpoint frees to the operating system,
-/// whereas the C library's allocator stays at its peak usage. That memory holds the changes since
-/// the last checkpoint: the state machine allocates it in small pieces among other data, and the
-/// thread that writes the checkpoint frees it.
+/// Uses mimalloc because it returns the memory that a checkpoint frees to the operating system. The
+/// C library's allocator stays at its peak usage with this allocation pattern: the state machine
+/// buffers its changes in small allocations scattered among other data, and the checkpoint thread
+/// frees them.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

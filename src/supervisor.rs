@@ -22,7 +22,7 @@ tokio::task_local! {
     static CURRENT: Option<Arc<Supervisor>>;
 }
 
-/// Watches the tasks and threads of one node.
+/// Watches one node's async tasks and threads, and reports a fault if one dies.
 pub(crate) struct Supervisor {
     handler: FaultHandler,
     /// Whether a fault has been reported. Tasks that die afterwards are not reported, because they

@@ -7,7 +7,7 @@
 use proptest::prelude::ProptestConfig;
 use proptest::test_runner::RngSeed;
 
-/// The RNG seed of a normal run.
+/// The fixed RNG seed of property tests. With `THOROUGH` set, they use a random seed instead.
 const SEED: u64 = 1;
 
 pub(crate) fn cases(default: u32) -> ProptestConfig {

@@ -11,8 +11,9 @@ mod contract {
     pub mod task_helpers;
 
     mod alerts_and_helm_chart;
-    mod api_models;
+    mod api_model_round_trip;
     mod api_tls;
+    mod app_restricted_tokens;
     mod archived_history;
     mod async_completion;
     mod auth_and_ssrf_guard;
@@ -31,7 +32,6 @@ mod contract {
     mod dev_cluster;
     mod doc_examples;
     mod error_and_lateness_reports;
-    mod import;
     mod input_formats;
     mod legacy_routes;
     mod list_tasks;
@@ -40,16 +40,16 @@ mod contract {
     #[cfg(feature = "otlp")]
     mod otlp_spans;
     mod queues;
+    mod resumable_task_import;
     mod schedule_definitions;
     mod schedule_preview_and_placement;
     mod schedule_updates;
-    mod secret_headers;
+    mod secret_header_origin_binding;
     mod status_endpoints;
     mod submit_task;
     mod systemd_unit;
     mod task_history;
     mod token_revocation;
-    mod token_scopes;
     mod tokens;
     mod trace_context;
     mod web_console;

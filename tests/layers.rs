@@ -59,7 +59,7 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
             "consensus",
             "proposal",
             "node_monitoring",
-            "disk",
+            "disk_maintenance",
             "forwarding",
             "shards",
             "leader",
@@ -223,9 +223,9 @@ fn violations(module: &str, file: &str, source: &str, is_test: bool) -> Vec<Stri
     found
 }
 
-/// Returns each place where `file` uses a part of its top-level module that is not earlier than the
-/// file's own submodule in `submodules`. Inline test modules are exempt, because they may start a
-/// whole node.
+/// Returns the layering violations of `file` within its top-level module `layer`. `submodules`
+/// lists that module's parts from lowest to highest, and a part may depend only on lower ones.
+/// Inline test modules are exempt, because they may start a whole node.
 fn submodule_violations(layer: &str, submodules: &[&str], file: &str, source: &str) -> Vec<String> {
     let rank = |submodule: &str| submodules.iter().position(|name| *name == submodule);
     let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
@@ -523,7 +523,7 @@ fn detects_submodule_violations() {
         ("node_monitoring/lease.rs", "// as crate::raft::leader does"),
         ("start.rs", "use super::membership::Members;"),
         (
-            "disk/stall.rs",
+            "disk_maintenance/stall.rs",
             "#[cfg(test)]\nmod tests {\n    use crate::raft::test_node::TestNode;",
         ),
     ] {
@@ -534,10 +534,13 @@ fn detects_submodule_violations() {
             "node_monitoring/lease.rs",
             "use crate::raft::leader::Leader;",
         ),
-        ("node_monitoring/mod.rs", "use super::disk::Disk;"),
+        (
+            "node_monitoring/mod.rs",
+            "use super::disk_maintenance::Disk;",
+        ),
         (
             "node_monitoring/lease.rs",
-            "    let x: super::super::disk::Disk = y;",
+            "    let x: super::super::disk_maintenance::Disk = y;",
         ),
         ("membership/drain.rs", "use crate::raft::Cluster;"),
         (

@@ -102,7 +102,7 @@ impl HostInfo {
 
 pub struct Report {
     machine: HostInfo,
-    /// Receives each measurement immediately, so that it survives an aborted run.
+    /// Each measurement is written here immediately, so that it survives an aborted benchmark.
     file: File,
     rounds: Vec<ResultRow>,
     infos: Vec<(&'static str, ProductInfo)>,

@@ -1,9 +1,9 @@
 //! Fuzz target for request body parsing. Runs without a server.
 
 use crate::api::legacy::task_format::{LegacyTask, LegacyTaskKey};
-use crate::api::request::legacy_settings::Compat;
+use crate::api::request::legacy_route_config::Compat;
 use crate::api::tasks::patch::TaskPatch;
-use crate::api::wire_format::request_body::parse;
+use crate::api::wire_format::bounded_body_reader::parse;
 use crate::api::wire_format::task_request::Submission;
 use crate::model::Spec;
 

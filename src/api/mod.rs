@@ -25,17 +25,17 @@
 //! ```
 //!
 //! `routes.rs` registers every handler, and `openapi_document.rs` completes the OpenAPI document.
-//! [`models`] exports the response types for clients.
+//! [`response_types`] exports the response types for clients.
 
 mod admin;
 mod feed;
 #[cfg(any(test, fuzzing))]
 mod fuzz_request_bodies;
 mod legacy;
-pub mod models;
 mod openapi_document;
 mod queues;
 mod request;
+pub mod response_types;
 #[cfg(test)]
 mod router_tests;
 mod routes;
@@ -50,7 +50,7 @@ pub use legacy::task_format::{SEND_METHOD, to_legacy_record, to_v1_submission};
 pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};
 pub use request::auth::is_loopback;
 pub use request::configured_secrets::Credential;
-pub use request::legacy_settings::{Compat, CompatStatus};
+pub use request::legacy_route_config::{Compat, CompatStatus};
 pub(crate) use request::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
 pub use request::{Api, CheckTarget, ListTargets, NewId};

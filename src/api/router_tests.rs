@@ -12,7 +12,7 @@ use std::time::Duration;
 use tower::ServiceExt;
 
 use super::legacy::task_routes;
-use super::wire_format::{request_body, task_request};
+use super::wire_format::{bounded_body_reader, task_request};
 use super::{AccessLog, Api, ApiSettings, Compat, CompatStatus, Credential, router, routes};
 use crate::model::{Clock, Time};
 
@@ -430,7 +430,8 @@ fn parses_documented_examples() {
         r#"{"app":"a","due_at":1767225600000,"target":{"http":{"url":"http://a","body":[1,{"b":2}]}},
             "retry":{"backoff":{"list":["1s","1m","1h"]}},"labels":{}}"#,
     ] {
-        let submission: task_request::Submission = request_body::parse(text.as_bytes()).unwrap();
+        let submission: task_request::Submission =
+            bounded_body_reader::parse(text.as_bytes()).unwrap();
         let (_, spec) = submission.split().unwrap();
         assert_eq!(spec.check(), Ok(()));
     }

@@ -27,7 +27,8 @@ use super::request::auth::Principal;
 use super::request::query_validation::{self, AllowedQueryParams};
 use super::request::{Api, access_log, auth};
 use super::schedules::{
-    self, calendars, forecast, manual_run, next_occurrences, run_history, schedule_crud,
+    self, calendars, manual_runs_and_backfills, next_occurrences_and_peaks, run_history,
+    schedule_crud, task_and_occurrence_forecast,
 };
 use super::tasks::{
     batch_submit, bulk_action, error_groups, explain, history, lateness, list, run_and_complete,
@@ -96,9 +97,9 @@ pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
 
 /// Builds the forecast route, the only route with a cache of its own.
 fn forecast_route() -> OpenApiRouter<Arc<Api>> {
-    let cache = Extension(Arc::<forecast::ForecastCache>::default());
+    let cache = Extension(Arc::<task_and_occurrence_forecast::ForecastCache>::default());
     OpenApiRouter::new()
-        .routes(routes!(forecast::forecast))
+        .routes(routes!(task_and_occurrence_forecast::forecast))
         .layer(cache)
 }
 
@@ -176,15 +177,15 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(schedules::bulk_action::bulk))
         .routes(routes!(schedule_crud::pause))
         .routes(routes!(schedule_crud::resume))
-        .routes(routes!(manual_run::run))
-        .routes(routes!(manual_run::backfill))
+        .routes(routes!(manual_runs_and_backfills::run))
+        .routes(routes!(manual_runs_and_backfills::backfill))
         .routes(routes!(schedule_crud::revert))
         .routes(routes!(schedule_crud::history))
         .routes(routes!(run_history::list_occurrences))
         .routes(routes!(run_history::list_runs))
         .routes(routes!(run_history::audit_run_history))
-        .routes(routes!(next_occurrences::next))
-        .routes(routes!(next_occurrences::peaks))
+        .routes(routes!(next_occurrences_and_peaks::next))
+        .routes(routes!(next_occurrences_and_peaks::peaks))
         .routes(routes!(calendars::list))
         .routes(routes!(calendars::read, calendars::put, calendars::delete))
         .routes(routes!(calendars::history))

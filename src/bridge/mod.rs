@@ -8,13 +8,14 @@
 //!
 //! Every node has the same bridges in its settings. A bridge runs on the owner of the shard that
 //! its name hashes to, and moves with that shard. Its offsets are stored in a replicated metadata
-//! entry (`ownership_and_offsets.rs`). A new owner first writes that entry by compare-and-swap, which
-//! fences the previous owner: that node's next write fails and it stops.
+//! entry (`ownership_and_offsets.rs`). A new owner first writes that entry by compare-and-swap,
+//! which fences the previous owner: that node's next write fails and it stops.
 //!
 //! Delivery is at least once. Work in flight is repeated as the same idempotent submit, or as an
 //! event with the same id.
 //!
-//! A topic or list can also be a task's target instead of an HTTP endpoint; see `kafka_and_redis_targets.rs`.
+//! A topic or list can also be a task's target instead of an HTTP endpoint; see
+//! `kafka_and_redis_targets.rs`.
 //!
 //! `settings.rs` has the configuration and `record_to_task.rs` maps records to submits.
 //! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. Each system is a
@@ -26,13 +27,13 @@
     allow(dead_code, unused_imports, unused_variables, unreachable_code)
 )]
 
+mod check_and_create_tables;
 mod error;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod kafka_and_redis_targets;
 mod node_services;
 mod ownership_and_offsets;
-mod preflight_checks;
 mod record_to_task;
 #[cfg(feature = "redis")]
 mod redis;

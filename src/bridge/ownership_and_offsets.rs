@@ -146,6 +146,7 @@ impl ClaimWatcher {
 
 /// Sleeps between polls of a system that offers no notification.
 pub async fn poll_delay(time: Duration) {
-    #[allow(clippy::disallowed_methods)] // reason: there is no event to wait for
+    #[allow(clippy::disallowed_methods)]
+    // Sleeping is allowed here, because the polled system offers no event to wait for.
     tokio::time::sleep(time).await;
 }

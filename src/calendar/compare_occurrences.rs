@@ -17,9 +17,9 @@ pub struct Difference {
     /// The exclusive end of the compared range. Earlier than requested if the comparison stopped at
     /// its limit on the number of occurrences.
     pub until: Time,
-    /// The number of occurrences that both plans have.
+    /// The number of occurrences that the old and the new timing rules have in common.
     pub same: u64,
-    /// The first occurrences that only the old plan has.
+    /// The first few occurrences that only the old timing rules have.
     pub only_old: Vec<Time>,
     /// The total number of occurrences that only the old plan has.
     pub only_old_count: u64,
@@ -108,7 +108,7 @@ fn occurrences_in(plan: &Plan, from: Time, until: Time) -> Peekable<impl Iterato
 #[serde(deny_unknown_fields)]
 pub struct Foreseen {
     pub tz_version: String,
-    /// The start of the recording: only occurrences after this time are included.
+    /// Only occurrences after this time are included.
     pub after: Time,
     /// The first occurrences after `after`.
     pub next: Vec<Time>,
@@ -136,7 +136,7 @@ pub struct Move {
     pub tz_version: String,
     /// The first occurrence that differs, at the time recorded for it earlier.
     pub was: Option<Time>,
-    /// The first occurrence that differs, at the time computed for it now.
+    /// The newly computed time of the first occurrence that differs.
     pub is: Option<Time>,
     /// How many of the previously recorded times the schedule no longer fires at.
     pub gone: usize,

@@ -206,7 +206,8 @@ impl Cron {
     pub fn at_or_after(&self, from: LocalSeconds, exclusions: &Exclusions) -> Option<LocalSeconds> {
         let start = to_datetime(from)?;
         let second = from.rem_euclid(DAY_SECONDS) as u32;
-        // On the first day, only times from `second` on can match.
+        // On the first day searched, only times at or after `from`'s time of day (`second`) can
+        // match.
         let (mut first_month, mut first_day) = (start.month(), start.day() as u32);
         let mut rest = Some(second).filter(|second| *second > 0);
         for year in start.year()..=YEAR_LAST {

@@ -9,7 +9,7 @@ use super::cron_field::WEEKDAYS;
 use super::error::PlanError;
 use crate::model::limits::EXCLUDED_DATES_MAX;
 
-/// The days on which a plan does not fire, as submitted. Days are in the plan's time zone.
+/// The days on which a schedule does not fire, as submitted. Days are in the schedule's time zone.
 ///
 /// ```
 /// use horolog::calendar::ExclusionSpec;

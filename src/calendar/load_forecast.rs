@@ -51,8 +51,8 @@ pub fn forecast<'a>(
             break;
         }
         if enumerated == OCCURRENCES_ENUMERATED_MAX {
-            // Counting stops at this occurrence, so end the reported range at the start of its
-            // second, which is only partly counted.
+            // The limit on enumerated occurrences is reached, so the current second is only partly
+            // counted. End the forecast before that second.
             complete_until = Time(planned.0 / 1_000 * 1_000);
             break;
         }

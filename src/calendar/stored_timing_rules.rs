@@ -20,7 +20,8 @@ struct StoredPlan<'a> {
     calendars: Option<&'a CalendarsSpec>,
 }
 
-/// Serialises a plan, its dialect options and its calendar settings as one JSON object.
+/// Serialises a schedule's timing rules as one JSON object: when it runs (`spec`), the cron dialect
+/// options (`reading`) and its calendar settings.
 ///
 /// # Errors
 /// Does not fail with the current field types.

@@ -19,7 +19,7 @@ use super::flag_and_file_input::parse_pairs;
 use super::print_table::enable_wide;
 use super::problem_message::{describe_problem, without_json_position};
 use super::terminal_output::print_data;
-use crate::api::models::ProblemView;
+use crate::api::response_types::ProblemView;
 use crate::executor::{Connector, Guard, TrustStore};
 use crate::model::Span;
 
@@ -403,7 +403,7 @@ impl<'a> IntoFuture for ApiRequest<'a> {
 }
 
 impl ApiResponse {
-    /// Parses the response as one of the types in [`crate::api::models`].
+    /// Parses the response as one of the types in [`crate::api::response_types`].
     ///
     /// # Errors
     /// Fails if the response does not have that shape.
@@ -516,7 +516,7 @@ mod tests {
     async fn unexpected_response_is_an_error_unless_printed_as_json() {
         let (server, _stop) = serve().await;
         let mut response = server.get("/who").await.unwrap();
-        let print_text = |_: &crate::api::models::Apps| unreachable!();
+        let print_text = |_: &crate::api::response_types::Apps| unreachable!();
         let error = response.print(print_text).unwrap_err();
         assert_eq!(error.to_string(), "cannot parse the server's response");
         response.as_json = true;

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::signing_keys;
 use super::terminal_output::{cell, print_line, print_rows};
-use crate::api::models::{AppView, Apps};
+use crate::api::response_types::{AppView, Apps};
 
 #[derive(Debug, Subcommand)]
 pub enum AppCommand {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::terminal_output::{cell, print_line, print_rows};
 use crate::api::Compat;
-use crate::api::models::{Bridges, NamedBridge};
+use crate::api::response_types::{Bridges, NamedBridge};
 use crate::bridge::{RecordAction, SinkSettings, SourceSettings, TargetSettings};
 
 #[derive(Debug, Subcommand)]

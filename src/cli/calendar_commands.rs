@@ -13,7 +13,9 @@ use super::api_client::{
 };
 use super::flag_and_file_input::read_input;
 use super::terminal_output::{cell, print_fields, print_rows};
-use crate::api::models::{CalendarDto, CalendarList, CalendarVersions, CalendarView, FreezeDto};
+use crate::api::response_types::{
+    CalendarDto, CalendarList, CalendarVersions, CalendarView, FreezeDto,
+};
 use crate::model::Time;
 
 /// The version that the server reports for a calendar that does not exist.

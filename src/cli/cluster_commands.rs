@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::generate_certs::{self, CertsArgs};
 use super::terminal_output::{cell, plural, print_line, print_note, print_rows, print_table};
-use crate::api::models::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
+use crate::api::response_types::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]

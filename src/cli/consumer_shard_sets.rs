@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::terminal_output::{cell, print_line, print_rows};
-use crate::api::models::{PoppedView, SetView, SetsView};
+use crate::api::response_types::{PoppedView, SetView, SetsView};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]

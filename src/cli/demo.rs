@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::spawn_local_nodes::{LocalCluster, LocalNodeHandle};
 use super::terminal_output::{StdoutError, plural, print_line, try_print_data};
 use super::test_receiver::{ReceivedRequest, format_micros};
-use crate::api::models::ClusterDto;
+use crate::api::response_types::ClusterDto;
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;
 

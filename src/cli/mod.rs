@@ -8,7 +8,7 @@ mod app_commands;
 mod backup;
 mod bench;
 mod bridge_commands;
-mod bulk_actions;
+mod bulk_action_output;
 mod calendar_commands;
 mod cluster_commands;
 mod consumer_shard_sets;
@@ -17,7 +17,7 @@ mod dev_cluster;
 mod flag_and_file_input;
 mod generate_certs;
 mod help_examples;
-mod import;
+mod import_tasks_and_schedules;
 mod inspect_log;
 mod print_table;
 mod problem_message;
@@ -111,7 +111,7 @@ enum Command {
     /// Submits the tasks in a file.
     ///
     /// The import is idempotent: tasks that were already submitted are not created again.
-    Import(import::ImportArgs),
+    Import(import_tasks_and_schedules::ImportArgs),
     /// Inspects and verifies the data directory of a stopped node.
     Log(inspect_log::LogArgs),
     /// Forms a new cluster from one surviving node after the quorum is permanently lost.
@@ -162,7 +162,7 @@ pub fn run() -> ExitCode {
         Command::Token(args) => block_on(token_commands::run(args)),
         Command::Sign(args) => webhook_signature::sign(&args),
         Command::Verify(args) => webhook_signature::verify(&args),
-        Command::Import(args) => block_on(import::run(args)),
+        Command::Import(args) => block_on(import_tasks_and_schedules::run(args)),
         Command::Log(args) => inspect_log::run(&args),
         Command::Recover(args) => recover_quorum::run(&args),
         Command::Completions { shell } => {

@@ -1,4 +1,4 @@
-//! Words the server's problem details as one line of an error message.
+//! Formats an API error response (problem details) as a one-line error message.
 
 /// Formats a problem. Omits a detail that only repeats the title.
 pub fn describe_problem(title: &str, status: u16, detail: &str) -> String {

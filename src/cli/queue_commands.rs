@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::terminal_output::{cell, print_line, print_rows};
-use crate::api::models::{QueueView, Queues, Workers};
+use crate::api::response_types::{QueueView, Queues, Workers};
 use crate::model::{Span, Time};
 
 #[derive(Debug, Subcommand)]

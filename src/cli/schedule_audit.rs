@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::api_client::{ApiClient, ClientArgs};
 use super::terminal_output::{cell, plural, print_fields, print_note, print_rows};
-use crate::api::models::AuditView;
+use crate::api::response_types::AuditView;
 use crate::model::Time;
 
 #[derive(Debug, Args)]

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::api_client::{ApiClient, api_path};
 use super::flag_and_file_input::read_input;
 use super::terminal_output::{cell, print_line, print_note, print_rows};
-use crate::api::models::{CreatedKey, KeyView, Keys};
+use crate::api::response_types::{CreatedKey, KeyView, Keys};
 use crate::model::Span;
 
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::terminal_output::{cell, print_line, print_rows};
-use crate::api::models::{CreatedToken, TokenView, Tokens};
+use crate::api::response_types::{CreatedToken, TokenView, Tokens};
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {

@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 
 use super::layout::components::build_url;
 use crate::api::SkipAccessLog;
-use crate::api::models::{CallerView, ProblemView, Role};
+use crate::api::response_types::{CallerView, ProblemView, Role};
 use crate::api::serve::RemoteAddr;
 use crate::model::{Clock, Time};
 

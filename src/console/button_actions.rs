@@ -16,7 +16,7 @@ use super::api_client::{
 };
 use super::charts::plural;
 use super::layout::{error_page, page};
-use crate::api::models::{BulkProgress, CreatedToken, ScheduleProgress};
+use crate::api::response_types::{BulkProgress, CreatedToken, ScheduleProgress};
 
 pub type FormFields = BTreeMap<String, String>;
 

@@ -12,7 +12,7 @@ use super::api_client::{
 };
 use super::button_actions::{FormFields, forbidden, return_path};
 use super::layout::{asset_url, bare_page};
-use crate::api::models::Session;
+use crate::api::response_types::Session;
 use crate::model::Span;
 
 /// Shows the sign-in form.

@@ -11,8 +11,8 @@ use crate::model::{Accepted, AttemptEnd, Done, Event, Failed, NodeId, Span, Time
 /// The result of a broadcast attempt on one node.
 pub(super) enum BroadcastPart {
     Ended(Event),
-    /// That node reported no outcome: either it did not respond, although it may have started the
-    /// attempt, or it could not start the attempt in time.
+    /// The node reported no outcome. Either it could not start the attempt in time, or it did not
+    /// respond. In the latter case it may have started the attempt.
     Failed(String),
 }
 

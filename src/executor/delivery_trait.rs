@@ -41,7 +41,7 @@ pub struct DeliveryResult {
     pub retry_after: Option<String>,
     /// The start of the response body.
     pub body: Option<Arc<str>>,
-    /// Set if the exchange did not complete.
+    /// Set if the request could not be sent or the response was not fully received.
     pub failure: Option<DeliveryFailure>,
 }
 

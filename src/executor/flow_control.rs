@@ -7,7 +7,7 @@
 //! ```
 //!
 //! * A target (`target_state.rs`) accepts deliveries up to its adaptive concurrency limit
-//!   (`concurrency_limit.rs`), and none while its circuit breaker is open (`circuit_breaker.rs`).
+//!   (`adaptive_concurrency_limit.rs`), and none while its circuit breaker is open (`circuit_breaker.rs`).
 //!   Flows that wait for the same target are served round-robin. The target *offers* its capacity
 //!   to a flow by reserving a slot for it.
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
@@ -23,8 +23,8 @@
 //!   *spilled*: dropped from memory and later reloaded from the replicated state. A paused
 //!   application keeps nothing in memory.
 
+mod adaptive_concurrency_limit;
 mod circuit_breaker;
-mod concurrency_limit;
 mod delivery_permits;
 mod queue_overflow;
 mod round_robin;
@@ -166,7 +166,8 @@ pub(super) struct Flows {
     limits: FlowLimits,
     targets: HashMap<TargetKey, TargetState>,
     apps: BTreeMap<App, AppFlows>,
-    /// Applications for which some target has reserved a concurrency slot, in round-robin order.
+    /// Round-robin order of the applications that are ready to start an attempt, because one of
+    /// their targets has reserved a concurrency slot for them.
     ring: VecDeque<App>,
     /// Open circuit breakers, ordered by when they become half-open.
     open_breakers: BTreeSet<(Duration, TargetKey)>,

@@ -177,7 +177,7 @@ impl<E: std::error::Error> From<E> for HandlerError {
 
 /// A handler's success value: nothing, or a text whose first KiB is stored with the attempt.
 pub trait Reply {
-    /// Returns the text to store, if any.
+    /// Returns the text to store as the attempt's result, if any.
     fn into_text(self) -> Option<String>;
 }
 

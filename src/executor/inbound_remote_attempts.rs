@@ -1,9 +1,12 @@
 //! Inbound remote attempts: this node executes an attempt on behalf of its owner, the node that is
 //! responsible for the task's shard.
 //!
-//! The owner has started the attempt, counts it against the target's concurrency limit and proposes
-//! the outcome. Here the attempt needs only a permit and bypasses the queues. An attempt offloaded
-//! by a busy owner is instead subject to this node's limits, and may not overtake queued attempts.
+//! The owner starts the attempt and proposes the outcome. There are two cases:
+//!
+//! * Normally, the owner counts the attempt against the target's concurrency limit. Here it needs
+//!   only a permit and bypasses the queues.
+//! * If the owner offloaded the attempt because it is busy, this node's limits apply, and the
+//!   attempt may not overtake queued attempts.
 //!
 //! Safety: the delivery starts only if the fencing token is current in this node's state, the wall
 //! clock has reached the due time, and the owner's dispatch lease (its time-limited right to start

@@ -428,8 +428,9 @@ impl Core {
         );
     }
 
-    /// Returns whether to reload attempts that were left out of memory. That is done once the timer
-    /// heap uses at most half of the memory capacity not taken by the delivery queues.
+    /// Returns whether there is room to reload the attempts that did not fit in memory. The timer
+    /// heap may use the capacity that the delivery queues leave free; reloading starts once it uses
+    /// at most half of that.
     pub fn needs_reload(&self) -> bool {
         let left = self.held_max.saturating_sub(self.flows.queued());
         self.first_missing.is_some() && self.held() <= left / 2
@@ -471,14 +472,15 @@ impl Core {
     pub fn is_tracked(&self, open: &OpenAttempt, monotonic: Duration) -> bool {
         let (id, position) = ((open.seq, open.fence), (open.at, open.seq));
         self.attempts.is_tracked(id, monotonic)
-            // An attempt in a shard that this node is giving up is not lost: either another node is
-            // about to take the shard over, or this node reloads the attempt in the next Raft term.
+            // This node is handing off the attempt's shard, so the attempt is accounted for. Either
+            // the new owner takes it over, or this node reloads it in the next Raft term.
             || self.released.contains(id, open.hash)
             || self.first_missing.iter().chain(&self.reloading_from).any(|first| *first <= position)
     }
 }
 
-/// Returns the preceding position, because a reload starts *after* the position it is given.
+/// Returns the (due time, sequence number) position just before the given one. Reloading attempts
+/// from the state starts *after* a position, so this makes it include the given one.
 fn predecessor((at, seq): (Time, Seq)) -> (Time, Seq) {
     match seq.0.checked_sub(1) {
         Some(previous) => (at, Seq(previous)),

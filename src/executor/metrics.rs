@@ -35,7 +35,7 @@ results! {
     Connect = "connect",
     /// Denied by the SSRF guard.
     Denied = "denied",
-    /// The exchange was interrupted, or the task's spec could not be decoded.
+    /// The request or response was interrupted, or the task's spec could not be decoded.
     Broken = "broken",
     /// Not started before `expires_at` or `max_age`.
     Expired = "expired",

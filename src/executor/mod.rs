@@ -33,8 +33,8 @@
 //!
 //! Layers, from the bottom: `http_client.rs` sends requests, `flow_control.rs` has the queues,
 //! `locked_state.rs` decides under the lock, and `shared_state.rs` ties them together.
-//! `run_attempt.rs` drives one attempt, `pick_next_attempt.rs` picks the next attempt and its node, and
-//! `timer.rs` waits for due times. Each uses only lower layers, except that a finished attempt
+//! `run_attempt.rs` drives one attempt, `pick_next_attempt.rs` picks the next attempt and its node,
+//! and `timer.rs` waits for due times. Each uses only lower layers, except that a finished attempt
 //! passes its permit on.
 //!
 //! Delivery is at least once. No lease can cover a process pause between the last check and the
@@ -50,7 +50,6 @@ mod in_process_handlers;
 mod inbound_remote_attempts;
 mod local_delivery;
 mod locked_state;
-mod long_running_attempts;
 mod metrics;
 mod outbound_remote_attempts;
 mod pick_next_attempt;
@@ -61,6 +60,7 @@ mod shared_state;
 pub mod signing;
 #[cfg(feature = "otlp")]
 pub mod spans;
+mod start_reporter_and_sweeper;
 #[cfg(test)]
 mod tests;
 mod timer;

@@ -71,9 +71,9 @@ impl Inner {
                 .map(|(key, r, _)| (Some(key), r))
                 .collect();
             let found = self.prepare(taken);
-            // Two kinds of attempt need no choice of node. One that would only go to another node
-            // under overload runs here, because it has got a local permit. One that has expired is
-            // not delivered at all.
+            // Two kinds of attempt skip node selection. An `offloadable` attempt would go to
+            // another node only under overload; it has a local permit, so it runs here. An
+            // `overdue` attempt has expired and is not delivered at all.
             let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
             let placed = found.iter().flatten().map(Box::as_ref);
             let placed = placed.filter(|p| !runs_locally(&p.reference));
@@ -161,8 +161,9 @@ impl Inner {
         let offloadable = prepared.reference.offloadable;
         let permit = match offloadable {
             true => permit,
-            // Get a concurrency permit first, or else queue the attempt and return. That way its
-            // node is chosen only once, when it is about to start.
+            // Acquire a concurrency permit before choosing a node; if none is free, queue the
+            // attempt and return. In this order, the node is chosen only once, just before the
+            // attempt starts.
             false => Some(acquire(core, &prepared, permit)?),
         };
         let query = (

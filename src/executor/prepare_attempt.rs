@@ -94,7 +94,8 @@ impl Inner {
         reference.deadline.is_some_and(|until| until <= now)
     }
 
-    /// Returns when to look again for a node, for an attempt that no node can currently execute.
+    /// Returns when to retry placing an attempt that no node can currently execute. The delay grows
+    /// with the attempt's lateness, but never extends past its deadline.
     pub fn placement_retry_at(&self, reference: AttemptRef) -> Time {
         let now = self.clock.wall();
         let late = now.since(reference.at).std() / 2;

@@ -11,15 +11,18 @@ use crate::model::{Change, Fence, Seq};
 use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome};
 use crate::state::{OpenAttempt, ShardRelease};
 
-/// When the watchdog asks whether attempts are lost, at most this many are read from the replicated
-/// state to check whether a full queue merely dropped them from memory.
+/// Maximum number of attempts read from the replicated state per query from the lost-attempt
+/// watchdog. The read tells a lost attempt from one that a full queue only dropped from memory.
 const MAX_SPILL_LOOKUPS: usize = 64;
 
 impl ExecutorHooks for Executor {
-    /// Receives the attempts that the state machine has triggered or ended. This runs while the
-    /// Raft log is being applied, so it takes one lock and neither reads the replicated state nor
-    /// waits. The executor remembers a started attempt until a change reports its end, so every
-    /// triggered attempt must eventually get such a change, whatever its outcome.
+    /// Receives the attempts that the state machine has triggered or ended.
+    ///
+    /// This runs while the Raft log is being applied, so it takes one lock and neither reads the
+    /// replicated state nor waits.
+    ///
+    /// Every triggered attempt must eventually be reported here as ended, whatever its outcome.
+    /// Otherwise the executor would track a started attempt forever.
     fn on_changes(&self, changes: &[Change]) {
         let mut core = self.inner.lock();
         let before = core.next_at();

@@ -43,8 +43,8 @@ impl AttemptSlot {
         }
     }
 
-    /// Returns `false` only if the attempt runs on this node alone. An attempt with no available
-    /// node counts as remote.
+    /// Returns whether the attempt is placed on other nodes, or on several nodes. Also true if no
+    /// node is available for it.
     pub fn is_remote(&self) -> bool {
         self.choice != NodeChoice::Local
     }

@@ -22,9 +22,9 @@ const SPIN_MARGIN: Duration = Duration::from_micros(150);
 const MAX_SPINS: u32 = 4096;
 /// Number of attempts reloaded from the state per batch.
 const RELOAD_BATCH_SIZE: usize = 1024;
-/// While the timer loop is busy, it reloads a batch of the attempts that did not fit into memory
-/// only once per this many iterations. Attempts in memory thus have priority, but the others do not
-/// starve.
+/// Number of iterations of a busy timer loop between two reloads. Each reload fetches a batch of
+/// the attempts that did not fit into memory. Attempts in memory thus have priority, but the others
+/// do not starve.
 const RELOAD_EVERY: u32 = 8;
 
 /// The next step of the timer loop.

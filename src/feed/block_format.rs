@@ -1,8 +1,11 @@
 //! The on-disk format of the change feed: LZ4-compressed blocks of events.
 //!
-//! ```text
-//! format u8 = 1 | from u64 u32 | upto u64 u32 | at u64 | LZ4: length u32, (position, event)…
-//! ```
+//! A block consists of:
+//!
+//! 1. The format version (one byte, currently 1).
+//! 2. The `BlockHeader`: two feed positions (12 bytes each) and a timestamp (8 bytes).
+//! 3. The uncompressed size of the events (`u32`).
+//! 4. The LZ4-compressed list of (position, event) pairs.
 
 use lz4_flex::block::DecompressError;
 use std::io;

@@ -180,8 +180,8 @@ impl Feed {
         let is_startup = !self.0.started.swap(true, Ordering::Relaxed);
         let end = self.end_position();
         if end < at && !bugs::on(Bug::FeedGapHidden) {
-            // Log that the feed is missing events only at startup. Later, this happens whenever a
-            // Raft snapshot is installed, which is routine.
+            // Log a gap in the feed only if it is found at startup. Later gaps are routine:
+            // installing a Raft snapshot always causes one.
             if is_startup && applied > 0 {
                 tracing::warn!(
                     "the change feed ends at {end}, before the checkpoint, and restarts at {at}; this \

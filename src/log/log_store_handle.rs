@@ -11,9 +11,9 @@ use super::disk::HighWaterMark;
 use super::engine::Engine;
 use super::error::LogFault;
 use super::format::{Entry, LogBounds, LogHead, LogPosition, PAYLOAD_BYTES_MAX, clamp_committed};
-use super::memory_state::{FaultHook, LogState, WriteCallback, encoded_size};
+use super::memory_state_and_queue::{FaultHook, LogState, WriteCallback, encoded_size};
 use super::memory_state_lock::SharedLogState;
-use super::read;
+use super::read_and_validate;
 use super::writer::LogWriter;
 use crate::supervisor::guarded_blocking;
 
@@ -91,7 +91,7 @@ impl LogStore {
         blocks_when_full: bool,
     ) -> Result<(LogStore, LogWriter), LogFault> {
         let engine: Arc<dyn Engine> = engine.into();
-        let (head, first) = read::recover(&*engine)?;
+        let (head, first) = read_and_validate::recover(&*engine)?;
         let high_water_mark = high_water_mark(&head)?;
         let shared = Arc::new(SharedLogState::new(LogState::new(
             engine.clone(),
@@ -166,17 +166,15 @@ impl LogStore {
 
     /// Removes all entries after `last_kept`, or all entries if it is `None`.
     pub fn truncate_after(&self, last_kept: Option<u64>, done: WriteCallback) {
-        self.submit_change(
-            0,
-            done,
-            |state, done| match read::last_position_after_truncation(state, last_kept) {
+        self.submit_change(0, done, |state, done| {
+            match read_and_validate::last_position_after_truncation(state, last_kept) {
                 Ok(last) => {
                     state.truncate(last, done);
                     None
                 }
                 Err(fault) => Some((done, fault)),
-            },
-        );
+            }
+        });
     }
 
     /// Purges all entries up to and including `upto`. After a snapshot is installed, `upto` may be
@@ -221,7 +219,7 @@ impl LogStore {
     /// [`LogFault::Corrupt`] or [`LogFault::Missing`] if the data on disk is not what was written.
     /// No partial result is returned.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogFault> {
-        read::read(self.shared(), range, max_bytes)
+        read_and_validate::read(self.shared(), range, max_bytes)
     }
 
     /// Registers a callback that runs once, when a write fails and the log stops. Runs it

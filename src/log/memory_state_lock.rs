@@ -3,7 +3,7 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
 
-use super::memory_state::LogState;
+use super::memory_state_and_queue::LogState;
 
 /// State shared between the log's callers and its writer.
 pub(crate) struct SharedLogState {
@@ -15,8 +15,8 @@ pub(crate) struct SharedLogState {
     pub(crate) queue_space_available: Condvar,
 }
 
-/// A callback that reports pending writes to code that calls the log writer itself instead of
-/// running it on a thread.
+/// A callback that signals pending writes. Used when the log has no writer thread and its user runs
+/// the writer.
 type WorkCallback = Box<dyn Fn() + Send + Sync>;
 
 impl SharedLogState {
@@ -39,7 +39,7 @@ impl SharedLogState {
 
     /// Wakes the writer, because there is new work or the log is closing.
     pub(crate) fn wake_writer(&self) {
-        // There is only one writer.
+        // Waking one waiter is enough, because there is only one writer.
         self.work_available.notify_one();
         if let Some(work_callback) = self.work_callback.get() {
             work_callback();

@@ -25,27 +25,27 @@
 //! makes it durable. [`Identity`] records which node owns the data directory.
 //!
 //! Each submodule depends only on earlier ones in this list: `error`, `format`, `disk`, `engine`,
-//! `tail_cache`, `memory_state`, `memory_state_lock`, `read`, `writer`, `store`, `data_dir`, `salvage`,
-//! `scrub`. The independent `segment_files` module stores arbitrary records in append-only files.
+//! `tail_cache`, `memory_state_and_queue`, `memory_state_lock`, `read`, `writer`, `store`,
+//! `open_and_select_engine`, `salvage`, `scrub`. The independent `segmented_record_store` module
+//! stores arbitrary records in append-only files.
 
-mod data_dir;
 mod disk;
 mod engine;
 mod error;
 mod format;
 mod log_store_handle;
-mod memory_state;
+mod memory_state_and_queue;
 mod memory_state_lock;
-mod read;
+mod open_and_select_engine;
+mod read_and_validate;
 mod salvage;
 mod scrub;
-mod segment_files;
+mod segmented_record_store;
 mod tail_cache;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub use data_dir::{EngineKind, check_directory};
 pub(crate) use disk::atomic_files::{remove_if_exists, rename_durably};
 pub(crate) use disk::fail_when_disk_is_full;
 pub use disk::{
@@ -61,9 +61,10 @@ pub use format::{
     Entry, HEADER_BYTES, LogBounds, LogEntryKind, LogHead, LogPosition, PAYLOAD_BYTES_MAX,
 };
 pub use log_store_handle::{LogStatus, LogStore};
-pub use memory_state::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
+pub use memory_state_and_queue::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
+pub use open_and_select_engine::{EngineKind, check_directory};
 pub(crate) use salvage::SalvagedLog;
 pub use scrub::{LogScrub, LogScrubStep};
-pub use segment_files::{RecordLocation, SegmentScan, Segments};
+pub use segmented_record_store::{RecordLocation, SegmentScan, Segments};
 pub use tail_cache::TAIL_BYTES_MAX;
 pub use writer::{LogWriter, WriterStep};

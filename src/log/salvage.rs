@@ -1,12 +1,13 @@
-//! Reads the intact entries of a log that is missing, stale or corrupt, for a backup of last resort.
+//! Reads the intact entries of a log that is missing, stale or corrupt, for a backup of last
+//! resort.
 
 use std::path::Path;
 
-use super::data_dir::{EngineKind, open_engine};
 use super::engine::{AppendEngine, Engine};
 use super::error::LogFault;
 use super::format::Entry;
-use super::read::read_entry;
+use super::open_and_select_engine::{EngineKind, open_engine};
+use super::read_and_validate::read_entry;
 
 /// A log opened without its consistency checks. Each entry is still verified by its checksum.
 #[derive(Default)]

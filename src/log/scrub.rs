@@ -13,7 +13,7 @@ use super::engine::Engine;
 use super::error::LogFault;
 use super::format::LogHead;
 use super::log_store_handle::LogStore;
-use super::read::decode_row;
+use super::read_and_validate::decode_row;
 
 /// The result of one scrub step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::disk::HighWaterMark;
 use super::engine::{Engine, Frame, RowOp};
 use super::error::LogFault;
 use super::format::{LogHead, LogPosition};
-use super::memory_state::{LogMutation, LogWriteRequest, WriteCallback};
+use super::memory_state_and_queue::{LogMutation, LogWriteRequest, WriteCallback};
 use super::memory_state_lock::SharedLogState;
 use super::tail_cache::TAIL_BYTES_MAX;
 

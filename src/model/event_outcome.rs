@@ -84,9 +84,9 @@ pub enum Refusal {
         fence: Fence,
         owner: NodeId,
     },
-    /// The task moved on while its owner node was withdrawing the pending attempt, so that attempt
-    /// is no longer current. The request is retried internally, and the client sees this error only
-    /// if the retry deadline passes.
+    /// The attempt that the task's owner node was withdrawing is no longer the task's current one.
+    /// The request is retried internally, and the client sees this error only if the retry deadline
+    /// passes.
     #[error("the task changed while the request was being processed; retry the request")]
     Moved,
     #[error("no task {group} waits for others: submit it first, and its parts before it runs")]

@@ -38,8 +38,8 @@ pub(super) struct Lease {
     pub worker: Option<Arc<str>>,
     pub started: (Time, Duration),
     pub deadline: Duration,
-    /// The period of this node's ownership of the queue (its epoch) in which `deadline` was set;
-    /// the deadline holds only within it. `None` once the queue has moved to another node.
+    /// The queue's ownership epoch when `deadline` was set. The deadline is valid only in that
+    /// epoch. `None` once the queue has moved to another node.
     epoch: Option<Epoch>,
     /// How many responses carried this lease and may have reached the worker. There can be several,
     /// because a retried request receives the same leases again.
@@ -137,8 +137,9 @@ impl LeaseTable {
         tasks
     }
 
-    /// Records that a response carrying these leases did not reach its worker. Returns those that
-    /// can be released, because no response to a retry of the request carried them too.
+    /// Records that a response carrying these leases did not reach its worker. Returns the leases
+    /// that can now be released. A lease is kept if it was also sent in the response to a retried
+    /// request, which may have arrived.
     pub fn undelivered(&mut self, mut attempts: Vec<AttemptId>) -> Vec<AttemptId> {
         attempts.retain(|id| {
             self.leases.get_mut(id).is_some_and(|lease| {
@@ -199,7 +200,8 @@ impl LeaseTable {
         }
     }
 
-    /// Extends a lease in a queue that this node owns. Returns the new deadline, or `None` if it has ended.
+    /// Extends a lease in a queue that this node owns. Returns the new deadline, or `None` if it
+    /// has ended.
     pub fn extend(
         &mut self,
         state: &State,

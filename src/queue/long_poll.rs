@@ -1,13 +1,12 @@
 //! A worker's long poll, on the node that the worker is connected to.
 //!
 //! A poll alternates between two requests to the queue's owner. A *claim* leases what is ready and
-//! does not wait. A *watch* waits until something is ready and leases nothing. A poll that is
-//! abandoned while it waits, because the worker disconnected or this node died, therefore never
-//! receives a task.
+//! does not wait. A *watch* waits until something is ready and leases nothing. So no task is leased
+//! to a poll that is abandoned while it waits, because the worker disconnected or this node died.
 //!
-//! Each owner remembers its own responses by idempotency key (`request`). A retried poll with
-//! several owners first asks all of them for those responses; otherwise new leases from one owner
-//! would take the place of the lost ones from another.
+//! Each owner caches its responses by idempotency key (`request`). If a retried poll covers queues
+//! with different owners, it first asks all of them for a cached response. Otherwise it could
+//! return new leases from one owner, and never recover those in the lost response from another.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -161,7 +160,8 @@ async fn claim_from(
             wait: Span::ZERO,
             ..fetch.clone()
         };
-        // Spawned so that the response is still received, and its tasks released, if this future is dropped.
+        // Spawned so that the response is still received, and its tasks released, if this future is
+        // dropped.
         let claim = tokio::spawn(claim(cluster.clone(), *owner, fetch));
         // Use a shorter timeout once tasks have been leased from another owner, so that their
         // leases do not run out while this poll waits for an unresponsive node.

@@ -49,8 +49,8 @@ pub(super) fn by_owner<T>(
     groups
 }
 
-/// Extends leases and returns their new deadlines, or `None` for a lease that has ended. Retries briefly, in
-/// case a queue is changing owner.
+/// Extends leases and returns their new deadlines, or `None` for a lease that has ended. Retries
+/// briefly, in case a queue is changing owner.
 ///
 /// # Errors
 /// An owner is unavailable; some of the leases may have been extended.
@@ -91,8 +91,8 @@ async fn try_extend(
     Ok(deadlines)
 }
 
-/// Asks the owners to store the buffered progress of these attempts, each given with its queue.
-/// Best effort: an unavailable owner must not keep a worker from reporting its outcome.
+/// Asks the nodes that own the queues to store the buffered progress of these (queue, attempt)
+/// pairs. Best effort: an unavailable owner must not keep a worker from reporting its outcome.
 pub async fn save_progress(cluster: &Cluster, attempts: Vec<(Arc<str>, AttemptId)>) {
     let groups = by_owner(cluster, attempts, |(queue, _)| queue);
     let requests = groups.into_iter().map(|(node, group)| {
@@ -102,8 +102,8 @@ pub async fn save_progress(cluster: &Cluster, attempts: Vec<(Arc<str>, AttemptId
     futures::future::join_all(requests).await;
 }
 
-/// Deregisters a worker at one node and returns the leases that it holds there. Unless `apps` is empty, only
-/// polls and leases of those applications are affected.
+/// Deregisters a worker at one node and returns the leases that it holds there. Unless `apps` is
+/// empty, only polls and leases of those applications are affected.
 ///
 /// # Errors
 /// The node is unavailable.

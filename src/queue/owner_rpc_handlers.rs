@@ -85,9 +85,9 @@ impl Inner {
         worker: &Arc<str>,
         leases: &[ExtensionRequest],
     ) -> Result<Vec<Option<Time>>, Unavailable> {
-        // Reject lease extensions once this node is shutting down, so that they go to the queue's
-        // next owner. They can carry progress reports, and this node is writing its buffered
-        // reports to the log for the last time.
+        // Reject lease extensions during shutdown, so that they go to the queue's next owner. An
+        // extension can carry a progress report, which could miss this node's final flush of
+        // buffered reports to the log.
         if self.grants.is_closed() {
             return Err(Unavailable::Stopping);
         }

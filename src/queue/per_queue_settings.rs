@@ -139,8 +139,8 @@ impl QueuePause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueueSettings {
-    /// How long a lease lasts that is not extended: 30 s by default, 5 s to 1 h. The first lease of an attempt
-    /// lasts 10 s unless a longer one is set here.
+    /// The time until a lease expires unless the worker extends it: 5 s to 1 h, 30 s by default.
+    /// The first lease of an attempt lasts 10 s unless a longer time is set here.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Span, required = false, default = "30s")]
     pub lease: Option<Span>,

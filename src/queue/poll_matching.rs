@@ -85,9 +85,9 @@ impl WaitingPolls {
     pub fn add(&mut self, fetch: Fetch, now: Duration) -> oneshot::Receiver<Vec<GrantedTask>> {
         let (response, receiver) = oneshot::channel();
         let deadline = now + fetch.wait.std();
-        // The limit on waiting polls does not apply to requests that lease tasks without waiting.
-        // Those finish in the next matching round, and a woken poll needs to send one to get its
-        // task.
+        // Non-blocking requests are exempt from `WAITING_MAX`, because they finish in the next
+        // matching round. They must not be rejected: a long poll that was woken up sends one to
+        // lease its task.
         if deadline == now || self.polls.len() < WAITING_MAX {
             self.push(Poll {
                 fetch,

@@ -95,7 +95,8 @@ pub(super) struct Round<'a> {
     next: NextRound,
 }
 
-/// The delay until polls are next matched with tasks, unless something wakes the loop earlier.
+/// The delay before the matching loop next assigns tasks to waiting worker polls. The loop may be
+/// woken earlier.
 #[derive(Clone, Copy, Default)]
 pub(super) struct NextRound(Option<Duration>);
 

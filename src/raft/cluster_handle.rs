@@ -9,15 +9,15 @@ use super::common::executor_hooks::RemoteAttempt;
 use super::common::node_health::{LocalStatus, Stall};
 use super::consensus::local_replica_handle::Replica;
 use super::consensus::recent_cluster_events::ClusterEvent;
-use super::disk::DiskManager;
+use super::disk_maintenance::DiskManager;
 use super::forwarding::Forwarder;
-use super::forwarding::query_peer_memory::QueryHandler;
+use super::forwarding::opaque_peer_queries::QueryHandler;
 use super::forwarding::remote_attempt::RemoteResult;
 use super::leader::Leader;
 use super::leader::consistency_check::CheckReport;
 use super::membership::MembershipManager;
 use super::node_monitoring::Nodes;
-use super::node_monitoring::live_nodes::LiveNodes;
+use super::node_monitoring::available_delivery_nodes::LiveNodes;
 use super::proposal::priority_queue::ProposalClass;
 use super::proposal::proposer::Proposer;
 use super::proposal::result::{Busy, CommittedEvent};
@@ -238,7 +238,8 @@ impl Cluster {
         let _ = applied.wait_for(|at| *at >= index).await;
     }
 
-    /// Whether this node's log or state machine is stuck, so that its state may be arbitrarily stale.
+    /// Whether this node's log or state machine is stuck, so that its state may be arbitrarily
+    /// stale.
     pub(crate) fn is_blocked(&self) -> bool {
         self.0.local.is_blocked()
     }

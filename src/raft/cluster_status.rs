@@ -29,8 +29,7 @@ pub struct NodeView {
     pub alive: bool,
     /// The number of task attempts running on the node divided by its capacity, from 0 to 1.
     pub load: f64,
-    /// How far past its due time the oldest task attempt is that is still waiting on this node for
-    /// delivery to its target.
+    /// How overdue the oldest attempt in this node's delivery queues is.
     pub queue_age_ms: u64,
     /// Whether the node refuses to own shards, because it is drained, stopping or stalled, or its
     /// clock is skewed.

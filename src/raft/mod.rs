@@ -3,27 +3,28 @@
 //! Each submodule uses only those listed above it, which `tests/layers.rs` enforces:
 //!
 //! ```text
-//! common/           timing, job statistics, and the traits that the simulator replaces
-//! peer_rpc/         framed RPC between nodes
-//! consensus/        openraft integration: log storage, state machine, snapshots, network
-//! proposal/         batching of events into log entries, on the leader
-//! node_monitoring/  heartbeats, liveness, leader tracking, dispatch leases
-//! disk/             free space, checkpoints, log purging, scrubbing, stall detection
-//! forwarding/       requests routed to the leader, a shard owner or a remote executor
-//! shards/           shard assignment and balancing
-//! leader/           triggers, schedule planning, retention, watchdog, leadership transfer
-//! membership/       bootstrap, membership changes, draining, recovery
+//! common/            timing, job statistics, and the traits that the simulator replaces
+//! peer_rpc/          framed RPC between nodes
+//! consensus/         openraft integration: log storage, state machine, snapshots, network
+//! proposal/          batching of events into log entries, on the leader
+//! node_monitoring/   heartbeats, liveness, leader tracking, dispatch leases
+//! disk_maintenance/  free space, checkpoints, log purging, scrubbing, stall detection
+//! forwarding/        requests routed to the leader, a shard owner or a remote executor
+//! shards/            shard assignment and balancing
+//! leader/            triggers, schedule planning, retention, watchdog, leadership transfer
+//! membership/        bootstrap, membership changes, draining, recovery
 //! ```
 //!
 //! On top of them, `cluster_handle.rs` is the interface for higher layers, extended by
 //! `cluster_status.rs` (status and metrics) and `on_demand_maintenance.rs` (maintenance jobs run on
-//! demand). `rpc_service.rs` handles peer requests, and `startup.rs` wires the components together.
+//! demand). `rpc_service.rs` handles peer requests, and `startup_and_shutdown.rs` wires the
+//! components together.
 
 mod cluster_handle;
 mod cluster_status;
 mod common;
 mod consensus;
-mod disk;
+mod disk_maintenance;
 mod forwarding;
 mod leader;
 #[cfg(test)]
@@ -37,7 +38,7 @@ mod rpc_service;
 mod shards;
 #[cfg(test)]
 mod single_node_fixture;
-mod startup;
+mod startup_and_shutdown;
 
 pub use cluster_handle::{Cluster, WeakCluster};
 pub use cluster_status::{ClusterView, NodeView, ShardView};
@@ -48,26 +49,26 @@ pub use common::executor_hooks::{
 };
 pub use common::maintenance_jobs::{JobStats, MaintenanceJob};
 pub use common::node_health::ScrubStats;
-pub use common::rng::{random_below, seed_rng};
+pub use common::seedable_openraft_runtime::{random_below, seed_rng};
 pub use common::store_directory_trait::{FsStoreDir, StoreDir};
 pub use common::timing_profiles::Timing;
 pub use consensus::data_dir_consistency::check_consistency;
 pub use consensus::openraft_types::{MemberAddresses, MembershipView, decode_membership};
 pub use consensus::recent_cluster_events::ClusterEvent;
-pub use disk::corruption_scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};
-pub use disk::free_space::Watermark;
-pub use forwarding::query_peer_memory::QueryHandler;
+pub use disk_maintenance::corruption_scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};
+pub use disk_maintenance::free_space::Watermark;
+pub use forwarding::opaque_peer_queries::QueryHandler;
 pub use forwarding::remote_attempt::{CAUSE as REMOTE_ATTEMPT_CAUSE, RemoteResult};
 pub use leader::consistency_check::{CheckFinding, CheckReport, FINDINGS_MAX};
 pub use leader::lost_attempt_watchdog::{CAUSE as WATCHDOG, Watch};
 pub use leader::purge_finished_tasks::Retention;
-pub use membership::bootstrap::Origin;
+pub use membership::bootstrap_or_join::Origin;
 pub use membership::error::{BootstrapError, WipedNode};
 pub use membership::offline_backup::{BackupCoverage, backup_offline};
 pub use membership::quorum_recovery::{Survivor, force_single_node, inspect_survivor};
 pub use membership::restore_backup::{RestoreSummary, restore};
+pub use node_monitoring::available_delivery_nodes::{LiveNode, LiveNodes};
 pub use node_monitoring::heartbeat::REMOVED;
-pub use node_monitoring::live_nodes::{LiveNode, LiveNodes};
 pub use on_demand_maintenance::JobResult;
 pub use peer_rpc::{
     AcceptFuture, CertificateAuthority, Connecting, Duplex, InboundConnection, IssueError,
@@ -79,4 +80,4 @@ pub use proposal::priority_queue::ProposalClass;
 pub use proposal::result::{Busy, CommittedEvent};
 #[cfg(any(test, fuzzing))]
 pub(crate) use rpc_service::fuzz_decoders;
-pub use startup::{RaftOptions, RunningRaft, StartError, start};
+pub use startup_and_shutdown::{RaftOptions, RunningRaft, StartError, start};

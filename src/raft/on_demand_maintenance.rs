@@ -20,9 +20,10 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(120);
 /// The result of a maintenance job that was run on demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct JobResult {
-    /// The node that ran the job.
+    /// The node that ran the maintenance job.
     pub node: NodeId,
-    /// That node's applied index or, for a checkpoint job, the checkpoint's index.
+    /// The applied log index of the node that ran the job. For a checkpoint job, the checkpoint's
+    /// index.
     pub index: u64,
     /// Number of tasks examined.
     pub examined: u64,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::cluster_handle::{Cluster, Components};
 use super::common::executor_hooks::ExecutorHooks;
 use super::consensus::snapshot_receiver::SnapshotReceiver;
-use super::consensus::{log_divergence, rpc_encoding};
+use super::consensus::{detect_lost_commits, rpc_encoding};
 use super::membership::error::WipedNode;
 use super::node_monitoring::peer_authorization::CallerStatus;
 use super::peer_rpc::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, rpc_kind};
@@ -134,7 +134,7 @@ impl RpcService {
             // Log entries or a heartbeat from the leader.
             rpc_kind::APPEND => {
                 let request = rpc_encoding::read_append_request(body).map_err(to_message)?;
-                if let Err(diverged) = log_divergence::check(&replica.log, &request) {
+                if let Err(diverged) = detect_lost_commits::check(&replica.log, &request) {
                     replica.ctx.fail(&diverged);
                     return Err(to_message(diverged));
                 }
@@ -207,7 +207,8 @@ impl RpcService {
                 encode_response(&to_wire(counts.map(|h| (h.examined, h.processed))))
             }
             // Do not change the end of this message: peers, including older releases, match it to
-            // detect that a request is not supported (see `node_monitoring/peer_timing_and_stalls.rs`).
+            // detect that a request is not supported (see
+            // `node_monitoring/peer_profile_exchange.rs`).
             _ => Err(format!("request kind {kind} is unknown here")),
         }
     }
@@ -240,9 +241,9 @@ pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     let _ = decode::<proposal::result::ProposalResult>(bytes);
     let _ = decode::<forwarding::withdraw_attempt::WithdrawRequest>(bytes);
     let _ = decode::<forwarding::remote_attempt::RemoteAttemptRequest>(bytes);
-    let _ = decode::<node_monitoring::peer_timing_and_stalls::NodeProfile>(bytes);
+    let _ = decode::<node_monitoring::peer_profile_exchange::NodeProfile>(bytes);
     let _ = decode::<ShardRelease>(bytes);
     let _ = decode::<forwarding::change_feed_reads::FeedResponse>(bytes);
-    let _ = decode::<membership::bootstrap::JoinRequest>(bytes);
+    let _ = decode::<membership::bootstrap_or_join::JoinRequest>(bytes);
     let _ = decode::<node_monitoring::stale_data_dir::HighWaterMark>(bytes);
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::AttemptRejection;
 use super::Watermark;
-use super::startup;
+use super::startup_and_shutdown;
 use super::{
     Cadence, Cluster, ExecutorHooks, FsStoreDir, Origin, PeerListener, ProposalClass, RaftOptions,
     RemoteAttempt, RemoteOutcome, Retention, RunningRaft, ScrubPace, Tcp, Timing, TokioRunner,
@@ -150,7 +150,9 @@ impl TestNode {
             fault: Arc::new(|reason| panic!("{reason}")),
         };
         let hooks = executor.clone();
-        let running = startup::start(options, move |_| hooks).await.unwrap();
+        let running = startup_and_shutdown::start(options, move |_| hooks)
+            .await
+            .unwrap();
         let node = TestNode {
             cluster: running.cluster.clone(),
             executor,

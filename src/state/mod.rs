@@ -22,8 +22,9 @@
 //!
 //! Records change only through `task_table::Table`, which keeps the queues, the counts and the
 //! state hash consistent with them. Changes since the last checkpoint are in memory
-//! (`records/changes_between_checkpoints.rs`). Everything else is in the store, which a background checkpoint
-//! updates. `task_table/record_prefetch_and_eviction.rs` loads the records that an entry needs.
+//! (`records/changes_between_checkpoints.rs`). Everything else is in the store, which a background
+//! checkpoint updates. `task_table/record_prefetch_and_eviction.rs` loads the records that an entry
+//! needs.
 
 mod apply;
 mod checkpoints;
@@ -53,14 +54,14 @@ pub use checkpoints::{Checkpoint, CheckpointImage};
 pub use queries::activity_in_time_window::TimeWindowScan;
 pub use queries::consistency_check::{CheckBatch, Inconsistency};
 pub use queries::due_task_forecast::ForecastScan;
+pub use queries::stage_listing_by_time::{TimelinePage, TimelinePosition, TimelineScan};
 pub use queries::task_history::{TaskHistory, archive_cutoff, for_each_history};
-pub use queries::tasks_by_time::{TimelinePage, TimelinePosition, TimelineScan};
 pub use queries::{Dispatch, ListScan, TaskFilter, TaskListPage};
-pub use records::archived_task::{ArchiveSize, ArchivedTask};
 pub use records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 pub use records::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteStats};
+pub use records::finished_tasks_watermark::CommittedPosition;
 pub use records::label_index::LabelHash;
-pub use records::shard_commit_position::CommittedPosition;
+pub use records::purged_task_history::{ArchiveSize, ArchivedTask};
 pub use records::state_hash::StateHash;
 pub use records::task_record::Record;
 pub use records::{CompletionMark, Memo, Ownership, RetentionClass};

@@ -1,5 +1,5 @@
 //! Golden files for snapshot formats 5 and 6 and backup format 1, and tests that corruption is
-//! detected (I-28).
+//! detected (invariant I-28 in docs/testing.md).
 //!
 //! `backup-1.bin` was saved from a released node at feature level 7, and `snapshot-6.hex` is the
 //! snapshot in it. Never regenerate them.
@@ -178,7 +178,7 @@ fn rejects_corrupt_archived_task() {
     let [_, _, _, (kind, past), _] = frames(&bytes)[..] else {
         panic!("five frames")
     };
-    let ((former, rows), used): (super::records::archived_task::ArchiveEntry, usize) =
+    let ((former, rows), used): (super::records::purged_task_history::ArchiveEntry, usize) =
         decode_first(past).unwrap();
     for corrupt in [
         |rows: &mut Vec<Row>| drop(rows.pop()),

@@ -176,10 +176,12 @@ impl Wheel {
             + self.newly_due.memory()
     }
 
-    /// Appends the entries that just became due to `out`, sorted, or queues them if there are more
-    /// than `remaining`. Bypassing the queue preserves the order, because it holds nothing due at
-    /// this point, and these entries sort after everything already returned and before everything
-    /// still in the wheel.
+    /// Appends the entries that just became due to `out`, sorted. If there are more than
+    /// `remaining`, moves them to the due queue instead.
+    ///
+    /// Bypassing the due queue preserves the order. The queue holds nothing due at this point, and
+    /// these entries sort after everything already returned and before everything still in the
+    /// wheel.
     fn emit_newly_due(&mut self, remaining: usize, out: &mut Vec<Slot>) {
         if self.newly_due.len() > remaining {
             return self.due_queue.push_burst(&mut self.newly_due);

@@ -15,7 +15,8 @@ fn documented_examples_work() {
     let Some(((kafka, redis), postgres)) = servers else {
         return;
     };
-    // PostgreSQL listens before it accepts sessions.
+    // PostgreSQL opens its port before it accepts sessions, so connect once to wait until it is
+    // ready.
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", postgres.port);
     drop(Database::connect(&url));
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/bridges.md"));

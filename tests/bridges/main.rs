@@ -6,6 +6,8 @@
 #[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
 mod doc_examples;
 mod external_servers;
+#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
+mod feed_sink_outages;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(all(feature = "kafka", feature = "redis"))]
@@ -14,8 +16,6 @@ mod legacy_coexistence;
 mod redis;
 #[cfg(feature = "s3")]
 mod s3_backups;
-#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
-mod sink_outages;
 #[cfg(feature = "sql")]
 mod sql;
 mod status_helpers;

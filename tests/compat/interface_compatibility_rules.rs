@@ -1,12 +1,14 @@
 //! A public interface as a tree of named items, its text format, and the compatibility rules.
 //!
-//! Each line is `name: attribute attribute …`, indented by depth. Descriptions are not recorded. Every item and
-//! attribute of the baseline must still exist, and new ones may be added, with these exceptions:
+//! Each line is `name: attribute attribute …`, indented by depth. Descriptions are not recorded.
+//! Every item and attribute of the baseline must still exist, and new ones may be added, with these
+//! exceptions:
 //!
 //! * Input may lose `required` and constraints (`!minimum=0`), and may not gain them.
 //! * Output may not gain a JSON type, such as `null`.
 //!
-//! The attributes `in` and `out` give the direction of an item and its descendants; the default is input.
+//! The attributes `in` and `out` give the direction of an item and its descendants; the default is
+//! input.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

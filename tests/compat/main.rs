@@ -1,4 +1,5 @@
-//! Checks that this build is compatible with release 58f1d21. See "Compatibility" in `docs/testing.md`.
+//! Checks that this build is compatible with release 58f1d21. See "Compatibility" in
+//! `docs/testing.md`.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -94,8 +94,8 @@ fn serves_https_and_reloads_certificate() {
     let other = cli(&["cluster", "status", "--server", &other], &[]);
     assert!(other.stderr.contains("uses TLS"), "{other:?}");
 
-    // The node delivers a webhook to its own HTTPS port, which acts as a receiver with a private
-    // CA.
+    // Have the node deliver a webhook to its own HTTPS port, which acts as a receiver with a
+    // private CA. First check that it ignores `HTTPS_PROXY`, so the delivery is direct.
     assert!(node.logs().contains("HTTPS_PROXY is set but ignored"));
     let own = format!("{url}/livez");
     let submit = [
@@ -149,8 +149,8 @@ fn system_store_follows_ssl_cert_variables() {
     ]);
     let url = node.url();
 
-    // Use the node's own HTTPS port as the webhook target, without configuring its CA in
-    // `callbacks.ca_file`.
+    // Check that deliveries trust the CA bundle in `SSL_CERT_FILE`: use the node's own HTTPS port
+    // as the webhook target, without setting `callbacks.ca_file`.
     let own = format!("{url}/livez");
     let submit = [
         "task", "submit", "--app", "c-tls", "--id", "own", "--method", "GET",

@@ -146,8 +146,8 @@ fn history_over_limit_evicts_oldest() {
         let events = format!("{}/events", path("past-bytes", id));
         node.get(&events).status == 200
     };
-    // The gauges can reach their expected values before all histories are stored, so wait for the
-    // pruning too.
+    // Wait for the pruning itself. The history metrics alone are not enough, because they can reach
+    // their expected values before all histories are stored.
     wait_for("the oldest history to be pruned", || {
         (!has_history(&ids[0])).then_some(())
     });

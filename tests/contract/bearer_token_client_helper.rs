@@ -67,7 +67,8 @@ impl Caller {
         self.start_upload(route, &body, body.len())
     }
 
-    /// Sends the first part of a body of `length` bytes. The token is also sent as the console's cookie.
+    /// Sends the first part of a body of `length` bytes. The token is also sent as the console's
+    /// cookie.
     pub fn start_upload(&self, route: &str, part: &str, length: usize) -> TcpStream {
         let Caller { address, token } = self;
         let format = if route.ends_with("/batch") {

@@ -76,7 +76,8 @@ fn broken_pipe_exits_quietly() {
             .unwrap();
         let err = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(0), "{args:?}: {err}");
-        // Match `error:`, because stderr may list a hidden table column named `error`.
+        // Match `error:` with the colon. The bare word may appear in the harmless notice on stderr
+        // that lists the hidden table columns.
         assert!(
             !err.contains("panicked") && !err.contains("error:"),
             "{err}"

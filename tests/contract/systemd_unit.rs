@@ -108,8 +108,8 @@ impl Installation {
         }
     }
 
-    /// Writes a configuration file as the unit's header prescribes: owned by root and readable by
-    /// the node's group.
+    /// Writes a configuration file that is owned by root and readable by the node's Unix group, as
+    /// the comment at the top of the systemd unit file prescribes.
     fn write(&self, name: &str, text: &str) {
         let path = format!("/etc/horolog/{name}");
         fs::write(self.local_path(&path), text).unwrap();

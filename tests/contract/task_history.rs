@@ -76,7 +76,9 @@ fn explains_retry_delay() {
     let url = receiver().on("/h-retry", |n| {
         Reply::Status(if n == 0 { 503 } else { 200 })
     });
-    // The retry is triggered up to 250 ms early, which must be well after the time asked for below.
+    // The test asks for the task's state 100 ms after the failure, and the retry must not have been
+    // triggered by then. A 1 s backoff ensures that, although retries are triggered up to 250 ms
+    // early.
     let retry = json!({ "retry": { "backoff": { "fixed": "1s" }, "jitter": 0 },
         "labels": { "order": "h-31" } });
     node.submit(&with(task("h-retry", "a", &url), retry));

@@ -45,7 +45,7 @@ pub struct FaultStep {
     pub secondary: Option<&'static FaultKind>,
 }
 
-/// The settings and fault schedule of one run.
+/// The settings and fault schedule of one test run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub options: Options,

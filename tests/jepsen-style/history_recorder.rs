@@ -81,7 +81,8 @@ impl OpInfo {
     }
 }
 
-/// Completion type of an operation, as in Jepsen. `workload::recording_http_client` maps responses to these types.
+/// Completion type of an operation, as in Jepsen. `workload::recording_http_client` maps responses
+/// to these types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completion {
     Ok,

@@ -8,9 +8,10 @@
 //!                    heal ─► logs, status ─► checkers ─► verdicts.json, report.html
 //! ```
 //!
-//! A run writes all its artefacts to `jepsen-runs/<seed>`. `workload/recording_http_client.rs` defines when an
-//! operation counts as ok, failed or unknown. `runner.rs` also fails a run that tested too little:
-//! a fault could not be injected, or a fault or a kind of operation never occurred.
+//! A run writes all its artefacts to `jepsen-runs/<seed>`. `workload/recording_http_client.rs`
+//! defines when an operation counts as ok, failed or unknown. `runner.rs` also fails a run that
+//! tested too little: a fault could not be injected, or a fault or a kind of operation never
+//! occurred.
 //!
 //! * `cargo test --test jepsen-style`: three short runs with fixed seeds.
 //! * `just jepsen --minutes 60 --seed 7 --nemesis kill,pause`: a long run.

@@ -23,9 +23,9 @@ const UNUSED_MAC: &str = "02:00:00:00:00:01";
 /// Last octet of the harness's own address.
 const HOST_OCTET: u8 = 254;
 
-/// A bridge and the nodes' network namespaces. Dropping it removes them.
+/// A Linux bridge device and the nodes' network namespaces. Dropping this value removes them.
 pub struct NetnsNetwork {
-    /// Prefix that distinguishes this network's devices from those of other runs.
+    /// Prefix that distinguishes this network's devices from those of other test runs.
     tag: String,
     subnet: [u8; 3],
     nodes: Vec<u64>,
@@ -33,7 +33,7 @@ pub struct NetnsNetwork {
 }
 
 impl NetnsNetwork {
-    /// Creates a bridge without any nodes.
+    /// Creates a Linux network bridge with no nodes attached yet.
     ///
     /// # Errors
     /// `Skipped` if this process lacks the privileges or the tools.
@@ -43,7 +43,7 @@ impl NetnsNetwork {
         let tag = format!("hj{:x}{instance:x}", pid & 0xf_ffff);
         let bridge = format!("{tag}b");
         ip(&["link", "add", &bridge, "type", "bridge"]).map_err(FaultError::from_tool_error)?;
-        // Concurrent runs have adjacent pids, and their subnets must not collide.
+        // Concurrent test runs have adjacent pids, and their subnets must not collide.
         let subnet_index = pid * 16 + u32::from(instance % 16);
         let net = NetnsNetwork {
             tag,

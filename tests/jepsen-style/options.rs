@@ -12,7 +12,7 @@ pub struct Options {
     /// and checking take extra time. 0 injects one fault of each family.
     pub seconds: u64,
     pub seed: u64,
-    /// Fault families, or `RANDOM` alone.
+    /// The fault families to inject. The single value `RANDOM` chooses them from the seed.
     pub nemeses: Vec<String>,
     /// Number of runs, with consecutive seeds.
     pub runs: u64,

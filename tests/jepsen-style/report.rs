@@ -133,7 +133,7 @@ fn escape(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-/// Counts the completions of each kind of operation by type.
+/// Counts completed operations by name and then by result (such as `ok` or `fail`).
 fn count_operations(history: &[Value]) -> BTreeMap<String, BTreeMap<String, u64>> {
     let mut counts: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
     for op in history.iter().filter(|op| op["type"] != "invoke") {

@@ -170,7 +170,8 @@ fn create_run_dir(options: &Options) -> PathBuf {
     };
     let dir = history_recorder::runs_dir().join(name);
     if dir.exists() {
-        // A killed run may have left its disks mounted.
+        // Unmount any disks that a killed test run left behind, so that the directory can be
+        // removed.
         for entry in fs::read_dir(&dir).unwrap().flatten() {
             if entry.path().extension().is_some_and(|end| end == "img") {
                 LoopDisk::force_unmount(&entry.path().with_extension(""));

@@ -34,7 +34,8 @@ enum Detector {
     Scenario(&'static str),
     /// Simulator runs: the number of seeds, and the seconds of workload and faults per seed.
     Simulator(u64, u64),
-    /// Harness runs: the seconds of faults, and the fault families.
+    /// Runs of the fault harness, with the duration of the fault phase in seconds and the fault
+    /// families to inject.
     Harness(u64, &'static str),
 }
 use Detector::{Harness, Scenario, Simulator, Tests};

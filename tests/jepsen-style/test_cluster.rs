@@ -331,7 +331,8 @@ impl TestCluster {
         }
     }
 
-    /// Sleeps for `time`, restarting nodes that exit unexpectedly in the meantime.
+    /// Sleeps for `time`. Restarts any node that exits in the meantime, unless its id is in
+    /// `expected`.
     pub fn sleep(&mut self, time: Duration, expected: &[u64]) {
         let end = now_ms() + time.as_millis() as u64;
         while now_ms() < end {

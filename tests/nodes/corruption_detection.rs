@@ -1,6 +1,8 @@
-//! Corruption in one node's files (invariant I-28). Flipped bits, truncated files, stale blocks and
-//! missing records are detected at startup or by the scrub. The node logs what is wrong, where, and
-//! how to recover, and exits. The other nodes are unaffected.
+//! Tests for corruption in one node's files (invariant I-28 in docs/testing.md).
+//!
+//! Flipped bits, truncated files, stale blocks and missing records must be detected at startup or
+//! by the background scan (scrub). The node logs what is wrong, where, and how to recover, and
+//! exits. The other nodes are unaffected.
 
 use crate::support::cluster::Cluster;
 use crate::support::node_process::{Node, binary};
@@ -408,7 +410,7 @@ fn detects_missing_record() {
 }
 
 /// Replaying a real node's Raft log from the beginning, and from each checkpoint, must give the
-/// same state hash (invariant I-27).
+/// same state hash (invariant I-27 in docs/testing.md).
 #[test]
 fn replay_from_zero_and_from_checkpoint_agree() {
     let mut cluster = cluster();

@@ -452,7 +452,7 @@ fn lost_feed_events_are_logged_and_reported() {
     }
 }
 
-/// Replaces a follower's data directory with an older copy that lacks one acknowledged write,
+/// Rolls a follower's data directory back to a copy that lacks one acknowledged write. This happens
 /// before any heartbeat has reported that the follower had the write. Returns the ids of the leader
 /// and of the stopped follower.
 fn revert_follower(cluster: &mut Cluster) -> (u64, u64) {

@@ -231,7 +231,7 @@ fn grow_to_three(count: u64, rate: u64) {
     assert_same_state(&cluster);
     assert_sample(&mut third, count, from, 200);
 
-    // The tasks are durable on node 3: restart only that node.
+    // Restart only node 3, to check that it has stored the tasks durably.
     cluster.node(3).kill();
     cluster.node(3).start();
     cluster.wait_ready();

@@ -105,8 +105,8 @@ fn steady_owner_stops_when_the_lease_of_a_fast_leader_ends() {
     });
     cluster.node(2).pause();
     cluster.node(3).pause();
-    // Wait as long as a leader with the `fast` Raft timeouts would need to reassign this node's
-    // shards, if it were cut off from this node by a partition.
+    // This node is now cut off from the other two. Wait long enough that a leader with the `fast`
+    // Raft timeouts could have reassigned its shards. After that, it must start no more deliveries.
     sleep_for(Timing::Fast.owner_lease() * 2);
     let before = calls();
     receiver.open("/gate");

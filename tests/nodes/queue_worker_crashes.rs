@@ -128,7 +128,7 @@ fn spawn_python_worker(cluster: &Cluster, shared: &Arc<Shared>) -> Process {
     let shared = shared.clone();
     std::thread::spawn(move || {
         for line in stdout.lines().map_while(Result::ok) {
-            // A kill may truncate the last line.
+            // Stop at a line that cannot be parsed: killing the worker may truncate its last line.
             let Ok(record) =
                 serde_json::from_str::<(String, String, String, u64, u64, bool)>(&line)
             else {

@@ -329,9 +329,9 @@ fn no_occurrence_lost_or_duplicated_across_outages() {
             .all(|outcome| outcome == "skipped: catch_up"),
         "{by_policy:?}"
     );
-    // The `once` catch-up policy runs only the newest missed occurrence and merges the others into
-    // it. That occurrence may be outside the range examined here, between the restart and the first
-    // election.
+    // The `once` catch-up policy runs only the newest missed occurrence (`late`) and merges the
+    // others into it (`coalesced`). There may be no `late` here, because the newest one can fall
+    // between the restart and the first election, outside the examined range.
     assert!(
         by_policy["once"]
             .0

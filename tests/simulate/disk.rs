@@ -183,8 +183,8 @@ impl StoreDir for SimFolder {
         let store = RedbStore::with_backend(disk.clone())?;
         lock(&self.0).creating = None;
         self.add(name, disk);
-        // The real implementation creates the store under a temporary name, renames it, and syncs
-        // the directory.
+        // Sync the directory, as the real implementation does after it creates the store under a
+        // temporary name and renames it.
         let _ = self.sync();
         Ok(store)
     }
@@ -231,8 +231,9 @@ impl LogArchive {
         LogArchive(Mutex::new(lock(&self.0).clone()))
     }
 
-    /// Returns the Raft log entries that this node has stored. An entry that may never have been
-    /// committed is left out if one of `others` has an entry at that index that is not in doubt.
+    /// Returns the Raft log entries that this node has stored. Some are uncertain: they may never
+    /// have been committed. Such an entry is omitted if one of `others` has a certain entry at the
+    /// same index.
     pub fn entries(&self, others: &[&LogArchive]) -> Vec<Entry> {
         let (mut entries, uncertain) = {
             let state = lock(&self.0);

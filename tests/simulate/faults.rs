@@ -35,7 +35,7 @@ pub enum Fault {
     ClockSkew(u64, i64),
     /// Blocks all disk operations of the node until the fault ends.
     DiskStall(u64),
-    /// The node's disks fail with this error after this many more bytes.
+    /// `(node, bytes, error)`: the node's disks fail with `error` after `bytes` more bytes.
     DiskError(u64, u64, ErrorKind),
     /// Cuts the node's power at a given disk operation.
     Crash(u64, CrashPoint),
@@ -162,11 +162,12 @@ impl Fault {
         (fault, duration_us)
     }
 
-    /// Expands this fault into a timed list of faults. Most faults stand alone, but a loss of files
-    /// comes with two others that put data at risk.
+    /// Expands this fault into a timed list of faults. Only `LoseFiles` expands to several, which
+    /// together put data at risk:
     ///
-    /// First a second node misses some writes. The third node, which then has the only other copy
-    /// of those writes, stays down for `duration_us`.
+    /// 1. Node B is killed for `LAG_US`, so it misses some writes.
+    /// 2. Node A loses its files. Node C, which now has the only copy of those writes, is killed at
+    ///    the same time and stays down for `duration_us`.
     pub fn script(self, at_us: u64, duration_us: u64) -> FaultScript {
         let Fault::LoseFiles(node, _) = self else {
             return vec![(at_us, duration_us, self)];

@@ -4,9 +4,9 @@
 //! by one millisecond. Killing the process drops the runtime, which cancels all its tasks at their
 //! current await points.
 
-mod api_requests;
+mod full_disk_missing_files;
 mod log_writer;
-mod storage_faults;
+mod socketless_api_client;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -32,10 +32,10 @@ use crate::disk::{Disks, LogArchive, Termination};
 use crate::network::SimNetwork;
 use crate::webhook_sink::Sink;
 
-pub use api_requests::{ApiResponse, exchange, exchange_bytes};
-pub use storage_faults::LostFiles;
+pub use full_disk_missing_files::LostFiles;
+pub use socketless_api_client::{ApiResponse, exchange, exchange_bytes};
 
-/// The wall-clock time at which every run starts, in microseconds since the Unix epoch.
+/// The wall-clock time at which every simulation starts, in microseconds since the Unix epoch.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;
 
 /// The true simulated time, independent of any machine's clock skew.
@@ -202,7 +202,7 @@ pub struct Machine {
     pub archive: Arc<LogArchive>,
     /// The disks, while no process is running.
     disks: Option<Disks>,
-    intact: Option<storage_faults::IntactCopy>,
+    intact: Option<full_disk_missing_files::IntactCopy>,
     pub process: Option<Process>,
     /// The end of the current pause, and whether the machine is suspended (`true`) or only the
     /// process is stopped (`false`).

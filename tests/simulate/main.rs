@@ -107,7 +107,7 @@ fn assert_deterministic(plans: Vec<Plan>) {
 
 #[test]
 fn same_seed_gives_identical_trace() {
-    // Faults begin after 2.5 s.
+    // Simulate 6 s per seed, so that the trace includes faults, which begin after 2.5 s.
     let plans = (1..=3).map(|seed| Plan::random(seed, 6).light().without_checks());
     assert_deterministic(plans.collect());
 }

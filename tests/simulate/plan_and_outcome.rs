@@ -125,7 +125,7 @@ impl Plan {
     }
 }
 
-/// Coverage statistics of one or more runs.
+/// Coverage statistics of one or more simulation runs.
 #[derive(Clone, Debug, Default)]
 pub struct RunStats {
     pub simulated_us: u64,

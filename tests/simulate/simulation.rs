@@ -6,7 +6,7 @@
 //! ```
 
 mod api_latency_tests;
-mod main_loop;
+mod workload_and_fault_timing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -41,10 +41,11 @@ pub const TICK_US: u64 = 1_000;
 const WARM_UP_US: u64 = 2_500_000;
 /// Time after which a client abandons a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// I-32: after the last fault, the cluster must have a leader and serve requests within this time.
+/// After the last fault, the cluster must have a leader and serve requests within this time
+/// (invariant I-32 in docs/testing.md).
 const SERVES_WITHIN_US: u64 = 15_000_000;
-/// I-32: after the last fault, all due tasks must finish within this time, including retries and
-/// timeouts.
+/// After the last fault, all due tasks must finish within this time, including retries and timeouts
+/// (invariant I-32 in docs/testing.md).
 const DRAINED_WITHIN_US: u64 = 60_000_000;
 /// Minimum time that the simulation continues after all faults have ended. It covers the three
 /// seconds that a node needs to accept a corrected clock.
@@ -501,7 +502,7 @@ impl World {
     }
 
     /// Ends all faults, then checks that the cluster serves requests and that all due tasks finish
-    /// (invariant I-32).
+    /// (invariant I-32 in docs/testing.md).
     fn heal(&mut self) {
         let start_us = self.now_us();
         self.trace.record(&format!("{start_us} recovery begins"));

@@ -4,7 +4,10 @@
 //! |---|---|
 //! | 2xx | ok |
 //! | 4xx, or 503, which guarantees no effect | fail |
-//! | any other, none or truncated | unknown: the client continues as a new process |
+//! | any other, none or truncated | unknown |
+//!
+//! After an unknown result, the client continues under a new process id in the history, as in
+//! Jepsen.
 
 use serde_json::{Map, Value, json};
 

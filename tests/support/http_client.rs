@@ -197,7 +197,7 @@ pub fn connect(to: SocketAddr) -> TcpStream {
 /// Reads until the connection closes and returns the first response, if there is a complete one.
 pub fn read(stream: &mut impl Read) -> Option<HttpResponse> {
     let mut bytes = Vec::new();
-    // A reset after the response counts as a close.
+    // Ignore a read error: a TCP reset after a complete response is as good as a clean close.
     let _ = stream.read_to_end(&mut bytes);
     decode(&mut bytes.as_slice()).ok()
 }

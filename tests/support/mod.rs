@@ -60,8 +60,8 @@ pub fn wait_for_count(description: &str, target: u64, mut count: impl FnMut() ->
     }
 }
 
-/// Reports that the calling test cannot run here, on stderr and in the file `TEST_SKIPPED`.
-/// With `CI=true` it fails the test instead.
+/// Reports that the calling test is skipped, on stderr and in the file named by the environment
+/// variable `TEST_SKIPPED`. With `CI=true`, fails the test instead.
 #[track_caller]
 pub fn skip(missing: &str, how_to_install: &str) {
     let thread = std::thread::current();

@@ -110,7 +110,7 @@ pub fn wait_clean_audit(server: SocketAddr, up_to_ms: u64) -> Value {
         command.args(["audit", "--json", "--server", &format!("http://{server}")]);
         let output = command.output().unwrap();
         let audit: Value = serde_json::from_slice(&output.stdout).ok()?;
-        // The audit may have failed because there was no leader.
+        // Retry if the output is not an audit report. The audit can fail while there is no leader.
         audit["to"].as_str()?;
         if timestamp_ms(&audit["to"]) < up_to_ms {
             return None;
@@ -127,8 +127,8 @@ pub fn wait_clean_audit(server: SocketAddr, up_to_ms: u64) -> Value {
     })
 }
 
-/// Asserts that every duplicate delivery has a redispatch or retry event (invariant I-22). Returns
-/// the number of tasks delivered more than once.
+/// Asserts that the task history explains every duplicate delivery with a redispatch or retry event
+/// (invariant I-22 in docs/testing.md). Returns the number of tasks delivered more than once.
 #[track_caller]
 pub fn assert_repeats_explained(client: &mut Client, receiver: &Receiver) -> usize {
     let mut times: BTreeMap<(String, String), usize> = BTreeMap::new();

@@ -37,8 +37,7 @@ pub struct NodeDto {
     pub alive: bool,
     /// The node's load, from 0 to 1.
     pub load: f64,
-    /// How overdue, in milliseconds, the oldest delivery attempt is that is still queued on this
-    /// node.
+    /// How overdue the oldest attempt in this node's delivery queues is, in milliseconds.
     pub queue_age_ms: u64,
     /// True if the node asks not to be assigned any shards, because it was drained, is shutting
     /// down, has clock skew, or is (or recently was) unable to append or apply the Raft log.

@@ -13,8 +13,8 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
 use crate::api::tasks::list::{from_cursor, to_cursor};
+use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
 use crate::api::wire_format::error_response::{ApiResult, Problem};
-use crate::api::wire_format::request_body::{Json, JsonOrDefault};
 use crate::api::wire_format::task_response::TaskView;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::model::limits::{SHARD_FILL_WINDOW, SHARD_SET_TOTAL_MAX, SPAN_MAX};
@@ -49,7 +49,8 @@ pub struct SetView {
 pub struct FillView {
     /// The Raft log index at which this round of handing shards to consumers started.
     pub index: u64,
-    /// The number of shards to hand to consumers in this round.
+    /// The total number of shards to hand to consumers in this round. A round hands out each shard
+    /// once.
     pub total: u16,
     /// Consumers receive only tasks that are due up to this time.
     pub until: Time,
@@ -170,7 +171,7 @@ impl Api {
         }
     }
 
-    /// Starts a new round of handing shards to consumers, for the named set or for all sets.
+    /// Resets the named shard set, or all sets, so that consumers can take each shard again.
     /// Returns the log index of the event.
     pub(crate) async fn fill_sets(
         &self,
@@ -342,8 +343,8 @@ pub async fn remove(
     Ok(with_index_header(index, json(&SetView::from(&set))))
 }
 
-/// Fills a shard set: starts a new round that covers the tasks due soon, in which each shard can be
-/// handed to a consumer again.
+/// Fills a shard set: starts a new round of consumption over the tasks that are due soon. Each
+/// shard (task partition) can then be handed to a consumer again.
 #[utoipa::path(post, path = "/v1/shards/{name}/fill", operation_id = "fill_shard_set", tag = "shards",
     request_body = Option<NewFill>, responses(
     (status = 200, description = "The shard set", body = SetView),

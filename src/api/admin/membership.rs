@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 use super::cluster_status::ClusterDto;
 use crate::api::request::Api;
 use crate::api::request::propose_events::json;
+use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::url_params::Path;
 use crate::model::NodeId;
 use crate::raft::Cluster;
@@ -168,7 +168,8 @@ mod tests {
     #[test]
     fn validates_new_node() {
         let check = |text: &str| {
-            let node: NewNode = crate::api::wire_format::request_body::parse(text.as_bytes())?;
+            let node: NewNode =
+                crate::api::wire_format::bounded_body_reader::parse(text.as_bytes())?;
             validate_node(node.id, &node.peer)
         };
         assert!(check(r#"{"id":4,"peer":"10.0.0.4:7500"}"#).is_ok());

@@ -12,8 +12,8 @@ use crate::api::admin::consumer_shard_sets::PopRequest;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::tasks::list::to_cursor;
+use crate::api::wire_format::bounded_body_reader::read_json_bytes;
 use crate::api::wire_format::error_response::ApiResult;
-use crate::api::wire_format::request_body::read_json_bytes;
 use crate::api::wire_format::url_params::Params;
 use crate::model::{ShardSet, Task};
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use crate::api::request::legacy_settings::Compat;
+use crate::api::request::legacy_route_config::Compat;
 use crate::api::wire_format::error_response::Problem;
 use crate::api::wire_format::openapi_schemas::AnyJson;
 use crate::api::wire_format::task_request::parse_due_time;

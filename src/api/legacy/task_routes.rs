@@ -10,11 +10,11 @@ use std::sync::Arc;
 use super::task_format::{LegacyTask, LegacyTaskKey, delegate_to_legacy_service};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::legacy_settings::CompatStatus;
+use crate::api::request::legacy_route_config::CompatStatus;
 use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::{PreparedSubmit, TaskWrite, json, with_index_header};
+use crate::api::wire_format::bounded_body_reader::read_json_bytes;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::request_body::read_json_bytes;
 use crate::model::{Complete, Key, Run, Task};
 use crate::raft::ProposalClass;
 

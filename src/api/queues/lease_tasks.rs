@@ -16,9 +16,9 @@ use crate::api::request::abort_on_revocation::Grant;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::json;
 use crate::api::request::read_state::stalled;
+use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
-use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::task_response::{GroupView, raw_json};
 use crate::model::limits::{FETCH_MAX, WORKER_BYTES_MAX};
 use crate::model::{Argument, Invoke, RunOf, Span, Spec, Time, check_queue};
@@ -76,8 +76,8 @@ pub struct LeasedTask {
     pub due_at: Time,
     #[schema(value_type = Option<AnyJson>)]
     pub payload: Option<Box<RawValue>>,
-    /// The handler to call, with typed arguments. If present, `payload` holds the handler's
-    /// parameters.
+    /// The handler to call, with the typed arguments of the call. If present, `payload` holds
+    /// additional parameters for the handler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoke: Option<InvokeView>,
     /// The last progress reported by the previous attempt.

@@ -12,9 +12,9 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::{into_outcome, json};
 use crate::api::tasks::run_and_complete::{json_to_text, truncate};
+use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
-use crate::api::wire_format::request_body::Json;
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, FETCH_MAX, PROGRESS_BYTES_MAX};
 use crate::model::{
     AttemptEnd, Done, Event, Failed, Outcome, Progress, Span, Stage, Task, Time, Verdict,

@@ -14,9 +14,9 @@ use super::report_outcomes::parse_progress;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::json;
+use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
-use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::url_params::Path;
 use crate::model::limits::FETCH_MAX;
 use crate::model::{Outcome, Task, Time};
@@ -154,8 +154,8 @@ pub async fn deregister(
     let worker: Arc<str> = worker.as_str().into();
     let mut attempts = Vec::new();
     for node in cluster.picture().live {
-        // Ask each node for the leases that it granted to this worker. Errors are ignored, because
-        // the leases of an unreachable node expire on their own.
+        // Deregister the worker on each node, and collect the leases that the node granted to it.
+        // Ignore errors, because the leases of an unreachable node expire on their own.
         let leases = queue::deregister(cluster, node.node, worker.clone(), apps.clone()).await;
         attempts.extend(leases.unwrap_or_default());
     }

@@ -7,7 +7,7 @@ pub(crate) mod auth;
 pub(crate) mod configured_secrets;
 pub(crate) mod cross_site;
 pub(crate) mod if_match;
-pub(crate) mod legacy_settings;
+pub(crate) mod legacy_route_config;
 pub(crate) mod permissions;
 pub(crate) mod principal_and_trace_context;
 pub(crate) mod propose_events;

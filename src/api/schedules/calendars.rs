@@ -13,9 +13,9 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::if_match::expected_versions;
 use crate::api::request::propose_events::{json, with_index_header, write_memo};
+use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::forward_compatible_parsing::deserialize_fields;
-use crate::api::wire_format::request_body::Json;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::calendar::{
     Calendar, CalendarSpec, CalendarVersion, Freeze, calendar_memo, calendar_of, calendar_text,

@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 
 use super::schedule_target::ScheduleTarget;
 use super::timing_rules_conversion::{PlanContext, build_plan};
+use crate::api::wire_format::bounded_body_reader::{object, optional_object};
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::api::wire_format::request_body::{object, optional_object};
 use crate::api::wire_format::task_request::{RetryDto, TemplateDto, parse_follow_ups};
 use crate::api::wire_format::task_target::parse_params;
 use crate::calendar::{CalendarsSpec, DayRule, Dst, ExclusionSpec, Plan, PlanSpec, SixFields};
@@ -255,7 +255,8 @@ mod tests {
     use crate::model::{Body, Target, Version};
 
     fn parse_definition(text: &str) -> Result<(Definition, Plan, Spec), Problem> {
-        let dto: ScheduleDto = crate::api::wire_format::request_body::parse(text.as_bytes())?;
+        let dto: ScheduleDto =
+            crate::api::wire_format::bounded_body_reader::parse(text.as_bytes())?;
         dto.into_definition("shop.report", PlanContext::default())
     }
 
@@ -297,7 +298,7 @@ mod tests {
         assert_eq!(view["catch_up"]["all"]["max"], 100);
         let reparsed = view.to_string();
         let reparsed: ScheduleDto =
-            crate::api::wire_format::request_body::parse(reparsed.as_bytes()).unwrap();
+            crate::api::wire_format::bounded_body_reader::parse(reparsed.as_bytes()).unwrap();
         let (reparsed, _, task) = reparsed
             .into_definition("shop.report", PlanContext::default())
             .unwrap();
@@ -329,7 +330,8 @@ mod tests {
         let view = definition_json("x.y", &version(definition));
         assert_eq!(view["on_success"]["delay"], "1s");
         let reparsed: ScheduleDto =
-            crate::api::wire_format::request_body::parse(view.to_string().as_bytes()).unwrap();
+            crate::api::wire_format::bounded_body_reader::parse(view.to_string().as_bytes())
+                .unwrap();
         let (_, _, reparsed) = reparsed
             .into_definition("x.y", PlanContext::default())
             .unwrap();

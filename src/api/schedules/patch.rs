@@ -12,9 +12,9 @@ use super::schedule_response::{ScheduleView, definition_view};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::unexpected_outcome;
+use crate::api::wire_format::bounded_body_reader::{self, Json};
 use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::merge_patch::{MergeScope, RawObject, merge};
-use crate::api::wire_format::request_body::{self, Json};
 use crate::api::wire_format::url_params::Params;
 use crate::model::{By, PutSchedule, Schedule};
 
@@ -70,7 +70,7 @@ impl Api {
         let current = current.map_err(|_| unexpected_outcome())?;
         let current = RawObject::read(&current)?.without_nulls().to_string();
         let merged = merge(&current, patch.get(), MergeScope::Schedule)?;
-        let dto: ScheduleDto = request_body::parse(merged.as_bytes())?;
+        let dto: ScheduleDto = bounded_body_reader::parse(merged.as_bytes())?;
         let if_version = dto.version;
         let (mut definition, _) = self.validate_update(dto, &schedule.id, Some(schedule))?;
         if merged == current {

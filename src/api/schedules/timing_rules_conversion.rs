@@ -83,10 +83,11 @@ pub fn build_plan(
     Ok((text, plan))
 }
 
-/// Returns `"either"` if the stored schedule runs when either its cron day of month or its day of
-/// week matches, and the current default `day_rule` would select different days. Responses then
-/// include this `day_rule`, so that a client that sends the definition back does not change when it
-/// runs.
+/// Returns the `day_rule` that responses must spell out, so that a client can send the definition
+/// back without changing when the schedule runs.
+///
+/// This is `"either"` (day of month OR day of week) if the stored schedule uses that rule and the
+/// current default would select different days.
 pub fn implicit_day_rule(id: &str, plan: &str) -> Option<&'static str> {
     let (spec, reading) = from_text(plan).ok()?;
     if reading.day_rule != DayRule::Either {

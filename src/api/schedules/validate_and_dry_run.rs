@@ -8,7 +8,7 @@ use super::timing_rules_conversion::PlanContext;
 use crate::api::request::Api;
 use crate::api::request::propose_events::{json, unexpected_outcome};
 use crate::api::wire_format::error_response::{ApiResult, Problem};
-use crate::api::wire_format::secret_headers::unmask;
+use crate::api::wire_format::secret_headers_on_update::unmask;
 use crate::api::wire_format::url_params::Params;
 use crate::calendar::{Difference, Plan, compare};
 use crate::model::{Definition, Schedule, Span, Spec, Time, Version};

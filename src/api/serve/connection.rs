@@ -185,7 +185,7 @@ impl ConnectionServer {
             };
             tokio::select! {
                 biased;
-                // Connection errors are ignored.
+                // The connection has ended. Any error is ignored.
                 _ = connection.as_mut() => return,
                 () = stop.cancelled(), if !closing => {}
                 () = activity.wait_until_idle(idle_limit) => if closing { return },
@@ -254,7 +254,7 @@ struct RequestActivity {
 
 impl RequestActivity {
     /// Completes once no request has been active for `limit`. Detection can take up to twice that.
-    #[allow(clippy::disallowed_methods)] // reason: idleness raises no event, so it is polled
+    #[allow(clippy::disallowed_methods)] // Sleep and poll, because no event signals idleness.
     async fn wait_until_idle(&self, limit: Duration) {
         loop {
             let started = self.started.load(Ordering::Relaxed);

@@ -20,10 +20,10 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ConnectionLimiter {
     regular: Arc<Semaphore>,
     overflow: Arc<Semaphore>,
-    /// Maximum number of regular permits per client address.
+    /// Maximum number of permits from the `regular` pool that one client address may hold.
     per_address: usize,
     held: Mutex<BTreeMap<IpAddr, usize>>,
-    /// Notified when a regular permit is released.
+    /// Notified when a regular (not overflow) permit is released.
     freed: Notify,
 }
 

@@ -138,7 +138,7 @@ pub async fn serve(
 }
 
 /// Sleeps after a failed accept. There is no event to wait for when a file descriptor becomes free.
-#[allow(clippy::disallowed_methods)] // reason: there is no event to wait for
+#[allow(clippy::disallowed_methods)] // Sleeps, because nothing signals when a file descriptor becomes free.
 async fn accept_backoff() {
     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
 }
@@ -218,7 +218,7 @@ mod tests {
             "slow"
         });
         let read = post(|body: Body| async {
-            crate::api::wire_format::request_body::read(body, 100)
+            crate::api::wire_format::bounded_body_reader::read(body, 100)
                 .await
                 .map(|bytes| bytes.len().to_string())
         });

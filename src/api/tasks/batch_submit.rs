@@ -28,9 +28,9 @@ use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::{
     PreparedSubmit, TaskWrite, into_outcome, into_task_write,
 };
+use crate::api::wire_format::bounded_body_reader;
 use crate::api::wire_format::error_response::ProblemView;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::request_body;
 use crate::api::wire_format::task_request::Submission;
 use crate::model::{Event, limits::BATCH_BODY_BYTES_MAX};
 use crate::model::{Key, without_comma};
@@ -79,12 +79,14 @@ pub async fn batch(
     headers: HeaderMap,
     mut body: Body,
 ) -> ApiResult {
-    if let Err(problem) = request_body::check_media_type(&headers, request_body::NDJSON) {
-        request_body::drain(&mut body).await;
+    if let Err(problem) =
+        bounded_body_reader::check_media_type(&headers, bounded_body_reader::NDJSON)
+    {
+        bounded_body_reader::drain(&mut body).await;
         return Err(problem);
     }
     if body.size_hint().lower() > BATCH_BODY_BYTES_MAX as u64 {
-        request_body::drain(&mut body).await;
+        bounded_body_reader::drain(&mut body).await;
         return Err(too_large());
     }
     let (sender, receiver) = mpsc::channel(MAX_BUFFERED_CHUNKS);
@@ -98,7 +100,7 @@ pub async fn batch(
             Some((Ok::<_, Infallible>(output), (receiver, processing)))
         },
     );
-    let media = [(header::CONTENT_TYPE, request_body::NDJSON.0)];
+    let media = [(header::CONTENT_TYPE, bounded_body_reader::NDJSON.0)];
     Ok((media, Body::from_stream(results)).into_response())
 }
 
@@ -162,7 +164,7 @@ fn chunks(api: &Arc<Api>, submitter: Submitter, body: Body) -> impl Stream<Item 
 }
 
 fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
-    let submission: Submission = request_body::parse(without_comma(line))?;
+    let submission: Submission = bounded_body_reader::parse(without_comma(line))?;
     let prepared = api.prepare_submit(submission, submitter)?;
     let key = prepared.key.clone();
     prepared.authorized(api).map_err(|p| p.with_task(&key))
@@ -231,7 +233,7 @@ pub async fn next_frame(body: &mut Body, wait: bool) -> Option<Option<Result<Byt
         };
         match frame {
             None => return Some(None),
-            Some(Err(error)) => return Some(Some(Err(request_body::read_error(error)))),
+            Some(Err(error)) => return Some(Some(Err(bounded_body_reader::read_error(error)))),
             Some(Ok(frame)) => {
                 if let Ok(data) = frame.into_data() {
                     return Some(Some(Ok(data)));

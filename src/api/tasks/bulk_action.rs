@@ -19,8 +19,8 @@ use super::patch::TaskPatch;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::{json, with_index_header};
+use crate::api::wire_format::bounded_body_reader::{self, Json};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::request_body::{self, Json};
 use crate::api::wire_format::task_request::check_expiry;
 use crate::api::wire_format::task_response::decode_spec;
 use crate::bugs::{self, Bug};
@@ -137,9 +137,9 @@ struct BulkScan<'a> {
     patch: Option<Box<RawValue>>,
     spread: Span,
     by: By,
-    /// The order in which tasks are scanned. If the filter selects a stage whose tasks are indexed
-    /// by time, the scan is by time, so that a task that is rerun and finishes again during the
-    /// scan is not visited twice.
+    /// The order in which tasks are scanned. It is by time if the filter selects a stage that has a
+    /// time index. That avoids visiting a task twice if it is rerun and finishes again during the
+    /// scan.
     order: ListOrder,
     after: Option<ListCursor>,
     progress: BulkProgress,
@@ -376,7 +376,7 @@ impl BulkScan<'_> {
 }
 
 fn parse_patch(raw: &RawValue) -> Result<TaskPatch, Problem> {
-    request_body::parse(raw.get().as_bytes())
+    bounded_body_reader::parse(raw.get().as_bytes())
 }
 
 /// Returns the error to report for a failed task. A 429 or 503 promises that nothing happened, so
@@ -413,7 +413,7 @@ mod tests {
     use super::*;
 
     fn request(text: &str) -> Result<BulkRequest, Problem> {
-        request_body::parse(text.as_bytes())
+        bounded_body_reader::parse(text.as_bytes())
     }
 
     #[test]

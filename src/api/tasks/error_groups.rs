@@ -72,8 +72,8 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         let listed = list_page(cluster, &filter, ListOrder::Time, next.as_ref(), PAGE_MAX)?;
         examined += listed.tasks.len();
         for task in &listed.tasks {
-            // Tasks are listed newest first, so the task that creates a group is its most recent
-            // one.
+            // Tasks are listed newest first, so the first task seen in each error group is its most
+            // recent one.
             let group = groups
                 .entry(Mistake::of(task))
                 .or_insert_with_key(|mistake| ErrorGroupView {

@@ -4,8 +4,8 @@ use axum::body::Body;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::batch_submit::{next_frame, too_large};
+use crate::api::wire_format::bounded_body_reader::drain;
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::api::wire_format::request_body::drain;
 use crate::model::limits::{BATCH_BODY_BYTES_MAX, TASK_BYTES_MAX};
 use crate::model::unmarked;
 

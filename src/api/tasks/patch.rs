@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use super::patch_schema::TargetPatch;
+use crate::api::wire_format::bounded_body_reader::{self, object, optional_object};
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::api::wire_format::merge_patch::{MergeScope, RawObject, merge};
-use crate::api::wire_format::request_body::{self, object, optional_object};
-use crate::api::wire_format::secret_headers::unmask;
+use crate::api::wire_format::secret_headers_on_update::unmask;
 use crate::api::wire_format::task_request::{RetryDto, parse_due_time};
 use crate::api::wire_format::task_response;
 use crate::api::wire_format::task_target::{HttpDto, TargetDto};
@@ -99,7 +99,7 @@ impl TaskPatch {
         };
         let patch = serde_json::to_string(&patch).map_err(fault)?;
         let merged: PatchableSpec =
-            request_body::parse(merge(&current, &patch, MergeScope::Task)?.as_bytes())?;
+            bounded_body_reader::parse(merge(&current, &patch, MergeScope::Task)?.as_bytes())?;
         let mut new = Spec {
             target: merged.target.into_target()?,
             retry: merged.retry.map(RetryDto::into_retry).transpose()?,
@@ -167,7 +167,7 @@ fn explicit_retry(retry: &Retry) -> RetryDto {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire_format::request_body::parse;
+    use crate::api::wire_format::bounded_body_reader::parse;
     use crate::api::wire_format::task_request::Submission;
     use crate::model::{Backoff, Body};
 

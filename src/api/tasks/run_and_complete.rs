@@ -10,9 +10,9 @@ use utoipa::ToSchema;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::TaskWrite;
+use crate::api::wire_format::bounded_body_reader::JsonOrDefault;
 use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
-use crate::api::wire_format::request_body::JsonOrDefault;
 use crate::api::wire_format::task_response::TaskView;
 use crate::api::wire_format::url_params::{Params, TaskKey};
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX};
@@ -160,7 +160,7 @@ mod tests {
 
     fn event(text: &str) -> Complete {
         let request: DoneRequest =
-            crate::api::wire_format::request_body::parse(text.as_bytes()).unwrap();
+            crate::api::wire_format::bounded_body_reader::parse(text.as_bytes()).unwrap();
         request.into_event(Key::new("a", "b").unwrap(), "token".into())
     }
 

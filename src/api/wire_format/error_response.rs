@@ -187,8 +187,8 @@ impl Problem {
         }
     }
 
-    /// Rewords a content conflict if the submit asked to replace a finished task. Such a submit
-    /// conflicts only with an unfinished task.
+    /// Gives a conflict a more precise message if the submit asked to replace an existing task.
+    /// Such a submit can conflict only because that task has not finished.
     pub(crate) fn for_submit(mut self, is_replace: bool) -> Problem {
         if is_replace && self.kind == Kind::Content {
             self.detail = "the task with this id has not finished, so it cannot be replaced; \

@@ -62,8 +62,8 @@ pub fn parse_lenient<T: DeserializeOwned>(mut json: Box<RawValue>) -> Result<T, 
         };
         match remove(&json, &Vec::from_iter(error.path())) {
             Some(rest) => json = rest,
-            // No single field can be removed to fix the error. Fall back to `null`, which succeeds
-            // only if `T` is an `Option`.
+            // Parsing is retried without each unreadable field, but this error points to no field
+            // that can be removed. Fall back to `null`, which succeeds only if `T` is an `Option`.
             None => return serde_json::from_str("null").map_err(|_| error.into_inner()),
         }
     }

@@ -148,8 +148,8 @@ pub fn display_outcome(stored: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns a stored principal in its display wording. The built-in principals have no name of their
-/// own, so they are described.
+/// Returns the text to show users for a stored principal (authenticated caller). Built-in
+/// principals have no name, so they get a description such as "the API token".
 pub fn display_principal(stored: &str) -> &str {
     match stored {
         "token" => "the API token",

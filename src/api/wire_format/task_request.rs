@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use super::bounded_body_reader::{object, optional_object};
 use super::error_response::Problem;
-use super::request_body::{object, optional_object};
 use super::task_target::TargetDto;
 use crate::model::limits::REASON_BYTES_MAX;
 use crate::model::{
@@ -50,8 +50,8 @@ pub struct Submission {
     pub on_failure: Option<Box<TemplateDto>>,
     /// The ID of the group, in the same application, that waits for this task to finish.
     pub part_of: Option<String>,
-    /// Makes this a group, which becomes due once this many members have finished, or at its own
-    /// due time at the latest.
+    /// Makes this task a group that waits for this many member tasks (see `part_of`). It becomes
+    /// due when they have finished, or at its own due time at the latest.
     pub waits_for: Option<u32>,
     /// Set to `final` to replace an existing task with the same ID, provided that it has finished
     /// (done, dead or cancelled).
@@ -120,7 +120,8 @@ pub struct TemplateDto {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(no_recursion)]
     pub on_failure: Option<Box<TemplateDto>>,
-    /// The ID of the group, as in a submitted task.
+    /// The ID of the task group that the follow-up task is a member of. Works like `part_of` in a
+    /// submitted task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_of: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -284,7 +285,7 @@ mod tests {
     use crate::model::{Body, Target};
 
     fn split(text: &str) -> Result<(When, Spec), Problem> {
-        crate::api::wire_format::request_body::parse::<Submission>(text.as_bytes())?.split()
+        crate::api::wire_format::bounded_body_reader::parse::<Submission>(text.as_bytes())?.split()
     }
 
     fn body_of(body: &str) -> Body {

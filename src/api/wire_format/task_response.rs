@@ -63,7 +63,8 @@ pub struct TaskView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(default, deserialize_with = "lenient")]
     pub on_failure: Option<Box<TemplateDto>>,
-    /// The ID of the group that waits for this task to finish.
+    /// The ID of the task group that this task is a member of. The group waits for its members to
+    /// finish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part_of: Option<String>,
     /// For a group, the progress of its members.

@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+use super::bounded_body_reader::optional_object;
 use super::openapi_schemas::AnyJson;
-use super::request_body::optional_object;
 use crate::model::limits::PRIORITY_DEFAULT;
 use crate::model::{Body, Handled, Http, Span, SpecError, Target, Work};
 

@@ -5,10 +5,10 @@
 //! cannot revoke partitions while the cluster is busy. Offsets are committed to the group only for
 //! tools that monitor lag.
 
-mod client;
-mod sink;
+mod client_config_and_metadata;
+mod feed_and_task_producers;
 mod source;
 
-pub use client::find_topic;
-pub use sink::{KafkaSink, KafkaTarget};
+pub use client_config_and_metadata::find_topic;
+pub use feed_and_task_producers::{KafkaSink, KafkaTarget};
 pub use source::{KafkaSource, peek};

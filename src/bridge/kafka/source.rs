@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::client::{PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
+use super::client_config_and_metadata::{PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::bridge::error::{ConfigError, KafkaBridgeError};
 use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
 use crate::bridge::record_to_task::SourceRecord;

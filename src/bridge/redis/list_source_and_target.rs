@@ -24,8 +24,8 @@ pub struct ListSource {
     /// tag with `list`, so that Redis Cluster keeps both on the same node.
     processing: String,
     dead_letters: String,
-    /// Whether this source has handled the messages that the node which ran it before left in the
-    /// processing list.
+    /// Whether crash recovery is complete: the messages that the bridge's previous owner left in
+    /// the processing list have been handled.
     recovered: bool,
     /// Number of messages left in the list.
     lag: u64,
@@ -58,8 +58,9 @@ impl ListSource {
         Ok(next.map(|message| self.record(message)))
     }
 
-    /// Wraps a message in a record whose name, the default task id, is derived from the message's
-    /// hash, because Redis lists have no offsets. Identical messages therefore give the same task.
+    /// Wraps a message in a record. Redis lists have no offsets, so the record's name is derived
+    /// from a hash of the message. That name is the default task id, so identical messages map to
+    /// the same task.
     fn record(&self, message: Vec<u8>) -> SourceRecord {
         SourceRecord {
             name: format!("{}-{}", self.list, &blake3::hash(&message).to_hex()[..32]),

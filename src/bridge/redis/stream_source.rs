@@ -27,8 +27,8 @@ pub struct StreamSource {
     stream: String,
     group: String,
     dead_letters: String,
-    /// Whether this source has handled the stream entries that the node which ran it before left
-    /// unacknowledged.
+    /// Whether this source has finished recovery: handling the stream entries that its previous
+    /// node read but did not acknowledge.
     recovered: bool,
     /// Number of unread entries, if the server is new enough to report it.
     lag: Option<u64>,
@@ -44,8 +44,8 @@ fn id_before(from: &str) -> String {
 }
 
 impl StreamSource {
-    /// Connects and resumes from the group's position, or from the position that an operator
-    /// requested.
+    /// Connects and resumes reading from the Redis consumer group's position, or from the position
+    /// that an operator requested.
     pub async fn open(
         settings: &RedisStream,
         claim: &mut BridgeClaim,

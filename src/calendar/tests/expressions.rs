@@ -292,7 +292,10 @@ fn validates_every_plan_field() {
             .expect_err(json)
     };
     for (json, expected) in [
-        ("{}", "plan: expected at least one of crons, every and at"),
+        (
+            "{}",
+            "plan: found nothing; expected at least one of crons, every and at",
+        ),
         (r#"{"cron":"* * * * *"}"#, "unknown field `cron`"),
         (
             r#"{"crons":["0 0 * * *"],"zone":"Europe/Berln"}"#,

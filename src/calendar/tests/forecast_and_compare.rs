@@ -30,7 +30,7 @@ fn forecast_includes_jitter() {
     let full_day = forecast_between("2027-01-01T00:00:00Z", "2027-01-02T00:00:00Z");
     assert_eq!(full_day.occurrences, 200);
     assert!(full_day.busiest[0].1 < 5, "{full_day:?}");
-    // Occurrences planned at midnight can fire within the range because of jitter.
+    // This range starts at 00:30, but jitter delays some of the midnight occurrences into it.
     let late = forecast_between("2027-01-01T00:30:00Z", "2027-01-01T12:00:00Z");
     assert!((60..140).contains(&late.occurrences), "{late:?}");
 }

@@ -1,4 +1,4 @@
-//! Tests of named calendars: which occurrences they exclude, and where postponed ones run.
+//! Tests of named calendars: which occurrences they exclude, and when postponed ones run.
 
 use proptest::prelude::*;
 use std::sync::Arc;

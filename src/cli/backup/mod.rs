@@ -1,7 +1,7 @@
 //! `horolog backup`: saves and verifies backups, and restores them as a new cluster.
 
 mod restore;
-mod resume;
+mod resume_after_restore;
 mod save;
 mod save_offline;
 
@@ -52,7 +52,7 @@ pub enum BackupCommand {
     /// All applications and schedules stay paused until you run `horolog backup resume`.
     Restore(restore::RestoreArgs),
     /// Resumes the tasks and schedules of a restored cluster.
-    Resume(resume::ResumeArgs),
+    Resume(resume_after_restore::ResumeArgs),
 }
 
 /// Runs a `backup` subcommand, removing its temporary files on SIGINT or SIGTERM.
@@ -93,7 +93,9 @@ async fn execute(RemoteCommand { verb, remote }: RemoteCommand<BackupCommand>) -
             )
         }
         BackupCommand::Restore(args) => restore::run(&args, json).await,
-        BackupCommand::Resume(args) => resume::run(&ApiClient::new(&remote)?, &args).await,
+        BackupCommand::Resume(args) => {
+            resume_after_restore::run(&ApiClient::new(&remote)?, &args).await
+        }
     }
 }
 

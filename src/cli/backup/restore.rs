@@ -23,8 +23,8 @@ pub const RESTORE_ACTOR: &str = State::RESTORE_ACTOR;
 pub struct RestoreArgs {
     /// A file, s3://BUCKET/NAME, or - for standard input.
     file: Place,
-    /// Data directory to create. It must be empty or not exist. `serve` does not accept
-    /// HOROLOG_DIR; it uses HOROLOG_NODE_DIR.
+    /// Data directory to create. It must be empty or not exist. To start a node on it, note that
+    /// `serve` reads HOROLOG_NODE_DIR instead of HOROLOG_DIR.
     #[arg(long, value_name = "DIR", env = "HOROLOG_DIR")]
     dir: PathBuf,
     /// Id of the node that will use the directory.

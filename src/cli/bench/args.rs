@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
 use super::scenarios::failover::LeaderFault;
-use super::scenarios::steady_state;
+use super::scenarios::resource_usage_plateau;
 use crate::model::Span;
 
 #[derive(Clone, Debug, Args)]
@@ -82,10 +82,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub minutes: u32,
     /// How long nodes keep finished tasks in the `plateau` benchmark.
-    #[arg(long, value_name = "DURATION", default_value = steady_state::RETENTION, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = resource_usage_plateau::RETENTION, value_parser = Span::parse)]
     pub retention: Span,
     /// How long nodes keep the histories of finished tasks in the `plateau` benchmark.
-    #[arg(long, value_name = "DURATION", default_value = steady_state::HISTORY, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = resource_usage_plateau::HISTORY, value_parser = Span::parse)]
     pub history: Span,
     /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]

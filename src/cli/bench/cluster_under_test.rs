@@ -14,7 +14,7 @@ use super::report::system_info::{ResourceUsage, cpu_time};
 use super::report::task_accounting::TaskAccounting;
 use super::wait_until::poll_until;
 use super::webhook_receiver::BenchReceiver;
-use crate::api::models::{ClusterDto, NodeDto, TaskStats};
+use crate::api::response_types::{ClusterDto, NodeDto, TaskStats};
 use crate::cli::api_client::{ApiClient, ClientArgs};
 use crate::cli::spawn_local_nodes::{LocalCluster, PEER_PORT_OFFSET};
 use crate::cli::terminal_output::plural;

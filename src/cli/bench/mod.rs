@@ -46,8 +46,8 @@ use report::progress_bar::BenchProgress;
 use report::task_accounting::TaskAccounting;
 use scenarios::{
     backlog_growth, batch_submit, crash_recovery, delivery_lateness, failover, fairness,
-    load_distribution, resource_cost, scale_out, single_submit, steady_state, thundering_herd,
-    worker_queue,
+    load_distribution, resource_cost, resource_usage_plateau, scale_out, single_submit,
+    thundering_herd, worker_queue,
 };
 
 pub use args::BenchArgs;
@@ -104,7 +104,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             }
             Scenario::Recover => crash_recovery::run(&mut bench)?,
             Scenario::Failover => failover::run(&mut bench)?,
-            Scenario::Plateau => steady_state::run(&mut bench)?,
+            Scenario::Plateau => resource_usage_plateau::run(&mut bench)?,
             Scenario::Spread => load_distribution::run(&mut bench)?,
             Scenario::Fair => fairness::run(&mut bench)?,
             Scenario::Far => scale_out::run(&mut bench)?,

@@ -72,8 +72,8 @@ pub struct DefinitionArgs {
 }
 
 impl DefinitionArgs {
-    /// Returns the schedule definition `base` (JSON) with the fields that the flags set replaced.
-    /// Other fields are kept verbatim.
+    /// Applies the flags to the JSON schedule definition `base`. Fields that no flag sets are kept
+    /// verbatim.
     pub fn apply_to<'a>(&self, base: &'a str) -> Result<RawObject<'a>> {
         let mut definition = RawObject::read(base).map_err(|e| anyhow!(e.detail))?;
         let mut set = |name: &str, value: Option<Value>| {
@@ -120,8 +120,11 @@ impl DefinitionArgs {
         Ok(definition)
     }
 
-    /// Returns the JSON merge patch that applies the flags to the schedule's target. It leaves the
-    /// target's HTTP headers alone, although the server drops secret headers if the host changes.
+    /// Returns the JSON merge patch that applies the flags to the schedule's target. `invokes` says
+    /// whether the target is a handler call.
+    ///
+    /// The patch does not change HTTP headers. However, the server drops secret headers if the host
+    /// changes.
     fn target_patch(&self, invokes: bool) -> Value {
         match (&self.invoke, &self.url) {
             (None, None) => json!({}),

@@ -1,6 +1,6 @@
 //! `horolog schedule update --dry-run`: summarises which occurrences would differ.
 
-use crate::api::models::{DifferenceView, ScheduleDryRun};
+use crate::api::response_types::{DifferenceView, ScheduleDryRun};
 use crate::cli::terminal_output::{plural, print_line, print_note};
 use crate::model::Time;
 
@@ -33,7 +33,8 @@ fn describe_difference(period: &str, difference: &DifferenceView) -> String {
     )
 }
 
-/// Formats the first of `count` occurrences, as a suffix for that count.
+/// Lists up to `SHOWN_MAX` of `times` as `: time, time`, to be printed after their total `count`.
+/// Ends with `…` if some are left out.
 fn first_few(times: &[Time], count: u64) -> String {
     let shown: Vec<_> = times.iter().take(SHOWN_MAX).map(Time::to_string).collect();
     let more = if count > shown.len() as u64 {

@@ -7,10 +7,10 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::api::RawObject;
-use crate::api::models::{SchedulePage, ScheduleProgress};
+use crate::api::response_types::{SchedulePage, ScheduleProgress};
 use crate::cli::UsageError;
 use crate::cli::api_client::ApiClient;
-use crate::cli::bulk_actions::{api_action, print_counts, print_skipped};
+use crate::cli::bulk_action_output::{api_action, print_counts, print_skipped};
 use crate::cli::flag_and_file_input::parse_pairs;
 use crate::cli::terminal_output::{cell, print_note, print_rows};
 

@@ -4,8 +4,8 @@ mod definition_flags;
 mod dry_run;
 mod list_and_bulk;
 mod next_occurrences;
+mod print_details_and_forecast;
 mod run_history;
-mod show;
 mod timezone_diff;
 
 use anyhow::Result;
@@ -14,14 +14,14 @@ use http::Method;
 use serde_json::json;
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
-use crate::api::models::ScheduleView;
+use crate::api::response_types::ScheduleView;
 use crate::model::{Span, Time, schedule_id};
 use definition_flags::{DefinitionArgs, writable_fields};
 use dry_run::print_dry_run;
 use list_and_bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
 use next_occurrences::{NextArgs, print_next_occurrences};
+use print_details_and_forecast::{print_forecast, print_schedule, print_versions};
 use run_history::{print_created_runs, show_run_history, show_runs};
-use show::{print_forecast, print_schedule, print_versions};
 use timezone_diff::tz_diff;
 
 #[derive(Debug, Subcommand)]
@@ -93,7 +93,7 @@ pub enum ScheduleCommand {
         /// End of the range.
         #[arg(long, value_name = "TIME", value_parser = Time::parse)]
         to: Time,
-        /// Interval between runs.
+        /// Interval between the backfilled runs.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         pace: Option<Span>,
     },

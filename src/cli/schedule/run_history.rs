@@ -3,7 +3,9 @@
 use anyhow::Result;
 use std::collections::BTreeMap;
 
-use crate::api::models::{CreatedRuns, OccurrenceView, RunHistoryPage, ScheduleRun, ScheduleRuns};
+use crate::api::response_types::{
+    CreatedRuns, OccurrenceView, RunHistoryPage, ScheduleRun, ScheduleRuns,
+};
 use crate::cli::api_client::{ApiClient, ApiRequest};
 use crate::cli::terminal_output::{cell, print_data, print_line, print_rows, stored_cell};
 use crate::model::{Stage, Time};

@@ -6,7 +6,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use crate::api::models::{NextOccurrence, NextOccurrences, SchedulePage};
+use crate::api::response_types::{NextOccurrence, NextOccurrences, SchedulePage};
 use crate::calendar::{Plan, PlanSpec, tz_version};
 use crate::cli::api_client::{ApiClient, api_path};
 use crate::cli::terminal_output::{plural, print_data, print_note, print_table};

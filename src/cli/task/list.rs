@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::api::models::TaskView;
+use crate::api::response_types::TaskView;
 use crate::cli::api_client::{ApiClient, ApiRequest};
 use crate::cli::flag_and_file_input::parse_pairs;
 use crate::cli::terminal_output::{cell, plural, print_data, print_note, print_rows, stored_cell};

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use super::terminal_output::print_line;
-use crate::api::models::TaskStats;
+use crate::api::response_types::TaskStats;
 use crate::model::{Span, Stage};
 use explain::{ExplainArgs, explain};
 use list::{ListArgs, list};

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde::de::IgnoredAny;
 
 use crate::api::display_outcome;
-use crate::api::models::{TargetDto, TaskView};
+use crate::api::response_types::{TargetDto, TaskView};
 use crate::cli::api_client::ApiResponse;
 use crate::cli::terminal_output::{cell, escape_inline, print_fields, stored_cell};
 

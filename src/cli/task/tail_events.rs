@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use std::time::Duration;
 
-use crate::api::models::{FeedData, FeedEvent};
+use crate::api::response_types::{FeedData, FeedEvent};
 use crate::cli::api_client::{ApiClient, LineStream};
 use crate::cli::terminal_output::{cell, print_note, stored_cell, try_print_data, try_print_line};
 

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use super::TaskNameArgs;
 use super::list::TaskFilterArgs;
-use crate::api::models::BulkProgress;
+use crate::api::response_types::BulkProgress;
 use crate::cli::UsageError;
 use crate::cli::api_client::ApiClient;
-use crate::cli::bulk_actions::{api_action, print_counts, print_skipped};
+use crate::cli::bulk_action_output::{api_action, print_counts, print_skipped};
 use crate::cli::flag_and_file_input::parse_pairs;
 use crate::cli::terminal_output::print_note;
 use crate::model::{Span, Time};

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::models::{ClusterDto, NodeDto, OverdueTasks, SchedulePage, Targets, TaskStats};
+use crate::api::response_types::{
+    ClusterDto, NodeDto, OverdueTasks, SchedulePage, Targets, TaskStats,
+};
 use crate::cli::api_client::{ApiClient, ClientArgs};
 use crate::model::{Clock as _, Time};
 use crate::node::SystemClock;

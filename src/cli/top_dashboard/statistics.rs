@@ -4,7 +4,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::sampler::{ClusterSample, MetricValues};
-use crate::api::models::{AppStats, NodeDto};
+use crate::api::response_types::{AppStats, NodeDto};
 use crate::model::Stage;
 
 /// The attempt results in the nodes' metrics that the dashboard does not count as failures:

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::super::layout::components::format_duration;
-use crate::api::models::AttemptView;
+use crate::api::response_types::AttemptView;
 use crate::model::{Span, Time};
 
 const WIDTH: f64 = 1_000.0;

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::{plural, time_axis, tooltip};
-use crate::api::models::ForecastView;
+use crate::api::response_types::ForecastView;
 use crate::console::layout::components::{absolute_time, format_count, format_duration};
 
 const HEIGHT: f64 = 100.0;

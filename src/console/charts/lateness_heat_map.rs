@@ -4,7 +4,7 @@
 use maud::{Markup, html};
 
 use super::{plural, time_axis, tooltip};
-use crate::api::models::LatenessHistogram;
+use crate::api::response_types::LatenessHistogram;
 use crate::console::layout::components::{absolute_time, format_count, format_duration};
 
 /// Row height; must match the style sheet.

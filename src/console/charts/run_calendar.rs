@@ -9,7 +9,7 @@ use jiff::civil::{Date, DateTime};
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-use crate::api::models::OccurrenceView;
+use crate::api::response_types::OccurrenceView;
 use crate::calendar::{Plan, PlanSpec};
 use crate::console::layout::components::{build_url, format_count, icon};
 use crate::model::{Span, Time};
@@ -130,7 +130,8 @@ impl CalendarScale {
     fn cell(self, at: DateTime) -> (DateTime, i8) {
         let day = at.date();
         match self {
-            // The day scale stores one week per row, although it is drawn with one week per column.
+            // For the day scale, a row is one week and a column is one weekday. The grid is
+            // transposed when it is drawn.
             CalendarScale::Day => {
                 let weekday = day.weekday().to_monday_zero_offset();
                 let monday = day.saturating_sub(i64::from(weekday).days());

@@ -78,8 +78,8 @@ pub fn absolute_time_text(at: &str) -> Markup {
     time_element(at, None, false)
 }
 
-/// Renders a sentence from the API's explanation of a task, wrapping each timestamp in it in the
-/// markup for times.
+/// Renders a sentence from the API's explanation of a task, turning each timestamp into a `<time>`
+/// element.
 pub fn explain_sentence(text: &str) -> Markup {
     /// Length of `2030-01-31T09:00:00.000Z`, and the offset of its `T`.
     const TIMESTAMP_LAYOUT: (usize, usize) = (24, 10);

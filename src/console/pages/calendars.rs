@@ -4,7 +4,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::display_principal;
-use crate::api::models::{CalendarDto, CalendarList, CalendarView};
+use crate::api::response_types::{CalendarDto, CalendarList, CalendarView};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{ActionButton, table, time_with_relative, url_encode};
 use crate::console::layout::page;

@@ -4,7 +4,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-use crate::api::models::{ClusterDto, NodeDto};
+use crate::api::response_types::{ClusterDto, NodeDto};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
     ActionButton, count_cell, format_duration, icon, panel, status_badge, summary_list, table,

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::task_list::stage_count;
 use crate::api::display_text;
-use crate::api::models::{ErrorGroupList, ErrorGroupView, TaskStats};
+use crate::api::response_types::{ErrorGroupList, ErrorGroupView, TaskStats};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::button_actions::FormFields;
 use crate::console::layout::components::{

@@ -4,7 +4,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use std::cmp::Reverse;
 
-use crate::api::models::Targets;
+use crate::api::response_types::Targets;
 use crate::console::api_client::{PageResult, Visitor};
 use crate::console::layout::components::{count_cell, status_badge, table};
 use crate::console::layout::page;

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use maud::{Markup, html};
 use std::time::Duration;
 
-use crate::api::models::TaskStats;
+use crate::api::response_types::TaskStats;
 use crate::console::api_client::{ApiFailure, PageResult, Visitor};
 use crate::console::button_actions::FormFields;
 use crate::console::layout::components::{build_url, error_message};
@@ -45,7 +45,7 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
     // Send a trial request first, to check that the change feed is enabled and the filter is valid.
     let probe_url = feed_url(params, &[("follow", "false")]);
-    // Start with the most recent events.
+    // Get the current log index, so that the stream can start with the most recent events.
     let stats: TaskStats = visitor.client.get_local("/v1/stats").await?;
     let from = stats.index.saturating_sub(RECENT_ENTRIES).to_string();
     let filters = ["app", "id", "kinds"]

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::task_list::stage_count;
 use crate::api::display_principal;
-use crate::api::models::{
+use crate::api::response_types::{
     AppView, Apps, ClusterDto, ErrorGroupList, ErrorGroupView, Explanation, ForecastView,
     LatenessHistogram, OverdueTasks, TargetStatusDto, Targets, TaskStats, TaskView,
 };

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::api::models::{BlockedBy, OpenEnum, QueueSettings, QueueView, Queues, Workers};
+use crate::api::response_types::{BlockedBy, OpenEnum, QueueSettings, QueueView, Queues, Workers};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
     ActionButton, count_cell, panel, status_badge, table, time_with_relative, url_encode,

@@ -7,7 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::schedule_list::{format_timing, group, schedule_button};
-use crate::api::models::{
+use crate::api::response_types::{
     NextOccurrences, OccurrenceView, RunHistoryPage, ScheduleView, VersionList,
 };
 use crate::api::{display_principal, display_text};
@@ -180,7 +180,7 @@ fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
 /// Returns the label for a key of a schedule's `totals`.
 fn total_label(name: &str) -> String {
     match name {
-        // Occurrences that a calendar excludes are counted under the same key.
+        // The `skipped_paused` total also includes occurrences that a calendar excludes.
         "skipped_paused" => "skipped: paused or excluded by a calendar".to_owned(),
         _ => name.replacen('_', ": ", 1).replace('_', " "),
     }

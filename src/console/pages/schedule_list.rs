@@ -5,7 +5,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::api::models::{ListedSchedule, SchedulePage, ScheduleView};
+use crate::api::response_types::{ListedSchedule, SchedulePage, ScheduleView};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::button_actions::{FormFields, bulk_filter};
 use crate::console::charts::run_calendar::outcome_strip;

@@ -7,7 +7,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::task_list::{format_target, label_search_url};
-use crate::api::models::{
+use crate::api::response_types::{
     AttemptView, EventView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskView,
 };
 use crate::api::{display_outcome, display_principal, display_text};

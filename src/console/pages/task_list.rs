@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use serde_json::Value;
 
 use crate::api::display_text;
-use crate::api::models::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
+use crate::api::response_types::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
 use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::button_actions::{FormFields, bulk_filter};
 use crate::console::layout::components::{

@@ -2,10 +2,12 @@
 //! memory and reloaded from the replicated state later. Only the position of the earliest spilled
 //! attempt is recorded, and the reload starts there.
 //!
-//! Queue limits shrink as memory fills up. An application may queue as many attempts as there is
-//! free capacity, up to half of the total. Each of its queues (one per target) may hold as many as
-//! the application has left, up to a quarter of the total. Some capacity therefore remains for
-//! healthy targets, however many others are unresponsive.
+//! Queue limits shrink as memory fills up, so that some capacity remains for healthy targets,
+//! however many others are unresponsive:
+//!
+//! * An application's limit is the free capacity, capped at half of the total capacity.
+//! * An application has one queue per target. That queue's limit is the unused part of the
+//!   application's limit, capped at a quarter of the total capacity.
 
 use std::collections::BTreeSet;
 

@@ -132,9 +132,11 @@ impl Flows {
         self.request_capacity(key);
     }
 
-    /// If the queue has attempts and is not yet waiting for its target, puts it on the target's
-    /// wait list for a concurrency slot. If it is empty, deletes it, unless it has attempts that
-    /// were dropped from memory and must be reloaded.
+    /// Puts a non-empty queue on its target's wait list for a concurrency slot, unless it is
+    /// already waiting.
+    ///
+    /// Deletes an empty queue, unless it has attempts that were dropped from memory and must be
+    /// reloaded.
     pub(super) fn request_capacity(&mut self, key: &FlowKey) {
         let Some(app) = self.apps.get_mut(&key.app) else {
             return;

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::adaptive_concurrency_limit::ConcurrencyLimit;
 use super::circuit_breaker::{BreakerGeneration, BreakerState, CircuitBreaker};
-use super::concurrency_limit::ConcurrencyLimit;
 use super::{
     App, AttemptRef, DeliveryPermit, FlowKey, FlowLimits, FlowState, Flows, TargetFeedback,
     TargetKey,

@@ -174,13 +174,13 @@ impl AttemptTable {
         true
     }
 
-    /// Returns whether this node is still handling the attempt: it is waiting or in flight, or it
-    /// finished or was held back for a cancel or update so recently that the Raft log may not
-    /// reflect that yet.
+    /// Returns whether this node is still handling the attempt. That is true while the attempt is
+    /// waiting or in flight. It also stays true for a grace period after the attempt finished or
+    /// was withdrawn for a cancel or update, because the Raft log may not reflect that yet.
     ///
-    /// An attempt that has been held back for longer counts as lost, so that the watchdog
-    /// dispatches it again. Whoever requested the cancel may be gone, but the executor cannot
-    /// resume the attempt itself, because the cancel may still be on its way to the log.
+    /// After the grace period, a withdrawn attempt counts as lost, and the watchdog dispatches it
+    /// again. This covers a cancel whose requester has gone. The executor cannot simply resume the
+    /// attempt itself, because the cancel may still be on its way to the log.
     pub fn is_tracked(&self, id: AttemptId, monotonic: Duration) -> bool {
         let fresh = |since: Duration| monotonic.saturating_sub(since) < OUTCOME_GRACE.std();
         let withdrawn = self.withdrawn.get(&id).is_some_and(|w| fresh(w.since));
@@ -248,15 +248,15 @@ impl AttemptTable {
         long_running
     }
 
-    /// Returns whether any attempt has started whose start may still have to be recorded in the
-    /// Raft log. That is done only for attempts that keep running for a while.
+    /// Returns whether any started attempt may still need its start recorded in the Raft log. Only
+    /// long-running attempts have their start recorded.
     pub fn has_unreported(&self) -> bool {
         !self.unreported.is_empty()
     }
 
-    /// Returns up to `max` attempts that finished, or were held back for a cancel or update,
-    /// earlier than `before`, but whose end the Raft log has never recorded. Normally there are
-    /// none.
+    /// Returns up to `max` leftover attempts, whose end the Raft log has never recorded. These
+    /// finished, or were held back for a cancel or update, earlier than `before`. Normally there
+    /// are none.
     pub fn stale(&self, before: Duration, max: usize) -> Vec<AttemptId> {
         let ended = self
             .entries

@@ -11,14 +11,16 @@ use crate::executor::AttemptId;
 use crate::model::{Epoch, Shard};
 use crate::state::ShardRelease;
 
-/// The shards in which this node has promised to start no attempts.
+/// The shards that this node has released so that the leader can move them. It starts no attempts
+/// in them.
 #[derive(Default)]
 pub(super) struct ReleasedShards {
-    /// The released shards, keyed by the total number of shards and then by shard. Each value holds
-    /// the latest epoch (generation of the shard assignment) whose attempts must not start, and the
-    /// Raft term of the leader that asked for the release.
+    /// The released shards, as `shard count → shard → (epoch, term)`.
+    ///
+    /// The epoch is the generation of the shard assignment; attempts up to that epoch must not
+    /// start. The term is the Raft term of the leader that asked for the release.
     by_shard_count: BTreeMap<u16, HashMap<Shard, (Epoch, u64)>>,
-    /// The term that the log has reached.
+    /// The latest Raft term seen in the log. Release requests from earlier terms are ignored.
     term: u64,
 }
 

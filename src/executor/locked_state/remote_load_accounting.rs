@@ -10,12 +10,11 @@ use super::{AttemptRef, Core, FlowKey};
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::{LiveNode, LiveNodes, random_below};
 
-/// Maximum number of attempts that one other node may be executing for this one at a time: half of
-/// what one connection can carry.
+/// Maximum number of in-flight attempts delegated to each peer: half of a peer connection's limit
+/// on concurrent requests.
 const MAX_REMOTE_PER_NODE: usize = 256;
 
-/// Tracks how many attempts each other node is executing for this one, and which nodes should be
-/// sent none for a while.
+/// Tracks the number of attempts delegated to each peer, and which peers to avoid for a while.
 #[derive(Default)]
 pub struct OutboundAttempts {
     by_node: BTreeMap<NodeId, usize>,

@@ -29,7 +29,7 @@ const QUEUE_CAPACITY: usize = 8_192;
 /// Time allowed at shutdown for flushing queued spans. The rest are dropped.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Creates attempt spans and queues them for export.
+/// Creates a tracing span for each attempt and queues it for export.
 pub struct Spans {
     queue: mpsc::Sender<AttemptSpan>,
     /// Sampling ratio for tasks submitted without a trace.

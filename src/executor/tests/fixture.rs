@@ -268,8 +268,9 @@ impl ExecutorFixture {
             delivery.clone(),
             sender,
         );
-        // Report a shard assignment with epoch 0. The executor skips attempts from epochs before
-        // its first assignment as left over from before a restart; this way it skips none.
+        // Report a shard assignment with epoch 0, so that the executor skips no attempts. It would
+        // treat attempts from epochs before its first assignment as left over from before a
+        // restart.
         executor.on_changes(&[Change::Assigned {
             node: NODE,
             boot: 1,
@@ -308,8 +309,8 @@ impl ExecutorFixture {
 
     pub fn set_wall_us(&self, to: u64) {
         self.clock.set_wall_us(to);
-        // Taking the lock ensures that the thread is either asleep or will read the clock again
-        // before it sleeps.
+        // Take the lock so that the wake-up below is not lost. The timer thread is then either
+        // already asleep, or will read the new time before it sleeps.
         drop(self.executor.inner.lock());
         self.executor.inner.timer.wake();
     }

@@ -273,8 +273,8 @@ async fn watchdog_finds_lost_attempt_despite_spill() {
     for seq in 0..400 {
         fixture.trigger(seq, START, "http://slow/");
     }
-    // Wait until the executor has reloaded all attempts that did not fit into memory once, and the
-    // full queue has dropped the excess again.
+    // Not all attempts fit into memory. Wait until the executor has completed one reload of the
+    // missing ones, and the full queue has dropped the excess again.
     let lost = open(900, fence(1, 1));
     until(|| {
         let core = fixture.executor.inner.lock();

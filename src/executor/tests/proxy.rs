@@ -18,7 +18,8 @@ const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 type Heads = Arc<Mutex<Vec<String>>>;
 
-/// Reads a request's head, and its body if that is `hello`.
+/// Reads one request. A `CONNECT` request ends with its headers; any other ends with the test body,
+/// `hello`.
 async fn head(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<String> {
     let mut bytes = Vec::new();
     loop {
@@ -33,8 +34,8 @@ async fn head(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<String> {
     }
 }
 
-/// Starts a proxy that responds to plain requests itself and tunnels the others to `server`.
-/// Without a server it responds 407 to everything.
+/// Starts an HTTP proxy that tunnels `CONNECT` requests to `server` and answers all other requests
+/// itself. If `server` is `None`, it responds 407 to everything.
 async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Heads) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, heads) = (listener.local_addr().unwrap(), Heads::default());

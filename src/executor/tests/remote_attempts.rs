@@ -352,9 +352,9 @@ async fn lost_attempt_is_redispatched_through_log() {
     assert_eq!(fixture.executor.result_count(AttemptResult::Lost), 1);
 }
 
-/// A peer rejects an attempt after its shard has begun moving to another node. This node has
-/// already reported the attempt as started, so it must have it dispatched again through the Raft
-/// log instead of requeueing it.
+/// A peer rejects an attempt whose shard has begun moving to another node. This node has already
+/// reported the attempt as started, so it must not requeue it locally. The attempt must be
+/// redispatched through the Raft log.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejection_after_shard_release_is_redispatched() {
     let (mut fixture, fake) =

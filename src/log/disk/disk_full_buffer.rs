@@ -235,7 +235,8 @@ mod tests {
         buffer.overlay(3 * PAGE + 7, &mut part);
         assert_eq!(part, [3; 10]);
 
-        // The file's header has not been written, so a sync need not wait for the buffered blocks.
+        // The file's header does not refer to the buffered blocks yet, so the flush before a sync
+        // succeeds without waiting for them.
         let flushed = Cell::new(false);
         let on_flushed = || flushed.set(true);
         buffer.flush("a", &write, &on_flushed).unwrap();

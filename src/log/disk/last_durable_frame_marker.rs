@@ -132,9 +132,9 @@ fn high_water_fields(head: &LogHead, boot: u64) -> [u64; 5] {
     [head.frame, boot, term, next, vote.into()]
 }
 
-/// Returns whether the log has reached the term, index and vote that a high-water mark file
-/// recorded. The count of writes cannot be relied on for this, because `horolog log convert` in
-/// earlier releases reset it without updating the file.
+/// Returns whether the log has reached the term, index and vote recorded in a high-water mark file.
+/// The file's frame number is not compared, because `horolog log convert` in earlier releases reset
+/// the log's frame number without updating the file.
 fn covers(head: &LogHead, [_, _, term, next, vote]: [u64; 5]) -> bool {
     let [_, _, log_term, log_next, log_vote] = high_water_fields(head, 0);
     (log_term, log_next) > (term, next) || (log_term, log_next, log_vote) == (term, next, vote)

@@ -93,7 +93,8 @@ impl SimDisk {
         self.image().faults.bytes_left = Some((bytes, kind));
     }
 
-    /// Acts like Linux after a failed sync: unsynced writes stay readable, but no sync persists them.
+    /// Acts like Linux after a failed sync: unsynced writes stay readable, but no sync persists
+    /// them.
     #[cfg(test)]
     pub fn forget_unsynced(&self) {
         self.image().unsynced.clear();
@@ -175,9 +176,9 @@ impl SimDisk {
 }
 
 impl DiskImage {
-    /// Called before each disk operation. Fails it if an injected fault applies, given that it adds
-    /// `bytes` bytes. Also adds `fingerprint`, which identifies the operation, to the running hash
-    /// of all operations.
+    /// Called before each disk operation, and fails it if an injected fault applies. `bytes` is the
+    /// number of bytes that the operation adds. `fingerprint` identifies the operation, and is
+    /// added to the running hash of all operations.
     fn begin_operation(&mut self, bytes: usize, fingerprint: u64) -> io::Result<()> {
         if let Some(left) = &mut self.faults.operations_left {
             if *left == 0 {

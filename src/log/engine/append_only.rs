@@ -2,12 +2,14 @@
 //! to a ring file with one write and one sync.
 //!
 //! An in-memory index holds the location of each entry. Opening the log rebuilds it by scanning the
-//! file, which also verifies all checksums. A frame consists of its head (the log's metadata) and
-//! its operations, in order:
+//! file, which also verifies all checksums.
+//!
+//! A frame consists of its head (the log's metadata) and a sequence of put and remove operations:
 //!
 //! ```text
-//! frame      head length u32 | head | operations
-//! operation  1 u8 | length u32 | entry        or 2 u8 | from u64 | to u64
+//! frame   head length: u32 | head | operations
+//! put     tag: u8 = 1 | entry length: u32 | entry
+//! remove  tag: u8 = 2 | start index: u64 | end index: u64
 //! ```
 
 use std::collections::VecDeque;

@@ -7,7 +7,8 @@
 //!
 //! Format 1, little-endian: `"hlgh"`, format u8, flags u8 (1 purged, 2 last, 4 committed, 8 vote),
 //! frame number u64, swept u64, three positions of 24 bytes (zero if absent), vote length u32,
-//! vote, CRC-32C of the preceding bytes.
+//! vote, CRC-32C of the preceding bytes. `swept` is the index below which purged entries have been
+//! deleted from disk.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -64,7 +65,7 @@ impl LogHead {
         out.freeze()
     }
 
-    /// Decodes a head.
+    /// Decodes the log's metadata record.
     ///
     /// # Errors
     /// [`LogFault::Corrupt`] if any byte differs from the output of [`LogHead::encode`].

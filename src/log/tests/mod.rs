@@ -5,7 +5,7 @@ mod power_loss;
 mod reference_model;
 mod salvage;
 mod scrub;
-mod segment_files;
+mod segmented_record_store;
 
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver};
@@ -508,7 +508,7 @@ impl Engine for MemoryEngine {
 /// Blocks the writer until `open` is called.
 #[derive(Default)]
 struct Gate {
-    /// Whether the writer has arrived, and whether the gate is open.
+    /// Whether the log writer has reached the gate, and whether `open` has been called.
     state: Mutex<(bool, bool)>,
     changed: Condvar,
 }

@@ -5,7 +5,9 @@
 //! "HB" | schema u8 = 1 | stamp u64 | now u64 | count u32 | count × ( kind u16 | length u32 | body )
 //! ```
 //!
-//! Integers are little-endian, and bodies use bincode's legacy format. The log adds the checksum.
+//! `stamp` is the log timestamp, `now` is the leader's wall-clock time, and `count` is the number
+//! of events. Integers are little-endian, and bodies use bincode's legacy format. The log adds the
+//! checksum.
 
 use super::event::Event;
 use crate::model::primitives::codec::CodecError;

@@ -88,8 +88,8 @@ pub struct FireV1 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub enum Instead {
     Nothing,
-    /// The excluded occurrence gets no run of its own, because another occurrence of the schedule
-    /// stands in for it.
+    /// The occurrence would be postponed to a time at which the schedule runs anyway, so the two
+    /// are coalesced into one run.
     Another,
     /// The occurrence is postponed to this time.
     Later(Time),
@@ -151,9 +151,9 @@ pub struct Ahead {
     /// The time up to which the schedule had been processed. The rewind is skipped if that has
     /// changed.
     pub after: Time,
-    /// The occurrences to undo: those between the corrected current time and `after`. Each element
-    /// summarises them for one schedule version, as (version number, number of occurrences, sum of
-    /// the hashes of their times).
+    /// The occurrences to undo: those between the corrected current time and the `after` field.
+    /// Each element summarises them for one schedule version, as (version number, number of
+    /// occurrences, sum of the hashes of their times).
     pub taken: Vec<(u32, u64, u64)>,
 }
 

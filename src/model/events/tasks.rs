@@ -74,9 +74,10 @@ pub struct CompleteV1 {
     /// If set, the fencing token of the attempt to complete.
     pub fence: Option<u64>,
     /// The fencing token of the attempt that the task's owner node was asked to withdraw before
-    /// this event was proposed. The owner has either withdrawn or already started that attempt, so
-    /// no delivery can start after the client gets its response. Valid only while that is still the
-    /// task's current attempt.
+    /// this event was proposed. Valid only while that is still the task's current attempt.
+    ///
+    /// By now the owner has either withdrawn the attempt or already started it. So no delivery can
+    /// start after the client gets its response.
     pub asked: Option<Fence>,
     pub ok: bool,
     pub error: Option<Arc<str>>,

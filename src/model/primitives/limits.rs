@@ -65,9 +65,11 @@ pub const ATTEMPTS_DEFAULT: u32 = 3;
 /// The attempt limit that a new task gets if it sets none. With the default back-off the attempts
 /// span 8½ minutes, longer than most deployments.
 pub const ATTEMPTS_NEW: u32 = 10;
-/// A submit may ask to replace a finished task with the same key. If that task has the same
-/// content, was submitted within this time and has run, the submit is instead treated as a resend
-/// after a lost response, and replaces nothing.
+/// The window in which a submit that asks to replace a finished task can be taken for a client's
+/// retry after a lost response. Such a retry replaces nothing.
+///
+/// This applies if the existing task has the same key and content, was submitted within this
+/// window, and has run.
 pub const REPLACE_REPEATED_WITHIN: Span = Span::minutes(5);
 /// Default retry jitter, in thousandths of the delay.
 pub const JITTER_DEFAULT_MILLI: u32 = 100;
@@ -108,8 +110,8 @@ pub const SHARD_SET_BYTES_MAX: usize = 64;
 /// Maximum number of partitions in a shard set (a partitioning of tasks for external consumers).
 /// Enough to give a thousand consumers four each.
 pub const SHARD_SET_TOTAL_MAX: u16 = 4_096;
-/// When external consumers take task partitions, those by default cover the tasks that are due
-/// within this time from now.
+/// Default look-ahead for shard sets: the partitions handed to external consumers cover tasks that
+/// are due within this time from now.
 pub const SHARD_FILL_WINDOW: Span = Span::minutes(2);
 /// Interval, in log entries, at which replicas compare their state hashes.
 pub const HASH_EVERY: u64 = 256;
@@ -126,9 +128,11 @@ pub const PAGE_EXAMINED_MAX: usize = 20_000;
 pub const AROUND_EXAMINED_MAX: usize = 20_000;
 /// Grace period after a delivery's timeout before the cluster stops waiting for its outcome.
 pub const OUTCOME_GRACE: Span = Span::seconds(30);
-/// Each shard counts its unfinished tasks in buckets, by the log index at which they were
-/// submitted, to know up to which index all have finished. A bucket initially spans 2^N log
-/// indexes, where N is this value. Narrower buckets are more precise, but more of them are needed.
+/// Log2 of the initial width of a progress bucket, in log indexes. Narrower buckets are more
+/// precise, but more of them are needed.
+///
+/// Each shard counts its unfinished tasks in these buckets, by the log index at which they were
+/// submitted. The counts show up to which index all tasks have finished.
 pub const PROGRESS_BUCKET_BITS: u32 = 10;
 /// Maximum number of buckets in which a shard's unfinished tasks are counted by log index. Keeps
 /// the counts of 64 shards within 100 kB, which hashes in well under a millisecond.
@@ -163,9 +167,9 @@ pub const CALENDAR_SPANS_MAX: usize = 100;
 pub const CALENDARS_OBSERVED_MAX: usize = 8;
 /// Maximum number of days by which a calendar can postpone an occurrence.
 pub const NEXT_DAY_WITHIN: i64 = 366;
-/// A schedule can postpone occurrences that a calendar excludes to the next allowed day only if it
-/// runs at most this many times a day. This bounds the cost of checking each postponed run against
-/// that day's regular runs.
+/// Maximum runs per day for a schedule that postpones calendar-excluded occurrences to the next
+/// allowed day. Each postponed run is checked against that day's regular runs, and this limit
+/// bounds the cost.
 pub const NEXT_DAY_RUNS_MAX: usize = 24;
 /// The search for a schedule's next occurrence gives up after skipping this many excluded ones.
 /// That is about a year of hourly runs.
@@ -184,7 +188,7 @@ pub const INVOKE_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of follow-up tasks that one task can define, including the follow-ups of its
 /// follow-ups.
 pub const TEMPLATES_MAX: usize = 16;
-/// Maximum number of tasks in a group.
+/// Maximum number of tasks in a task group.
 pub const GROUP_TASKS_MAX: u32 = 100_000;
 /// Maximum number of task handler functions that an embedding program can register on one node.
 /// Limited because the node's heartbeats carry their names.

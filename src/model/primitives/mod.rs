@@ -4,6 +4,6 @@ pub(crate) mod clock;
 pub(crate) mod codec;
 pub(crate) mod duration;
 pub(crate) mod ids;
+pub(crate) mod input_file_cleanup;
 pub mod limits;
 pub(crate) mod time;
-pub(crate) mod utf8_input;

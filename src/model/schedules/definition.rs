@@ -99,7 +99,7 @@ pub struct Version {
     pub index: u64,
     /// The principal that created this version.
     pub by: By,
-    /// A short reason: `created`, `changed` or `reverted to 3`.
+    /// Why this version exists, for example `created`, `changed` or `reverted to 3`.
     pub why: Arc<str>,
     /// The number of occurrences processed under this version.
     pub taken: u64,

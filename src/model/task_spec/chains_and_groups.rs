@@ -79,8 +79,8 @@ impl Next {
         }
     }
 
-    /// Clears the given bits from this struct's flag byte. That byte is the last of an encoded
-    /// spec, so other parts of the spec also use it to store their own flags.
+    /// Clears the bits `flags` in this struct's flag byte. It is the last byte of an encoded task
+    /// spec, and other parts of the spec store their flags in it too.
     pub(super) fn clear_flags(&mut self, flags: u8) {
         self.bits &= !flags;
     }
@@ -207,8 +207,9 @@ fn derive_child_id(parent: &str, end: &str) -> String {
 pub fn all_that_follow(key: &Key, spec: &[u8]) -> Vec<Key> {
     let (mut found, mut todo) = (Vec::new(), vec![(key.clone(), Arc::<[u8]>::from(spec))]);
     while let Some((key, spec)) = todo.pop() {
-        // Stop at a task that has no follow-ups and no group, or once more keys are found than a
-        // valid spec can have. That bound is two per follow-up task: its own key and its group's.
+        // Do not descend into a task that has no follow-up tasks and is in no task group. Also stop
+        // once more task keys are found than a valid spec can have: two per follow-up task, for the
+        // task itself and its group.
         if !Spec::concerns_others(&spec) || found.len() > 2 * TEMPLATES_MAX {
             continue;
         }

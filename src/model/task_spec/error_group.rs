@@ -25,7 +25,8 @@ pub struct Mistake {
 }
 
 impl Mistake {
-    /// Returns the error group of `task`. The error is empty if no reason was recorded.
+    /// Returns the key under which `task` is grouped with similar failures: its target and its
+    /// error text. The text is empty if no reason was recorded.
     pub fn of(task: &Task) -> Mistake {
         let error = task.error.as_deref().unwrap_or_default();
         let target = match Spec::decode(&task.spec).map(|spec| spec.target) {

@@ -12,10 +12,10 @@
 //! * `error_group`: grouping of similar failures
 
 pub(crate) mod chains_and_groups;
-mod deduplication;
 pub(crate) mod error_group;
+pub(crate) mod handler_call_syntax;
 pub(crate) mod http_target;
-pub(crate) mod invoke_target;
+mod idempotency_content_digest;
 pub(crate) mod node_placement;
 pub(crate) mod queue_target;
 pub(crate) mod redacted_json;

@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
-use super::invoke_target::Invoke;
+use super::handler_call_syntax::Invoke;
 use super::spec::SpecError;
 use super::target::RunOf;
 use crate::model::primitives::codec;

@@ -131,8 +131,8 @@ impl Spec {
         codec::decode_prefix_borrowed(encoded).unwrap_or_default()
     }
 
-    /// Returns whether an encoded spec has follow-up tasks or belongs to a group. Reads only the
-    /// last byte.
+    /// Returns whether an encoded spec has follow-up tasks or belongs to a task group. Reads only
+    /// the flags in the last byte.
     pub fn concerns_others(encoded: &[u8]) -> bool {
         encoded
             .last()

@@ -3,8 +3,8 @@
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
+use super::handler_call_syntax::Invoke;
 use super::http_target::Http;
-use super::invoke_target::Invoke;
 use super::queue_target::Work;
 use super::spec::SpecError;
 use crate::model::primitives::duration::Span;

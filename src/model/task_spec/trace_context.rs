@@ -15,7 +15,8 @@ pub const TRACEPARENT: &str = "traceparent";
 pub const TRACESTATE: &str = "tracestate";
 /// Maximum length of `traceparent`. Version 00 has 55 bytes; later versions may append fields.
 const PARENT_BYTES_MAX: usize = 128;
-/// The length of `tracestate` that the specification requires to be propagated.
+/// Maximum length of `tracestate`. The W3C Trace Context specification requires propagating at
+/// least this much.
 const STATE_BYTES_MAX: usize = 512;
 /// When `tracestate` is truncated, entries longer than this are dropped first.
 const LONG_ENTRY_BYTES: usize = 128;

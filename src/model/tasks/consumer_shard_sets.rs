@@ -22,15 +22,15 @@ pub struct ShardSet {
     pub fill: Option<Fill>,
 }
 
-/// A round in which external consumers take the task partitions of a shard set, each partition
-/// once. The round keeps the partition count that it started with, so resizing the set meanwhile
+/// One round of handing out a shard set's partitions to external consumers. Each partition is
+/// handed out once. The round keeps its initial partition count, so resizing the set meanwhile
 /// never duplicates or omits tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Fill {
-    /// The log index at which the round started.
+    /// The log index at which this round of handing out partitions started.
     pub index: u64,
     pub total: u16,
-    /// The round covers tasks that are due up to this time.
+    /// The partitions handed to consumers in this round cover tasks that are due up to this time.
     pub until: Time,
     /// The next partition to hand to a consumer. Equals `total` when all have been taken.
     pub next: u16,

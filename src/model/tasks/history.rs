@@ -14,8 +14,8 @@ use crate::model::primitives::time::Time;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// It waited for a free concurrency slot, or behind other attempts to the same target or from
-    /// other applications.
+    /// The attempt waited for a free concurrency slot, or was queued behind other attempts (to the
+    /// same target, or of other applications).
     #[default]
     Turn,
     /// The target's circuit breaker was open.

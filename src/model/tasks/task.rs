@@ -72,7 +72,7 @@ impl Group {
         }
     }
 
-    /// Returns the number of members that have not finished.
+    /// Returns how many of the task group's member tasks have not finished.
     pub fn left(&self) -> u32 {
         let ended = self.done + self.dead + self.cancelled;
         self.tasks.saturating_sub(ended)

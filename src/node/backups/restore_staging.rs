@@ -20,7 +20,8 @@ const LOCK: &str = "LOCK";
 /// Files and directories that are ignored when checking that the data directory is empty.
 const IGNORED: [&str; 4] = ["lost+found", ".snapshot", LOCK, STAGING];
 
-/// A restore in progress. Dropping it before [`RestoreStaging::commit`] removes what it has written.
+/// A restore in progress. Dropping it before [`RestoreStaging::commit`] removes what it has
+/// written.
 pub(crate) struct RestoreStaging {
     dir: PathBuf,
     created_dir: bool,

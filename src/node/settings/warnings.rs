@@ -21,8 +21,8 @@ const PROXY_VARIABLES: [&str; 6] = [
 /// A duration setting whose default is at least this long is checked for a forgotten unit; see
 /// `IMPLAUSIBLY_SHORT`.
 const LONG_DEFAULT: Span = Span::hours(1);
-/// For a setting whose default is at least `LONG_DEFAULT`, a unitless value (read as milliseconds)
-/// below this is an error.
+/// The smallest unitless value (read as milliseconds) that is accepted for a setting whose default
+/// is at least `LONG_DEFAULT`. A smaller one probably lacks its unit by mistake.
 const IMPLAUSIBLY_SHORT: Span = Span::minutes(1);
 
 /// Returns whether `name` is a conventional proxy variable.

@@ -31,11 +31,12 @@ pub struct Cadence {
 impl Default for Cadence {
     /// The reasons for the defaults:
     ///
-    /// * Replaying 64 MiB of events takes about a second.
-    /// * Replaying 100,000 tasks also takes about a second, and they use about 100 MiB of memory.
-    /// * A restarted follower lags by at most 10,000 entries.
-    /// * The retained log is limited in bytes because startup scans the log file.
-    /// * A prefetch budget of 256 MiB holds sixteen million tasks.
+    /// * `bytes`: replaying 64 MiB of events takes about a second.
+    /// * `tasks`: replaying 100,000 tasks also takes about a second, and they use about 100 MiB of
+    ///   memory.
+    /// * `kept`: a restarted follower lags by at most 10,000 entries, so it needs no snapshot.
+    /// * `kept_bytes`: startup scans the log file, so its size must be limited too.
+    /// * `window_bytes`: 256 MiB holds sixteen million prefetched tasks.
     fn default() -> Cadence {
         Cadence {
             entries: 100_000,

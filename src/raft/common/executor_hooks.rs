@@ -78,9 +78,10 @@ pub enum AttemptRejection {
 /// revealed nothing about it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct TargetHealth {
-    /// Whether the circuit breaker should count a success or a failure.
+    /// `true` if the circuit breaker should count a success, `false` for a failure, `None` for
+    /// neither.
     pub succeeded: Option<bool>,
-    /// Whether the adaptive concurrency limit should rise or fall.
+    /// Whether the adaptive concurrency limit should rise (`Some(true)`) or fall (`Some(false)`).
     pub has_capacity: Option<bool>,
 }
 

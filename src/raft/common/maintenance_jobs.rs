@@ -1,14 +1,13 @@
 //! Periodic maintenance jobs: their names, mutual exclusion and statistics.
 //!
-//! ```text
-//! disk ──load──► wheel ──trigger──► owner ──► done ──retire──► purged
-//!                                   │   ▲
-//!                                   └───┘ watchdog: redispatches lost attempts
-//! ```
+//! * `load` prefetches tasks that are due soon from disk into the timing wheel.
+//! * `checkpoint` writes the state to the store.
+//! * `watchdog` redispatches lost attempts.
+//! * `retire` purges finished tasks.
 //!
 //! Every node runs `load` and `checkpoint`; only the leader runs `watchdog` and `retire`. Each job
-//! runs periodically and on demand, but never concurrently with itself. The jobs themselves are
-//! implemented in `disk` and `leader`.
+//! runs periodically and on demand, but never concurrently with itself. The jobs are implemented in
+//! the modules `disk` and `leader`.
 
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -4,11 +4,11 @@
 pub(crate) mod blocking_runner;
 pub(crate) mod checkpoint_settings;
 pub(crate) mod executor_hooks;
-pub(crate) mod latency_histogram;
 pub(crate) mod maintenance_jobs;
 pub(crate) mod node_context;
 pub(crate) mod node_health;
+pub(crate) mod replication_latency_buckets;
 pub(crate) mod retry_until_deadline;
-pub(crate) mod rng;
+pub(crate) mod seedable_openraft_runtime;
 pub(crate) mod store_directory_trait;
 pub(crate) mod timing_profiles;

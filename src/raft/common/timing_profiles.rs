@@ -20,7 +20,7 @@ pub enum Timing {
 }
 
 impl Timing {
-    /// The profile with the longest lease.
+    /// The profile with the longest dispatch lease.
     pub(crate) const SLOWEST: Timing = Timing::Steady;
     /// The profile with the shortest lease.
     pub(crate) const FASTEST: Timing = Timing::Fast;
@@ -114,8 +114,8 @@ impl Timing {
             election_timeout_max: millis(longest),
             install_snapshot_timeout: 60_000,
             max_payload_entries: 1_024,
-            // Turn off openraft's automatic snapshots: `disk/checkpoint_scheduler.rs` decides when
-            // to take snapshots and purge the log.
+            // Turn off openraft's automatic snapshots: `disk_maintenance/checkpoint_scheduler.rs`
+            // decides when to take snapshots and purge the log.
             snapshot_policy: openraft::SnapshotPolicy::Never,
             replication_lag_threshold: 1 << 20,
             max_in_snapshot_log_to_keep: u64::MAX,

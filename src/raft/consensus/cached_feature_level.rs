@@ -12,7 +12,8 @@ pub(crate) struct FeatureLevels {
     /// The highest feature level that this node supports: that of its release, or a lower one if
     /// the configuration caps it.
     supported: Level,
-    /// The cluster's level as of the last applied entry; zero until the first leader sets it.
+    /// The cluster's feature level as of the last applied log entry; zero until the first leader
+    /// sets it.
     current: AtomicU16,
     /// Set once every member signs the messages that it sends to peers. From then on, peers that do
     /// not sign are rejected.
@@ -41,7 +42,7 @@ impl FeatureLevels {
         needs <= self.current().max(Level::TASKS)
     }
 
-    /// Records the cluster's level after an entry or a snapshot is applied.
+    /// Records the cluster's feature level after a log entry or a snapshot is applied.
     ///
     /// # Errors
     /// This node does not support the level and must stop.

@@ -54,8 +54,8 @@ pub(crate) fn check(
         );
     }
     let Some(applied) = applied else {
-        // A node that was leader but has no log entries must have been restored from a backup, and
-        // so must have a checkpoint.
+        // There is no checkpoint. That is an error if the node was leader but has an empty log:
+        // only a restore from backup leaves such a log, and a restore always includes a checkpoint.
         let was_leader =
             vote.is_some_and(|vote| vote.committed && vote.leader_id.node_id == identity.node);
         return match was_leader && last.is_none() {

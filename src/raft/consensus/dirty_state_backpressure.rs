@@ -9,12 +9,12 @@
 //! ≥ 2 × limit   yes                  any node stops applying entries until the checkpoint finishes
 //! ```
 //!
-//! Memory is therefore bounded by three times the limit (one generation being written, two
-//! accumulating), regardless of the event rate and the speed of the disk.
+//! Memory is therefore bounded by three times the limit, regardless of the event rate and the speed
+//! of the disk: 1 × limit being written by the checkpoint, and 2 × limit accumulating.
 //!
-//! The store is copy-on-write: a checkpoint frees the pages that it replaces only when it finishes.
-//! So the limit shrinks when disk space is low. Each generation must fit into a fraction of the
-//! free space, and the pages that one frees are reused two generations later.
+//! The limit shrinks when disk space is low, so that each checkpoint fits into a fraction of the
+//! free space. The reason is that the store is copy-on-write: a checkpoint frees the pages that it
+//! replaces only when it finishes, and they are reused two checkpoints later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,12 +1,13 @@
 //! Keeps this node out of elections while a lease that it helped to grant may still be valid.
 //!
-//! Raft's own leader lease does this only if all nodes have the same timing, and not across a restart
-//! or a leadership transfer. This module makes leases safe when `raft.timing` differs between nodes.
+//! Raft's own leader lease does this only if all nodes have the same timing, and not across a
+//! restart or a leadership transfer. This module makes leases safe when `raft.timing` differs
+//! between nodes.
 //!
 //! # Safety argument
 //!
-//! Let a leader have lease length `L` and margin `M`, and let a quorum `Q` acknowledge appends that it
-//! sent at time `t` or later. Assume that clocks drift apart by less than `M` during `L + M`.
+//! Let a leader have lease length `L` and margin `M`, and let a quorum `Q` acknowledge appends that
+//! it sent at time `t` or later. Assume that clocks drift apart by less than `M` during `L + M`.
 //!
 //! 1. Every lease based on `Q`, for reads or dispatch, ends by `t + L`: an owner uses the *leader's*
 //!    `L`, or the shortest one until it has learned it.
@@ -72,8 +73,9 @@ impl VoteHold {
         if term == inner.term {
             inner.last_append = inner.last_append.max(Some(now));
         } else {
-            // An append from an older term. Raft may still acknowledge it before it sees the newer
-            // term, so withhold votes for the longest lease.
+            // This append is from an older term, but Raft may still acknowledge it before it sees
+            // the newer term. That would help to renew the old leader's lease, so withhold votes
+            // for the longest possible lease duration.
             inner.until = inner.until.max(now + Timing::SLOWEST.lease_with_margin());
         }
     }

@@ -11,7 +11,7 @@ use bincode::{Decode, Encode};
 
 use super::election_blackout::VoteHold;
 use super::openraft_types::{Member, Raft, Types};
-use super::outgoing_snapshots::SnapshotTransfers;
+use super::pin_log_for_snapshots::SnapshotTransfers;
 use super::state_machine::ApplyContext;
 use crate::log::LogStore;
 use crate::model::NodeId;
@@ -128,8 +128,8 @@ impl Replica {
             .store(leader.unwrap_or(0), Ordering::SeqCst);
     }
 
-    /// Records an append from the leader of `term`. This node then withholds its votes until any
-    /// lease based on its acknowledgement has expired.
+    /// Records an append from the leader of `term`. The leader may base its leader lease on this
+    /// node's acknowledgement, so this node withholds its votes until that lease has expired.
     pub(crate) fn record_append(&self, term: u64) {
         if term >= self.term() {
             self.vote_hold.record_append(term, self.ctx.now());
@@ -152,11 +152,13 @@ impl Replica {
 
     /// Returns the current term if this node is its leader.
     ///
-    /// A restarted leader still holds the committed vote of its last term without leading, so the
-    /// server state is checked too. Both come from the watch channel that waiters subscribe to;
-    /// `Raft::as_leader` uses metrics that openraft publishes slightly later. A stopped Raft never
-    /// leads, whatever it last published: a caller that believed otherwise would spin without ever
-    /// yielding.
+    /// A committed vote is not enough, because a restarted leader still holds the one from its last
+    /// term. So the server state is checked too. Both are read from the watch channel that waiters
+    /// subscribe to. `Raft::as_leader` is avoided, because it uses metrics that openraft publishes
+    /// slightly later.
+    ///
+    /// Returns `None` once Raft has stopped, whatever it last published. Otherwise a caller could
+    /// spin without ever yielding.
     pub(crate) fn leader_term(&self) -> Option<u64> {
         let raft = self.raft()?;
         if raft.metrics().borrow_watched().running_state.is_err() {

@@ -2,14 +2,14 @@
 
 pub(crate) mod cached_feature_level;
 pub(crate) mod data_dir_consistency;
+pub(crate) mod detect_lost_commits;
 pub(crate) mod dirty_state_backpressure;
 pub(crate) mod election_blackout;
 pub(crate) mod local_replica_handle;
-pub(crate) mod log_divergence;
 pub(crate) mod log_storage;
 pub(crate) mod openraft_network_adapter;
 pub(crate) mod openraft_types;
-pub(crate) mod outgoing_snapshots;
+pub(crate) mod pin_log_for_snapshots;
 pub(crate) mod recent_cluster_events;
 pub(crate) mod removed_nodes;
 pub(crate) mod rpc_encoding;

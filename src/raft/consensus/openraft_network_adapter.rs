@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::election_blackout::VoteHold;
 use super::openraft_types::{LeaderId, Member, Types, Vote};
-use super::outgoing_snapshots::SnapshotTransfers;
+use super::pin_log_for_snapshots::SnapshotTransfers;
 use super::rpc_encoding::{self, ChunkResponse, SnapshotChunk};
 use super::stage_and_install_snapshots::SnapshotData;
 use crate::model::{Clock, CodecError, NodeId, decode, encode};
@@ -25,7 +25,8 @@ use crate::state::{SnapshotEncoder, SnapshotError};
 
 /// Size of one snapshot chunk.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Timeout for one snapshot chunk. The receiver responds sooner even if its disk is slow.
+/// Timeout for sending one snapshot chunk. A slow disk does not trigger it, because the receiver
+/// responds in time even if the chunk is not yet written.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest snapshot install rate assumed, in bytes per second.
 const MIN_INSTALL_RATE: u64 = 1 << 20;

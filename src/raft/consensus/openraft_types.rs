@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
         D = Payload,
         R = Reply,
         Node = Member,
-        AsyncRuntime = crate::raft::common::rng::Runtime,
+        AsyncRuntime = crate::raft::common::seedable_openraft_runtime::Runtime,
 );
 
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;

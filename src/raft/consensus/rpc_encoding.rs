@@ -151,9 +151,12 @@ pub(crate) struct SnapshotChunk {
     pub(crate) last: Option<[u8; 32]>,
 }
 
-/// The response to a [`SnapshotChunk`]: send the next chunk, restart the transfer, or the snapshot
-/// is installed (with the receiver's Raft vote). `Next` after the last chunk means that the install
-/// is still running; the sender then polls by sending empty chunks that carry the snapshot's hash.
+/// The response to a [`SnapshotChunk`].
+///
+/// * `Next`: send the next chunk. After the last chunk, it means that the install is still running.
+///   The sender then polls with empty chunks that carry the snapshot's hash.
+/// * `Restart`: restart the transfer.
+/// * `Installed`: the snapshot is installed. Holds the receiver's Raft vote.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum ChunkResponse {
     Next,

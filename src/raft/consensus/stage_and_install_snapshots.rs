@@ -31,7 +31,7 @@ const TEMP_SUFFIXES: [&str; 2] = [".part", ".installing"];
 
 /// The snapshot payload passed through openraft.
 pub(crate) enum SnapshotData {
-    /// An image of this node's own store.
+    /// A read-only view of this node's own store, from which a snapshot is sent.
     Local {
         image: Box<dyn StoreImage>,
         index: u64,

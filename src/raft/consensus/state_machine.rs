@@ -27,8 +27,8 @@ use crate::model::{Batch, Boot, Change, Epoch, Fence, Level, NodeId, Seq, decode
 use crate::raft::common::blocking_runner::{BlockingRunner, blocking};
 use crate::raft::common::checkpoint_settings::Cadence;
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
-use crate::raft::common::latency_histogram::latency_histogram;
 use crate::raft::common::maintenance_jobs::{JobTracker, MaintenanceJob};
+use crate::raft::common::replication_latency_buckets::latency_histogram;
 use crate::state::{Checkpoint, SharedState, State};
 
 type Meta = SnapshotMeta<LeaderId, u64, Member>;
@@ -40,8 +40,9 @@ pub(crate) struct ApplyContext {
     /// Wakes the leader's loop that triggers due tasks, when a task may fall due before the time
     /// that the loop is sleeping until (`trigger_horizon`).
     pub(crate) due: Notify,
-    /// The time, in milliseconds, until which the leader's loop that triggers due tasks is
-    /// sleeping. That loop may change it between two applied log entries.
+    /// The time, in milliseconds, at which the leader's trigger loop will next wake up. A task that
+    /// is due earlier must wake it through `due`. The loop may change this value between two
+    /// applied log entries.
     pub(crate) trigger_horizon: AtomicU64,
     /// Notified when new queue tasks may be available for workers to fetch.
     pub(crate) fetchable: Notify,

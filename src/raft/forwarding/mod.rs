@@ -1,9 +1,10 @@
-//! Requests that must be served by a particular node: proposals and read barriers (the leader),
-//! withdrawals (a shard's owner), remote attempts, queries and change-feed reads.
+//! Requests that must be served by a particular node. Proposals and read barriers go to the leader.
+//! A request to withdraw a dispatched attempt goes to the owner of its shard. Delegated attempts,
+//! queries and change-feed reads are also forwarded here.
 
 pub(crate) mod change_feed_reads;
+pub(crate) mod opaque_peer_queries;
 pub(crate) mod proposals;
-pub(crate) mod query_peer_memory;
 mod read_barrier;
 pub(crate) mod remote_attempt;
 pub(crate) mod withdraw_attempt;
@@ -14,7 +15,7 @@ use super::common::executor_hooks::ExecutorHooks;
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
 use super::consensus::local_replica_handle::Replica;
-use super::disk::DiskManager;
+use super::disk_maintenance::DiskManager;
 use super::node_monitoring::Nodes;
 use super::proposal::proposer::Proposer;
 use crate::model::{Batch, CodecError, Event, Time};
@@ -28,7 +29,7 @@ pub(crate) struct Forwarder {
     nodes: Arc<Nodes>,
     disk: Arc<DiskManager>,
     executor: Arc<dyn ExecutorHooks>,
-    query_handler: OnceLock<Arc<dyn query_peer_memory::QueryHandler>>,
+    query_handler: OnceLock<Arc<dyn opaque_peer_queries::QueryHandler>>,
 }
 
 /// A forwarded request that cannot be decoded. It has had no effect.

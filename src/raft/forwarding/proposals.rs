@@ -110,7 +110,8 @@ impl Forwarder {
         Box::pin(self.propose_to(leader, class, events)).await
     }
 
-    /// Sends the events to a remote leader once, without retrying.
+    /// Sends the events to a remote leader once, without retrying. Returns one result per event,
+    /// and whether the leader may have acted on the request.
     async fn propose_to(
         &self,
         leader: NodeId,
@@ -169,10 +170,12 @@ impl Forwarder {
 
 /// Returns whether an event may safely be proposed again after its outcome was unknown.
 ///
-/// * A repeated submit is deduplicated, and a repeated executor report is ignored as stale.
-/// * An externally reported failure would count twice: the first ends the attempt and the second
-///   ends the task, because a task awaiting its retry keeps its fencing token.
-/// * A success without a fencing token could complete a later attempt if the task is run again.
+/// * A submit is safe, because repeats are deduplicated.
+/// * An executor's report is safe, because a repeat is ignored as stale.
+/// * An externally reported failure is not safe. A task awaiting its retry keeps its fencing token,
+///   so the repeat would be accepted too, and would end the task.
+/// * A success without a fencing token is not safe. If the task is run again, the repeat could
+///   complete the later attempt.
 fn is_idempotent(event: &Event) -> bool {
     match event {
         _ if bugs::on(Bug::BlindRepeat) => true,

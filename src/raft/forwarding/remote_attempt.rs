@@ -1,14 +1,12 @@
 //! Remote attempts: one node delivers an attempt on behalf of the shard's owner.
 //!
-//! ```text
-//! owner: starts ─► request ─► remote executor: fencing token current? lease valid? ─► deliver
-//!        proposes the outcome ◄───────────────────── outcome ◄───────────────────────────┘
-//! ```
+//! The owner stays in control. It starts the attempt under its dispatch lease and fencing token,
+//! and sends it to the remote executor. That node checks that the token is current and the lease is
+//! valid, delivers the attempt and returns the outcome. Only the owner proposes the outcome.
 //!
-//! The owner stays in control: it starts the attempt under its dispatch lease and fencing token,
-//! and only it proposes the outcome. An attempt placed on another node has passed the owner's queue
-//! and holds a concurrency permit there. Only work shed by an overloaded owner needs a permit from
-//! the remote executor.
+//! An attempt that a placement rule sends to another node has already passed the owner's queue, and
+//! holds a concurrency permit on the owner. Only an attempt offloaded by an overloaded owner must
+//! pass the remote executor's own limits.
 //!
 //! # Safety argument
 //!
@@ -16,15 +14,11 @@
 //! monotonic clock. Assume that the two clocks run at the same rate, up to the lease margin. The
 //! executor's latest heartbeat response carried its own clock reading `s`, taken at owner time `t`
 //! and received at `r ≥ t`. The owner sends the deadline `s + (E - r)`, which the executor's clock
-//! reaches at owner time
-//!
-//! ```text
-//! t + (E - r)  ≤  E
-//! ```
+//! reaches at owner time `t + (E - r) ≤ E`.
 //!
 //! Network delay can therefore only shorten the lease. An executor that was paused with the request
-//! in its socket finds the deadline expired, and one that has restarted rejects the request because
-//! its boot differs.
+//! in its socket finds the deadline expired. One that has restarted rejects the request, because
+//! its start counter (boot) differs.
 //!
 //! A rejected attempt has certainly not started. A lost one may have, so the owner redispatches it
 //! once with an `Again` event whose cause is [`CAUSE`].

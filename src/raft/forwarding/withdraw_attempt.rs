@@ -218,8 +218,8 @@ fn blocking_attempt(result: &ProposalResult) -> Option<(Seq, Fence, NodeId)> {
     }
 }
 
-/// Returns whether the task's attempt or stage changed during the withdrawal, so that the event
-/// must be proposed afresh.
+/// Returns whether the event was rejected because the task's attempt or stage changed while the
+/// attempt was being withdrawn. The event must then be proposed again.
 fn has_moved(result: &ProposalResult) -> bool {
     let moved = |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Moved));
     matches!(result, ProposalResult::Committed { outcome, .. } if moved(outcome))
@@ -257,8 +257,8 @@ mod tests {
             .forward
             .withdraw_locally(task.seq, earlier, cancel());
         assert!(matches!(rejected.await, ProposalResult::NotLeader));
-        // For an attempt dispatched since the restart, the executor is asked, and the fake executor
-        // reports it as started.
+        // An attempt dispatched since the restart is checked with the executor. The fake executor
+        // reports it as started, so the cancel is refused.
         let started = node
             .cluster
             .0

@@ -55,15 +55,16 @@ impl Leader {
         loop {
             self.local.wait_for_stall(Option::is_some).await;
             #[allow(clippy::disallowed_methods)]
-            // Gives the peers time to report in their heartbeats that they are stalled too.
+            // Wait for heartbeats to show whether the peers are stalled too, which would make
+            // stepping down pointless.
             tokio::time::sleep(STEP_DOWN_DELAY).await;
             if self.local.stall().is_some() && self.transfer.successor().is_some() {
                 break;
             }
         }
         self.transfer.step_down_and_wait(term).await;
-        // Wait here after stepping down: Raft on this node cannot end the term until the stalled
-        // disk has persisted the vote for the successor.
+        // This node has stepped down, but its Raft cannot end the term until the stalled disk has
+        // persisted the vote for the successor. Wait until the term ends or the disk recovers.
         tokio::select! {
             () = term.ended() => {}
             () = self.local.wait_for_stall(Option::is_none) => {}
@@ -137,8 +138,8 @@ impl Leader {
         let Some(raft) = self.replica.raft() else {
             return false;
         };
-        // Also watch Raft's metrics, because they are updated slightly later than the state
-        // machine.
+        // The loop below reads the applied index from Raft's metrics, which lag slightly behind the
+        // state machine. So it must also wake up when the metrics change.
         let mut changes = raft.metrics();
         let started = self.ctx.now();
         while term.is_current() {

@@ -19,7 +19,7 @@ use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::consensus::local_replica_handle::{Replica, acknowledged};
 use crate::raft::consensus::openraft_types::Types;
-use crate::raft::disk::DiskManager;
+use crate::raft::disk_maintenance::DiskManager;
 use crate::raft::node_monitoring::Nodes;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::proposer::Proposer;
@@ -116,8 +116,8 @@ impl LeadershipTransfer {
         to.filter(|id| !low.contains(id))
     }
 
-    /// Transfers leadership if only this node's disk keeps the cluster from accepting submits. A
-    /// node that is re-elected with a full disk does so again.
+    /// Transfers leadership if submits are being rejected only because this leader's disk is nearly
+    /// full. This repeats if the node is re-elected while its disk is still full.
     pub(super) async fn transfer_if_disk_low(&self) {
         let Some(to) = self.successor_with_space() else {
             return;
@@ -248,11 +248,13 @@ impl LeadershipTransfer {
     ) -> bool {
         let others = self.successors().into_iter().filter(|id| *id != to);
         let targets: Vec<NodeId> = [to].into_iter().chain(others).collect();
-        // Queued proposals are now rejected, and their senders retry with the next leader.
+        // Term 0 closes the proposer. Queued proposals are rejected, and their senders retry with
+        // the next leader.
         self.proposer.open(0);
         drop(permit);
-        // An uncontested election takes two fsyncs and two RPCs, far less than this. Asking another
-        // voter sooner would make it a rival candidate.
+        // How long each voter gets to take over before the next one is asked. An uncontested
+        // election needs far less: two fsyncs and two RPCs. Asking the next voter too soon would
+        // create a rival candidate.
         let offer_timeout = self.ctx.timing.heartbeat() * 6;
         for id in targets {
             if let Some(raft) = self.replica.raft() {

@@ -43,8 +43,9 @@ pub struct Watch {
 }
 
 impl Default for Watch {
-    /// A scan is cheap: a millisecond per ten thousand overdue attempts. The grace period is half a
-    /// minute, after which no attempt can still be in transit between two threads of a node.
+    /// Scans every 10 s, which is cheap: a millisecond per ten thousand overdue attempts. Checks
+    /// only attempts that are at least 30 s overdue, because a more recent one may still be in
+    /// transit between two threads of a node.
     fn default() -> Watch {
         Watch {
             period: Span::seconds(10),
@@ -176,8 +177,10 @@ impl Watchdog {
         let unknown: Vec<OpenAttempt> = unknown.map(|(open, _)| *open).collect();
         let me = (self.ctx.node, self.ctx.boot);
         self.replica.state.read(|state| {
-            // The executor does not know attempts that have just finished either, so check that the
-            // state still shows each one as open; the state is updated before the executor forgets.
+            // An attempt unknown to the executor may simply have just finished, so check that the
+            // state still shows it as open. This is reliable because the state is updated before
+            // the executor forgets an attempt.
+            //
             // Also skip attempts dispatched before this node restarted: the leader redispatches
             // those once it notices the restart.
             let lost = |open: &OpenAttempt| {

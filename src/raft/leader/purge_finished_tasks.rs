@@ -55,8 +55,8 @@ struct HistoryCutoff {
 
 impl HistoryCutoff {
     /// Returns the time up to which archived task history must be deleted to fit into `max` bytes.
-    /// The local store can answer for all replicas, because they hold the same history apart from
-    /// what they have not checkpointed yet.
+    /// Measuring the local store is enough: all replicas hold the same history, apart from what
+    /// they have not checkpointed yet.
     async fn up_to(&mut self, replica: &Replica, max: u64) -> Time {
         let (ctx, state) = (&replica.ctx, &replica.state);
         let checkpoint = replica.checkpoint();

@@ -120,7 +120,7 @@ impl Planner {
                     let input = term.replica.state.read(|state| state.planner_input(id));
                     self.upcoming.update(id, input);
                 }
-                #[allow(clippy::disallowed_methods)] // Retry delay.
+                #[allow(clippy::disallowed_methods)] // This sleep is the back-off before retrying.
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

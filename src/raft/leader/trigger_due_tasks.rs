@@ -29,8 +29,8 @@ impl Leader {
                 self.transfer.step_down_and_wait(term).await;
                 return;
             }
-            // Wait in short steps, so that backpressure does not hide the end of the term or clock
-            // skew.
+            // Put a short timeout on the backpressure wait, so that the loop still notices clock
+            // skew or the end of the term.
             let capacity = self.replica.apply_ctx.dirty.wait_to_trigger();
             if more && tokio::time::timeout(RETRY_DELAY, capacity).await.is_err() {
                 continue;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::MembershipManager;
-use super::bootstrap::JoinRequest;
+use super::bootstrap_or_join::JoinRequest;
 use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::common::retry_until_deadline::OUTCOME_TIMEOUT;
@@ -119,7 +119,8 @@ impl MembershipManager {
         let replica = &self.replica;
         let leader = (replica.leader()).ok_or(MembershipError::NoLeaderForAddressChange)?;
         if leader != self.ctx.node {
-            // Forward once, without retrying: the moved node itself tries the other members.
+            // Forward to the leader once, without retrying. On failure, the node whose address
+            // changed tries the other members itself.
             return self.send_address(leader, &join).await;
         }
         let raft = replica.raft().ok_or(MembershipError::NotRunning)?;

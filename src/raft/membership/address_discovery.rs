@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::MembershipManager;
-use super::bootstrap::{Origin, fetch_status};
+use super::bootstrap_or_join::{Origin, fetch_status};
 
 /// Delay between probing rounds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

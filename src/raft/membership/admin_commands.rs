@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::MembershipManager;
-use super::bootstrap::{JoinRequest, JoinResponse, fetch_status};
+use super::bootstrap_or_join::{JoinRequest, JoinResponse, fetch_status};
 use super::error::{ChangeError, MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
@@ -430,8 +430,9 @@ impl MembershipManager {
         }
         let any_target = to.is_none();
         let to = to.or_else(|| self.transfer.successor());
-        // If the requested node has not taken over yet, tell the caller to send the command again:
-        // the node may only be slow, and otherwise the retry repeats the transfer.
+        // If the requested node has not taken over yet, tell the caller to send the command again.
+        // If the node was merely slow, the retry finds it leading. If not, the retry repeats the
+        // transfer.
         Ok(match self.transfer_to(to).await? || any_target {
             true => CommandStatus::Done,
             false => CommandStatus::Transferred,

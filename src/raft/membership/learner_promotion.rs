@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::MembershipManager;
 use super::admin_commands::is_retryable;
-use super::bootstrap::{JoinRequest, JoinResponse};
+use super::bootstrap_or_join::{JoinRequest, JoinResponse};
 use super::error::MembershipError;
 use crate::model::NodeId;
 use crate::raft::common::retry_until_deadline::POLL_INTERVAL;
@@ -100,9 +100,9 @@ impl MembershipManager {
                 tracing::info!(node = id, "promoted a learner to voter");
                 return Ok(());
             }
-            // Tell the learner that it should vote, so that it asks the next leader if this one is
-            // deposed. An error means that it is not listening yet, or runs a release that never
-            // asks.
+            // Tell the learner that it is meant to become a voter, so that it asks the next leader
+            // for promotion if this one is deposed. Ignore errors: the learner may not be listening
+            // yet, or may run a release that never asks for promotion.
             let (to, limit) = ((id, join.peer.as_str()), POLL_INTERVAL * 10);
             let reminder = replica
                 .peers

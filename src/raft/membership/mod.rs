@@ -1,7 +1,7 @@
 //! Cluster membership: bootstrap, changes, addresses and disaster recovery.
 //!
 //! ```text
-//! bootstrap.rs          forms a new cluster or joins one
+//! bootstrap_or_join.rs  forms a new cluster or joins one
 //! learner_promotion.rs  promotes a learner to voter
 //! admin_commands.rs     adds, replaces and removes nodes; transfers leadership on request
 //! drain.rs              moves all shards off a node
@@ -16,7 +16,7 @@
 pub(crate) mod address_change;
 pub(crate) mod address_discovery;
 pub(crate) mod admin_commands;
-pub(crate) mod bootstrap;
+pub(crate) mod bootstrap_or_join;
 pub(crate) mod drain;
 pub(crate) mod error;
 pub(crate) mod learner_promotion;

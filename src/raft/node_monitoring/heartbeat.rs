@@ -20,7 +20,7 @@ use crate::raft::peer_rpc::{CallError, rpc_kind};
 /// looks for it and exits with a distinct status, because restarting will not help.
 pub const REMOVED: &str = "is no longer a member of its cluster";
 /// How long a removed node keeps running to finish in-flight requests, which may include its own
-/// removal. It starts no attempts, because its lease is not renewed.
+/// removal. It starts no attempts, because the leader no longer renews its dispatch lease.
 const REMOVAL_GRACE: Duration = Duration::from_secs(2);
 
 /// Timeout for small control requests to a peer.
@@ -70,8 +70,8 @@ impl Nodes {
                 }
                 _ = ticks.tick() => self.ping_all(&mut in_flight, &pings),
                 () = self.heartbeat_now.notified() => self.ping_all(&mut in_flight, &pings),
-                // Request a lease from the new leader now, because the one from the previous leader
-                // may be about to expire.
+                // Request a dispatch lease from the new leader now, because the one from the
+                // previous leader may be about to expire.
                 () = self.replica.apply_ctx.new_term.notified() => {
                     self.record_new_leader();
                     self.ping_all(&mut in_flight, &pings);

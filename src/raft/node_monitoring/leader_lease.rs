@@ -88,7 +88,8 @@ impl SuspendDetector {
         }
     }
 
-    /// Compares the two clocks and records a suspension if they have diverged.
+    /// Records a suspension of the machine if `monotonic`, which keeps running during suspension,
+    /// has advanced further than Tokio's clock, which stops.
     fn update(&mut self, monotonic: Duration) {
         let total = monotonic.saturating_sub(self.steady_started);
         let gap = total.saturating_sub(self.started.elapsed());

@@ -73,8 +73,8 @@ impl LeaderTracker {
         self.lock().rejection = Some(reason.into());
     }
 
-    /// Records how far the leader and this node have applied the log. If this node has reached the
-    /// index that it was catching up to, the leader's current index becomes the next one.
+    /// Records how far the leader and this node have applied the log. Once this node reaches its
+    /// catch-up target index, the leader's current index becomes the new target.
     pub(super) fn record_progress(&self, leader_applied: u64, applied: u64, now: Duration) {
         let mut inner = self.lock();
         match inner.target {

@@ -2,29 +2,29 @@
 //! dispatch leases.
 //!
 //! ```text
-//! heartbeat.rs               pings every peer
-//! status_report.rs           the status report in each heartbeat, and the registry of reports
-//! peer_timing_and_stalls.rs  each peer's timing profile and stall state
-//! clock_skew.rs              detects a skewed local clock
-//! up_down_logging.rs         logs peers that go down and come back
-//! leader_tracking.rs         whether a leader is alive and this node has caught up
-//! shard_owner_leases.rs      dispatch leases granted to owners
-//! leader_lease.rs            the leader's own lease, based on quorum acknowledgements
-//! peer_authorization.rs      which requests non-members may make
-//! stale_data_dir.rs          detects a data directory that was rolled back
-//! live_nodes.rs              the nodes available for remote attempts
-//! shard_ownership_view.rs    shard owners, also on a stalled node
+//! heartbeat.rs                 pings every peer
+//! status_report.rs             the status report in each heartbeat, and the registry of reports
+//! peer_profile_exchange.rs     each peer's timing profile and stall state
+//! clock_skew.rs                detects a skewed local clock
+//! up_down_logging.rs           logs peers that go down and come back
+//! leader_tracking.rs           whether a leader is alive and this node has caught up
+//! shard_owner_leases.rs        dispatch leases granted to owners
+//! leader_lease.rs              the leader's own lease, based on quorum acknowledgements
+//! peer_authorization.rs        which requests non-members may make
+//! stale_data_dir.rs            detects a data directory that was rolled back
+//! available_delivery_nodes.rs  the nodes available for remote attempts
+//! shard_owner_report.rs        shard owners, also on a stalled node
 //! ```
 
+pub(crate) mod available_delivery_nodes;
 pub(crate) mod clock_skew;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_lease;
 pub(crate) mod leader_tracking;
-pub(crate) mod live_nodes;
 pub(crate) mod peer_authorization;
-pub(crate) mod peer_timing_and_stalls;
+pub(crate) mod peer_profile_exchange;
 pub(crate) mod shard_owner_leases;
-mod shard_ownership_view;
+mod shard_owner_report;
 pub(crate) mod stale_data_dir;
 pub(crate) mod status_report;
 pub(crate) mod up_down_logging;
@@ -44,7 +44,7 @@ use crate::raft::consensus::local_replica_handle::Replica;
 use crate::raft::proposal::proposer::Proposer;
 
 use leader_tracking::LeaderTracker;
-use peer_timing_and_stalls::PeerProfiles;
+use peer_profile_exchange::PeerProfiles;
 use shard_owner_leases::Leases;
 use stale_data_dir::StaleCheck;
 use status_report::{NodeReport, PeerRegistry};

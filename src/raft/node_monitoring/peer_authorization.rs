@@ -1,9 +1,10 @@
 //! Decides which requests a peer may make. Knowing the cluster's secret and id does not prove
 //! membership: the peer may have been removed or not yet added.
 //!
-//! A node that lags may not know a new member, and may need to replicate from it or vote for it. So
-//! an unknown peer is treated as a non-member only while this node is up to date, that is, while it
-//! follows a member or leads a quorum, or if the peer is known to have been removed.
+//! A peer that is known to have been removed is always treated as a non-member. An unknown peer is
+//! treated as one only while this node is up to date, meaning that it follows a member or leads a
+//! quorum. Otherwise the peer could be a new member that this lagging node must replicate from or
+//! vote for.
 
 use std::sync::atomic::Ordering;
 

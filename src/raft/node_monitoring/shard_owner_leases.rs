@@ -113,7 +113,7 @@ impl Leases {
         granted.map(|at| now.saturating_sub(at))
     }
 
-    /// Returns the node's latest lease request, if any.
+    /// Returns the node's latest request for a dispatch lease, if any.
     pub(crate) fn last_request(&self, node: NodeId) -> Option<LeaseRequest> {
         self.lock().requests.get(&node).cloned()
     }
@@ -146,9 +146,11 @@ impl Leases {
 pub(crate) struct VoteWithheld;
 
 impl Nodes {
-    /// Handles a shard owner's lease request. If it is granted, returns the time since the leader
-    /// last confirmed a quorum. The owner must have applied every shard assignment that the leader
-    /// has; otherwise it could start attempts that now belong to another node.
+    /// Handles a shard owner's request for a dispatch lease. If it is granted, returns the time
+    /// since the leader last confirmed a quorum.
+    ///
+    /// The owner must be up to date with all shard assignments that the leader has applied.
+    /// Otherwise it could start attempts that now belong to another node.
     pub(super) fn grant_lease(&self, report: NodeReport, requested: bool) -> Option<Duration> {
         let is_leader = self.proposer.is_open() && !self.local.is_clock_skewed();
         if !is_leader || !self.replica.members().contains_key(&report.node) {
@@ -176,8 +178,9 @@ impl Nodes {
         granted
     }
 
-    /// Makes this node refuse to vote in elections until every lease that a leader may have based
-    /// on its acknowledgements has expired. Votes for a leadership transfer are exempt.
+    /// Makes this node refuse to vote in elections for a while. A leader may have granted leases on
+    /// the strength of this node's acknowledgements, and those must expire first. Votes for a
+    /// leadership transfer are exempt.
     pub(crate) fn hold_votes(&self) {
         self.replica.vote_hold.hold_longest(self.ctx.now());
     }

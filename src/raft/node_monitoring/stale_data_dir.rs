@@ -57,8 +57,8 @@ impl HighWaterMark {
     }
 }
 
-/// The furthest progress that this node has seen one peer's data directory make, kept to detect a
-/// rollback of that directory.
+/// The highest boot and log index that this node has seen for one peer's data directory. A lower
+/// value later reveals that the directory was rolled back.
 struct PeerMark {
     /// The random id of the peer's data directory. If it changes, the peer has a new directory, and
     /// the progress recorded for the old one is discarded.
@@ -68,11 +68,11 @@ struct PeerMark {
 }
 
 /// Records that a peer has been sent its high-water mark (the furthest progress seen of its data
-/// directory), and which run of the peer's process received it.
+/// directory). `boot` identifies the peer process that received it.
 struct SentMark {
     boot: Boot,
-    /// The peer's applied log index, as of sending it its high-water mark or as of a later
-    /// heartbeat. Used to notice that the peer is making no progress.
+    /// The peer's applied log index when the high-water mark was sent, or at a later heartbeat.
+    /// Used to detect that the peer is making no progress.
     applied: u64,
     /// The count of process starts (boot counter) in the high-water mark that was sent to the peer.
     mark_boot: Boot,
@@ -105,9 +105,10 @@ impl StaleCheck {
         self.required.store(true, Ordering::SeqCst);
     }
 
-    /// Updates the furthest progress seen of a peer's data directory (its high-water mark), from
-    /// the peer's status report and from `logged_boot`, the peer's count of process starts as
-    /// recorded in the Raft log. Returns the mark if it still has to be sent to the peer.
+    /// Updates a peer's high-water mark: the furthest progress that its data directory is known to
+    /// have reached. Returns the mark if it still has to be sent to the peer.
+    ///
+    /// `logged_boot` is the peer's count of process starts as recorded in the Raft log.
     fn observe(
         &self,
         incarnation: u128,
@@ -156,10 +157,12 @@ impl StaleCheck {
         }
     }
 
-    /// Arranges to resend a peer's high-water mark (the furthest progress seen of its data
-    /// directory) if the peer lags and has applied nothing since its last heartbeat. The peer may
-    /// have been restarted from an older copy between two heartbeats. It would then have the same
-    /// start count as the process that received the mark, and would wait for the mark forever.
+    /// If a lagging peer has applied nothing since its last heartbeat, arranges to resend its
+    /// high-water mark (the furthest progress that its data directory is known to have reached).
+    ///
+    /// The peer may have restarted from an older copy of its data directory between two heartbeats.
+    /// Its start counter would then be unchanged, so the restart would go unnoticed and the peer
+    /// would wait for the mark forever.
     fn repeat_if_stuck(&self, report: &NodeReport, local_applied: u64) {
         if report.applied < local_applied
             && report.level >= Level::SAFETY
@@ -169,8 +172,9 @@ impl StaleCheck {
         }
     }
 
-    /// Arranges to resend an unreachable peer's high-water mark (the furthest progress seen of its
-    /// data directory), because the peer may restart and need it again.
+    /// Forgets that this peer was sent its high-water mark (the highest boot and log index seen for
+    /// its data directory), so that it is sent again. An unreachable peer may be restarting, and
+    /// then needs the mark again.
     pub(super) fn mark_unreachable(&self, node: NodeId) {
         if let Some(peer) = lock(&self.peers).get_mut(&node) {
             peer.sent = None;
@@ -210,8 +214,10 @@ impl Nodes {
     /// high-water mark), so that the peer can detect a rollback. Sent once after each start of the
     /// peer.
     pub(super) async fn send_high_water_mark(&self, member: &Member, report: &NodeReport) {
-        // While a cluster bootstraps, a peer without the membership sends no heartbeats. Waiting for
-        // its report would keep a restarted first node from ever being elected.
+        // Neither node has applied anything, so the cluster is bootstrapping. Trust the peer
+        // without its confirmation of this node's data directory. A peer that does not know the
+        // membership yet sends no heartbeats, so a restarted first node would wait forever and
+        // never be elected.
         if report.applied == 0 && self.replica.applied() == 0 {
             self.stale_check.confirm(report.node);
         }
@@ -244,25 +250,26 @@ impl Nodes {
         }
     }
 
-    /// The highest committed index that a follower has acknowledged, if this node leads. Uncommitted
-    /// entries do not count, because a later leader may have truncated them.
+    /// The highest committed index that a follower has acknowledged, if this node leads.
+    /// Uncommitted entries do not count, because a later leader may have truncated them.
     fn committed_on(&self, follower: NodeId) -> Option<u64> {
         let metrics = self.replica.raft()?.metrics();
         let metrics = metrics.borrow_watched();
         Some(acknowledged(&metrics, follower)?.min(metrics.last_applied?.index()))
     }
 
-    /// Stops this node if its data directory is behind `mark`, the furthest progress that peer `by`
-    /// has seen it make, because the directory must have been rolled back. Before stopping, undoes
-    /// this start's increment of the boot counter, so that repeated restarts cannot raise the
-    /// counter until the check passes.
+    /// Stops this node if its data directory was rolled back, that is, if it is behind `mark`. The
+    /// mark is the furthest progress that peer `by` has seen this node make.
+    ///
+    /// Before stopping, undoes this start's increment of the boot counter. Otherwise repeated
+    /// restarts would raise the counter until the check passes.
     pub(crate) fn check_high_water_mark(&self, by: NodeId, mark: HighWaterMark) {
         let actual = HighWaterMark {
             boot: self.ctx.boot,
             index: (self.replica.durable()).max(self.replica.state.read(|s| s.applied())),
         };
-        // A high-water mark that is sent again may include log entries that this process has
-        // written since it started, so compare only its boot counter.
+        // If this peer has already confirmed our data directory, compare only the boot counter. A
+        // repeated `mark` may cover log entries that this process has written since it started.
         let repeated =
             lock(&self.stale_check.confirmed_by).contains(&by) && mark.boot <= actual.boot;
         if repeated || !mark.is_ahead_of(actual) {
@@ -362,8 +369,8 @@ mod tests {
         check.mark_unreachable(3);
         assert!(check.observe(7, &report(4, 100), 0).is_some());
         check.record_sent(&report(4, 100), mark);
-        // This node has only now applied the log entry that records a higher boot counter for the
-        // peer.
+        // A new high-water mark must be sent when the Raft log shows a higher boot counter for the
+        // peer (9) than the peer itself reports (4).
         assert_eq!(check.observe(7, &report(4, 100), 9), Some(at(9, 100)));
         // The peer was removed and added again with an empty directory.
         assert_eq!(check.observe(8, &report(1, 5), 0), Some(at(1, 5)));

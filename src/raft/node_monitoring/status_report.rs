@@ -31,8 +31,8 @@ pub(crate) struct NodeReport {
     pub(crate) disk_low: bool,
     /// The node wants no shards: it is drained, stopping or stalled, or its clock is skewed.
     pub(crate) declines_shards: bool,
-    /// How far past its due time the oldest task attempt is that is still waiting on the node for
-    /// delivery to its target.
+    /// How overdue the oldest attempt is that still waits on the node for delivery, in
+    /// milliseconds.
     pub(crate) queue_age_ms: u64,
     /// The node's monotonic clock, which includes suspended time, when it built this report; in
     /// microseconds.
@@ -114,9 +114,11 @@ impl PeerRegistry {
             .map(|received| now.saturating_sub(received.at))
     }
 
-    /// Returns our clock's offset from the median of the voters' clocks, including ours, or `None`
-    /// unless a majority is known. With two clocks it is impossible to tell which is wrong, and a
-    /// single voter has no skew.
+    /// Returns our clock's offset from the median of the voters' clocks, including ours. Returns
+    /// `None` unless a majority of them was reported within `fresh`.
+    ///
+    /// If only two clocks are known, it is impossible to tell which is wrong, so their mean is
+    /// used. A single voter has no skew.
     pub(super) fn skew_us(
         &self,
         me: NodeId,

@@ -11,9 +11,11 @@ use crate::model::NodeId;
 /// Maximum number of values in the cluster secret. Each enlarges the handshake, and a rotation
 /// needs only two.
 pub(super) const SECRET_VALUES_MAX: usize = 4;
-/// With version 1 of the peer protocol, this node must guess which value of the secret a connecting
-/// peer knows, and remembers its next guess per peer. This limits how many peers are remembered;
-/// beyond it, all guesses restart at the first value.
+/// Maximum number of peers for which this node remembers which cluster secret to try next. When it
+/// is exceeded, all guesses restart at the first value.
+///
+/// During a rotation the secret has several values, and with version 1 of the peer protocol this
+/// node must guess which one a connecting peer knows.
 const MAX_LEGACY_DIALERS: usize = 256;
 
 /// The key derived from one value of the secret, or `None` if no secret is configured.
@@ -38,8 +40,8 @@ impl SecretKey {
     }
 }
 
-/// The secret with which nodes authenticate each other, held as one derived key per value (there
-/// are several during a rotation). Clones share the keys.
+/// The shared secret with which nodes authenticate each other. During a rotation it has several
+/// values, and a key is derived from each. Clones share the keys.
 #[derive(Clone)]
 pub(crate) struct ClusterSecret(Arc<Inner>);
 
@@ -75,8 +77,8 @@ impl ClusterSecret {
         }))
     }
 
-    /// Replaces the values for future handshakes. Empty text is ignored, so a reload cannot disable
-    /// authentication.
+    /// Replaces the secret's accepted values for future handshakes. Empty text is ignored, so a
+    /// reload cannot disable authentication.
     pub(super) fn reload(&self, text: &str) {
         let Some(keys) = derive_keys(text) else {
             return;

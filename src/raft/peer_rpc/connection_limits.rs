@@ -47,7 +47,8 @@ impl<K: PartialEq> ConnectionList<K> {
 struct Inner {
     next: u64,
     unauthenticated: ConnectionList<String>,
-    /// Authenticated connections by node, incarnation and connection class.
+    /// Authenticated connections, keyed by node id, incarnation (the random id of the node's data
+    /// directory) and connection class.
     peers: BTreeMap<(u64, u128, u8), ConnectionList<()>>,
 }
 

@@ -2,7 +2,7 @@
 //! without sending it.
 //!
 //! The dialer states its identity, the node that it wants to reach, and that it signs frames. An
-//! acceptor that also signs responds with a key exchange (`signed_handshake.rs`). A protocol 1
+//! acceptor that also signs responds with a key exchange (`spake2_key_exchange.rs`). A protocol 1
 //! acceptor ignores the flag and responds in the old way (`legacy_handshake.rs`), which is allowed
 //! until every member signs.
 
@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 use super::cluster_secret::ClusterSecret;
 use super::connection_rejection::{PeerRejection, denied, sanitize};
 use super::frame::{Frame, FrameMac};
-use super::{Duplex, legacy_handshake, signed_handshake};
+use super::{Duplex, legacy_handshake, spake2_key_exchange};
 use crate::model::{NodeId, decode, encode};
 
 /// The version number sent in the handshake. It stays 1 even in version 2 of the peer protocol,
@@ -51,7 +51,8 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    /// Returns the connection class, without the signing flag.
+    /// Returns the connection class (the kind of traffic), masking out the signing flag that shares
+    /// its byte.
     pub(super) fn class(&self) -> u8 {
         self.class & !SIGNING_FLAG
     }
@@ -216,7 +217,7 @@ pub(crate) async fn dial(
             }
             legacy_handshake::dial(stream, &hello, &response, expected, secret).await
         }
-        _ => signed_handshake::dial(stream, &hello, response, expected, secret).await,
+        _ => spake2_key_exchange::dial(stream, &hello, response, expected, secret).await,
     }
 }
 
@@ -231,7 +232,7 @@ pub(crate) async fn accept(
     let hello: Hello = receive(stream, HELLO).await?;
     let rejection = |hello: &Hello| hello.rejection(me, certificate_node, admit);
     let macs = if hello.class & SIGNING_FLAG != 0 {
-        signed_handshake::accept(stream, me, &hello, secret, rejection).await?
+        spake2_key_exchange::accept(stream, me, &hello, secret, rejection).await?
     } else if secret.requires_signing() {
         reject(stream, legacy_handshake::TOO_OLD).await?;
         return Err(denied(legacy_handshake::TOO_OLD));

@@ -210,7 +210,9 @@ async fn only_authenticated_rejection_carries_wiped_flag() {
     let rejection = PeerRejection::from_io_error(&dialled.err().unwrap()).unwrap();
     assert!(rejection.wiped && rejection.reason == "its disk");
 
-    // A rejection from an unauthenticated acceptor is sanitised and cannot set the `wiped` flag.
+    // A rejection from an unauthenticated acceptor is untrusted. Its text is sanitised, and it
+    // cannot claim that the dialer's data directory was wiped, which would make retrying seem
+    // futile.
     let (mut a, mut b) = duplex(4096);
     let (dialled, _) = tokio::join!(
         async { dial(&mut a, node(1), (2, None), 1, &s).await },

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! admission       connection_limits.rs  bounds unauthenticated connections
-//! authentication  handshake.rs          signed_handshake.rs; legacy_handshake.rs for protocol 1
+//! authentication  handshake.rs          spake2_key_exchange.rs; legacy_handshake.rs for protocol 1
 //! framing         frame.rs              length u32 | signature | id u64 | kind u8 | body
 //! requests        rpc_connection.rs     matches responses to requests by id
 //! ```
@@ -28,7 +28,7 @@ mod legacy_handshake;
 mod rpc_connection;
 pub(crate) mod rpc_kind;
 mod server;
-mod signed_handshake;
+mod spake2_key_exchange;
 mod tls;
 
 use std::io;

@@ -1,4 +1,4 @@
-//! The wire number and connection class of each peer RPC.
+//! The wire number of each peer RPC, and the class of connection (such as urgent) that carries it.
 
 use super::ConnectionClass;
 
@@ -19,8 +19,8 @@ macro_rules! kinds {
 
 kinds! {
     STATUS = 1 Urgent,
-    // An append without entries is a Raft heartbeat, and is sent on the `Urgent` connection
-    // instead.
+    // Appends use the `Append` connection, except for Raft heartbeats (appends without entries),
+    // which use the `Urgent` one.
     APPEND = 2 Append,
     VOTE = 3 Urgent,
     PRE_VOTE = 4 Urgent,

@@ -1,9 +1,10 @@
 //! Fair queueing of submits: deficit round robin over applications, with a bounded share of the
 //! queue and an optional rate limit for each.
 //!
-//! An application may hold as much of the queue as is still free (the dynamic threshold of shared
-//! buffers). Alone it can fill half; several that flood get equal shares and leave capacity for
-//! newcomers. Deficits are counted in bytes, because entries are limited by size.
+//! An application's share may not exceed the queue's remaining free space (the "dynamic threshold"
+//! policy for shared buffers). So one application alone can fill half of the queue. Several that
+//! flood it get equal shares and still leave room for newcomers. Deficits are counted in bytes,
+//! because log entries are limited by size.
 //!
 //! The queue performs no I/O; callers pass in the monotonic time.
 

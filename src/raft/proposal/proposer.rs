@@ -20,8 +20,8 @@ use super::priority_queue::{Proposal, ProposalClass, ProposalQueue, group_by_app
 use super::result::ProposalResult;
 use crate::bugs::{self, Bug};
 use crate::model::{Batch, Clock, Event, Time};
-use crate::raft::common::latency_histogram::latency_histogram;
 use crate::raft::common::node_health::LocalStatus;
+use crate::raft::common::replication_latency_buckets::latency_histogram;
 use crate::raft::consensus::openraft_types::{Payload, Raft, Reply, Types};
 use crate::raft::consensus::state_machine::ApplyContext;
 use crate::state::SharedState;

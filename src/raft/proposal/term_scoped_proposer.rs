@@ -57,7 +57,7 @@ impl LeaderTerm {
             if matches!(results.first(), Some(ProposalResult::Committed { .. })) {
                 return true;
             }
-            #[allow(clippy::disallowed_methods)] // Retry delay.
+            #[allow(clippy::disallowed_methods)] // This sleep is the delay between retries.
             tokio::time::sleep(RETRY_DELAY).await;
         }
         false

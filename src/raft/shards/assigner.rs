@@ -1,13 +1,14 @@
-//! The leader's shard assigner, which reacts to changes in the owners' health.
+//! The leader's shard assigner, which reacts to changes in the health of shard owners.
 //!
-//! ```text
-//! owner           shards go to                        safe because
-//! restarted       the same node, immediately          its previous process is gone
-//! lease expired   other nodes, immediately            it starts no more attempts
-//! draining        other nodes, after it releases them it finishes its running attempts
-//! stalled         as for draining                     see disk/stall_detection.rs
-//! uneven or hot   as for draining, rate limited       see plan_shard_moves.rs
-//! ```
+//! * The owner restarted: it gets its shards back immediately. This is safe because its previous
+//!   process is gone.
+//! * Its dispatch lease expired: other nodes get its shards immediately. This is safe because it
+//!   starts no more attempts.
+//! * It is draining: other nodes get its shards after it releases them. It finishes its running
+//!   attempts.
+//! * It is stalled: handled like draining (see disk_maintenance/stall_detection.rs).
+//! * It is overloaded, or shards are unevenly distributed: handled like draining, but rate limited
+//!   (see plan_shard_moves.rs).
 //!
 //! A single loop makes all decisions and waits for each event to commit, so no two decisions rest
 //! on the same state. A leader change alone moves no shard.

@@ -313,8 +313,8 @@ mod tests {
             prop_assert_eq!(moves.len(), surplus, "no shard moves twice or needlessly");
             let (min, max) = (now.iter().min().unwrap(), now.iter().max().unwrap());
             prop_assert!(max - min <= 1, "{:?}", now);
-            // The minimum number of moves: each node gives up its shards above the equal share,
-            // except that the shards left over by the division can stay where they are.
+            // Compute the minimum number of moves. Each node gives up its shards above the equal
+            // share, but up to `remainder` of those nodes can keep one extra shard.
             let (share, remainder) = (reassigned.len() / nodes.len(), reassigned.len() % nodes.len());
             let above = before.iter().filter(|b| **b > share).count();
             let all: usize = before.iter().map(|b| b.saturating_sub(share)).sum();

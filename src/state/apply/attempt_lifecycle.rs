@@ -40,10 +40,11 @@ impl State {
                 self.trigger_attempt(entry, *seq, RowKind::Triggered, at, None);
             }
         }
-        // Advance `triggered_until`, the time up to which every due task has been triggered. If due
-        // tasks remain, one may have the same due time as the last triggered task, so stop 1 ms
-        // before that time. No waiting task may be due at or before `triggered_until`, which keeps
-        // new tasks in order.
+        // Advance `triggered_until`. Invariant: every task due at or before that time has been
+        // triggered.
+        //
+        // If due tasks remain, one may share its due time with the last triggered task, so stop 1
+        // ms before that time.
         let reached = match (more_due, last) {
             (false, _) => event.until,
             (true, Some(at)) => Time(at.0.saturating_sub(1)),
@@ -139,9 +140,9 @@ impl State {
         let error = event.end.error.clone().unwrap_or_else(|| "failed".into());
         match event.verdict {
             Verdict::Retry { not_before } => {
-                // Measure the retry delay (the back-off, or the delay that the receiver requested)
-                // from the reported end of the attempt if that is later than now. It can be later
-                // if the reporting node's clock is slightly ahead.
+                // The retry delay (the back-off, or the delay that the receiver requested) starts
+                // now or at the attempt's reported end, whichever is later. The reported end can be
+                // later if the reporting node's clock is slightly ahead.
                 let from = entry
                     .now
                     .max(clamp_reported_time(event.end.ended, entry.now));

@@ -40,9 +40,10 @@ impl State {
         set_outcome(set.clone())
     }
 
-    /// Makes every partition of a shard set (a partitioning of tasks for external consumers)
-    /// available to consumers again, covering the tasks due within `event.window`. The event names
-    /// one set or applies to all.
+    /// Makes all partitions of a shard set available to consumers again. They then cover the tasks
+    /// due within `event.window`. If the event names no set, it applies to all sets.
+    ///
+    /// A shard set is a partitioning of tasks for external consumers.
     pub(super) fn fill_sets(&mut self, entry: EntryContext, event: &FillSets) -> Outcome {
         let (until, default) = (entry.now.plus(event.window), self.default_set());
         let all = event.name.is_none();

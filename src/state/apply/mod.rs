@@ -15,20 +15,20 @@
 //! diverge.
 //!
 //! ```text
-//! task_commands.rs           submit, cancel, change, run, complete
-//! attempt_lifecycle.rs       trigger, started, accepted, done, failed, deadlines
-//! task_chains.rs             successor tasks
-//! task_groups.rs             tasks that wait for other tasks
-//! schedules/                 definitions, occurrences, run history
-//! shard_ownership.rs         shard assignment and redispatch
-//! shard_commit_positions.rs  the log index up to which each shard's tasks have finished
-//! consumer_shard_sets.rs     shard sets, which divide tasks among external consumers
-//! retention.rs               purging of finished tasks
-//! consistency_repairs.rs     repairs proposed by the consistency check
-//! app_pauses.rs              pausing and resuming applications
-//! metadata_entries.rs        compare-and-swap metadata entries
-//! worker_leases.rs           worker leases
-//! post_restore_pause.rs      applications that stay paused after a restore
+//! task_commands.rs                submit, cancel, change, run, complete
+//! attempt_lifecycle.rs            trigger, started, accepted, done, failed, deadlines
+//! task_chains.rs                  successor tasks
+//! task_groups.rs                  tasks that wait for other tasks
+//! schedules/                      definitions, occurrences, run history
+//! shard_ownership.rs              shard assignment and redispatch
+//! shard_completion_watermarks.rs  the log index up to which each shard's tasks have finished
+//! consumer_shard_sets.rs          shard sets, which divide tasks among external consumers
+//! retention.rs                    purging of finished tasks
+//! consistency_repairs.rs          repairs proposed by the consistency check
+//! app_pauses.rs                   pausing and resuming applications
+//! metadata_entries.rs             compare-and-swap metadata entries
+//! worker_leases.rs                worker leases
+//! post_restore_pause.rs           applications that stay paused after a restore
 //! ```
 
 mod app_pauses;
@@ -39,7 +39,7 @@ mod metadata_entries;
 pub(super) mod post_restore_pause;
 mod retention;
 pub mod schedules;
-mod shard_commit_positions;
+mod shard_completion_watermarks;
 pub mod shard_ownership;
 mod task_chains;
 mod task_commands;

@@ -33,8 +33,8 @@ pub struct ShardRelease {
     /// The total number of shards.
     pub total: u16,
     pub shards: Vec<Shard>,
-    /// The release covers attempts whose fencing token has this ownership epoch or a lower one. The
-    /// owner must not start those.
+    /// The owner must not start attempts in these shards whose fencing token has this ownership
+    /// epoch or a lower one.
     pub epoch: Epoch,
 }
 

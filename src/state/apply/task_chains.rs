@@ -51,10 +51,11 @@ impl State {
             digest: Spec::digest(&template.spec, when),
             by: format!("task {parent}").into(),
         };
-        // Decide whether an existing task with the follow-up task's id may be replaced. An id
-        // derived from the parent's id is used only by follow-up tasks. So if that task has
-        // finished and is older than the parent, it is left over from an earlier parent with the
-        // same id.
+        // An existing task with the follow-up task's id may be replaced if it is left over from an
+        // earlier parent with the same id. That is the case if:
+        //
+        // * the id is derived from the parent's id, since only follow-up tasks use such ids, and
+        // * the existing task has finished and is older than the current parent.
         let is_obsolete = |child: &&Task| {
             template.id.is_none()
                 && child.seq < seq
@@ -82,8 +83,9 @@ impl State {
         self.table.append_history(entry, seq, row);
     }
 
-    // `prepare` loads every task of the chain into memory, because one event in a batch may submit
-    // a successor that a later event in the same batch finishes.
+    // Loads every task of the chain into memory before the batch is applied. All are needed,
+    // because one event in a batch may submit a successor that a later event in the same batch
+    // finishes.
 
     pub(super) fn prefetch_chain(&mut self, key: &Key, spec: &[u8]) -> Result<(), StoreFault> {
         if !Spec::concerns_others(spec) {

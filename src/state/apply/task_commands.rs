@@ -329,8 +329,8 @@ impl State {
         ))
     }
 
-    /// Rejects a command that withdrew a pending attempt (`withdrawn_fence` is set) if the task is
-    /// no longer `Triggered`. The command may then be a duplicate that was resent after a lost
+    /// If the command withdrew a pending attempt (`withdrawn_fence` is set), checks that the task
+    /// is still `Triggered`. This rejects a duplicate of the command that was resent after a lost
     /// response.
     fn check_still_triggered(
         &self,

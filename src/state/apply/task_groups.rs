@@ -1,10 +1,8 @@
 //! Task groups: a group is a task that becomes due when its members have finished.
 //!
-//! ```text
-//! Submit(group, waits_for 3, delay 1d)      due in a day at the latest
-//! Submit(member, part_of group) × 3
-//! Done | Dead | Cancelled(member) ─► finish(member) ─► count at the group; the third makes it due
-//! ```
+//! For example, a group is submitted with `waits_for: 3` and a delay of one day, and three members
+//! name it in `part_of`. Each member that ends as done, dead or cancelled is counted in the group.
+//! The group becomes due when the third has ended, or after one day at the latest.
 //!
 //! The counts are in the group's record and change atomically with the member's stage, so a crash
 //! cannot separate the two. The last member only triggers the group and never finishes another

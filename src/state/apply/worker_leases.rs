@@ -69,9 +69,9 @@ impl State {
         }
     }
 
-    /// Forgets the revoked worker lease of this attempt, if any. A lease that is revoked, for
-    /// example by a cancel, counts against the concurrency limit until then, because its worker may
-    /// still be running.
+    /// Forgets the revoked worker lease of this attempt, if any, which frees its concurrency slot.
+    /// A lease revoked by a cancel, for example, keeps its slot until this call, because its worker
+    /// may still be running.
     pub(super) fn end_revoked_lease(&mut self, seq: Seq, fence: Fence) {
         let memo = self
             .memos

@@ -87,10 +87,10 @@ impl BackupEncoder {
         }))
     }
 
-    /// Returns the next chunk of the file, or `None` at its end.
+    /// Returns the next chunk of the backup file, or `None` at its end.
     ///
     /// # Errors
-    /// The image cannot be read.
+    /// The snapshot of the state cannot be read.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
         match self.phase {
             EncoderPhase::Header => {

@@ -28,8 +28,9 @@ const INDEXES_AHEAD: u64 = 1 << 32;
 /// Base amount by which a restore advances the ownership epoch, to pass any epoch that the old
 /// cluster reached after the backup.
 const EPOCHS_AHEAD: u64 = 1 << 18;
-/// Additional log index advance per millisecond of the backup's age. It exceeds the write rate of
-/// any cluster, so a later restore of a backup gets higher indexes than an earlier one.
+/// A restore also advances the log index by this much per millisecond of the backup's age. This
+/// exceeds the write rate of any cluster, so a later restore of the same backup gets higher indexes
+/// than an earlier one.
 const INDEXES_PER_MS: u64 = 64;
 /// Number of tasks read per page.
 const PAGE_SIZE: usize = 128;
@@ -56,7 +57,8 @@ pub struct HeldWork {
 /// tasks and schedules.
 #[derive(Default)]
 struct Inventory {
-    /// Every application that the backup names, with the deadlines of its tasks.
+    /// Every application that appears in the backup, with its tasks' deadlines, which the restore
+    /// suspends.
     apps: Suspended,
     /// The attempts that need a new fencing token: those that wait for a worker or were dispatched
     /// to a node of the old cluster.
@@ -69,8 +71,9 @@ impl State {
     ///
     /// * Pauses every schedule and application, recording `by` as the actor, and suspends task
     ///   timeouts.
-    /// * Assigns every shard to `owner`, a boot of the first node that has already ended. Otherwise
-    ///   a node that joins with the id of an old one would inherit its shards and fencing tokens.
+    /// * Assigns every shard to `owner`: the first node, with the boot counter of a process that
+    ///   has already exited. Otherwise a node that joins with the id of an old one would inherit
+    ///   its shards and fencing tokens.
     /// * Raises the feature level to [`Level::SAFETY`], which suspending timeouts requires. That is
     ///   safe because the new cluster has no other member yet.
     ///
@@ -181,15 +184,16 @@ impl State {
     }
 }
 
-/// Returns how far a restore advances the ownership epoch, for a backup of this age.
+/// Returns how far a restore advances the shard ownership epoch, for a backup of this age.
 ///
-/// A later restore of a backup gets higher epochs than an earlier one, provided that the earlier
-/// cluster reassigns shards more slowly than this value grows: by 100 a minute when the backup is a
-/// day old, and by 5 a minute when it is a year old.
+/// The result grows with the age, so that if a backup is restored twice, the second cluster gets
+/// higher epochs than the first has used. This holds if the first cluster reassigns shards more
+/// slowly than the result grows: by 100 a minute when the backup is a day old, and by 5 a minute
+/// when it is a year old.
 ///
-/// The value grows with the square root of the age, because fencing tokens appear as JSON numbers.
-/// Many parsers read those exactly only up to 2^53, that is, up to epoch 2^21. The square root
-/// stays below that for five weeks.
+/// It grows only with the square root of the age, to keep fencing tokens small. They contain the
+/// epoch and appear as JSON numbers, which many parsers read exactly only up to 2^53 (epoch 2^21).
+/// The result stays below that for backups up to five weeks old.
 fn epochs_ahead(age: Span) -> u64 {
     EPOCHS_AHEAD + age.0.saturating_mul(1_024).isqrt()
 }

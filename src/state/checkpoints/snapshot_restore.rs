@@ -17,8 +17,8 @@ use crate::state::checkpoints::snapshot_encoder::{
     SnapshotTotals, checksum, corrupt,
 };
 use crate::state::records::CompletionMark;
-use crate::state::records::archived_task::ArchiveEntry;
 use crate::state::records::changes_between_checkpoints::{Layer, TaskDelta};
+use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::records::schedule_hash::{is_intact, schedule_hash};
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;

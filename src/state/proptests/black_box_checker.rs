@@ -168,9 +168,9 @@ impl InvariantChecker {
                 RowKind::Expired,
                 RowKind::Cancelled,
             ];
-            // Look for a task with the member's id that first finished in this log entry. Several
-            // tasks may have had that id over time. A history at its size limit also passes,
-            // because it may have lost events.
+            // The group counted `member` as finished, so a task with that id must have first
+            // finished in this log entry. Check all such tasks, because ids can be reused. Also
+            // accept a history at its size limit, which may have lost events.
             let ended_first = |history: &TaskHistory| {
                 let end = history.rows.iter().find(|row| ends.contains(&row.kind));
                 history.rows.len() >= limits::HISTORY_ROWS_MAX
@@ -223,9 +223,9 @@ impl InvariantChecker {
         self.histories = readable;
     }
 
-    /// Records acknowledged cancels, to check that a cancelled task is never delivered (I-18).
-    /// Cancels that share a log entry with other events are checked through the task histories
-    /// instead.
+    /// Records acknowledged cancels, to check that a cancelled task is never delivered (invariant
+    /// I-18 in docs/testing.md). Cancels that share a log entry with other events are checked
+    /// through the task histories instead.
     fn record_cancels(&mut self, batch: &Batch, outcomes: &[Outcome]) {
         for (event, outcome) in batch.events.iter().zip(outcomes) {
             match (event, outcome) {
@@ -242,7 +242,7 @@ impl InvariantChecker {
     }
 
     /// Asserts that a report is accepted only for the task's current attempt, as the executor knows
-    /// it (I-15).
+    /// it (invariant I-15 in docs/testing.md).
     fn check_fencing(&self, event: &Event, outcome: &Outcome) {
         let (seq, fence) = match event {
             Event::Accepted(e) => (e.seq, e.fence),

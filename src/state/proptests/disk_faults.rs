@@ -364,12 +364,13 @@ fn query_all(store: &RedbStore) -> Vec<Option<String>> {
 #[test]
 fn flipped_bit_is_harmless_or_detected() {
     let mut runner = TestRunner::deterministic();
-    // Use the longest of a few logs.
+    // Generate a few random logs and use the longest, so that the store has more data to corrupt.
     let logs = (0..8).map(|_| ReferenceLog::new(&mut runner));
     let reference = logs.max_by_key(|reference| reference.log.len()).unwrap();
     let disk = SimDisk::new();
     let mut state = open(&disk).unwrap();
-    // Write only one checkpoint, so that few pages in the file are obsolete.
+    // Write only one checkpoint, so that few pages are obsolete and a flipped bit is likely to hit
+    // live data.
     for index in 1..=reference.log.len() {
         apply_entry(&mut state, &reference.log, index).unwrap();
     }

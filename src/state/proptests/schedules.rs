@@ -261,7 +261,8 @@ impl ScheduleLogBuilder {
         }
     }
 
-    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25) after the log entry at `index`.
+    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25 in docs/testing.md) after the log
+    /// entry at `index`.
     fn check(&self, index: u64) {
         for (n, id) in IDS.into_iter().enumerate() {
             let Some(s) = self.state.schedule(id) else {
@@ -335,8 +336,8 @@ impl ScheduleLogBuilder {
         let mut of = of.filter(|p| fire.planned > p.from.1);
         let within = of.any(|p| p.until.is_none_or(|(_, until)| fire.planned <= until));
         let waited = fire.decided.since(fire.planned) > Span(0) && fire.seq.is_some();
-        // A skipped occurrence that has a task was not skipped at first: its task was created in
-        // advance and then became due during a pause.
+        // An occurrence that is marked as skipped can still have a task: the task was created in
+        // advance, and then fell due while the schedule was paused.
         let skipped_later = fire.fate == Fate::SkippedPaused && fire.seq.is_some();
         assert!(
             within == (fire.fate == Fate::SkippedPaused)

@@ -173,11 +173,13 @@ impl LogBuilder {
 
     fn submit(&self, key: Key, due: i64, variant: u8) -> Event {
         // Derive the spec from the key and `variant` alone, so that some submits exactly repeat an
-        // earlier one. The original content cannot be read back from the state.
+        // earlier one. Copying the earlier submit is not an option, because the state does not
+        // return its original content.
         let spec = spec(&key, variant);
         let when = match variant {
             5 => When::Now,
-            // Delay a group task long enough for some of its members to finish first.
+            // This task waits for a task group. Delay it, so that some of the group's members
+            // finish before it is due.
             _ if spec.next.waits_for.is_some() => When::After(Span::seconds(15)),
             _ => self.when(due, variant),
         };

@@ -2,16 +2,15 @@
 //!
 //! There is no index by event time. However, a task's events lie between its submission and its
 //! end, and finished tasks are indexed by finish time. The scan therefore visits unfinished tasks
-//! and those that finished since the start of the window, in this order:
+//! and those that finished since the start of the window.
 //!
-//! ```text
-//! dead ─► in flight ─► retrying ─► accepted ─► done or cancelled ─► archived
-//! each in: newest changes ─► changes being checkpointed ─► store
-//! ```
+//! The scan runs in steps, between which log entries are applied and checkpoints move records. It
+//! uses this order, so that no record moves to a place that was already scanned:
 //!
-//! The scan runs in steps, between which entries are applied and checkpoints move records. In this
-//! order no record moves to a source that was already scanned. The scan examines a bounded number
-//! of tasks and reports whether it was complete.
+//! * By stage: dead, in flight, retrying, accepted, done or cancelled, archived.
+//! * Within each stage: the newest in-memory changes, the changes being checkpointed, the store.
+//!
+//! The scan examines a bounded number of tasks and reports whether it was complete.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -21,8 +20,8 @@ use crate::model::{Row, Seq, Stage, Task, Time};
 use crate::state::apply::State;
 use crate::state::queries::task_history::TaskHistory;
 use crate::state::records::RetentionClass;
-use crate::state::records::archived_task::ArchiveEntry;
 use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::store::StoreFault;
 use crate::state::task_table::Table;
 
@@ -99,8 +98,8 @@ pub struct TimeWindowScan {
     /// Whether the scan saw every candidate task. False if it stopped at its limit on the number of
     /// tasks examined.
     pub complete: bool,
-    /// If the limit on examined tasks cut short the scan of finished tasks, the earliest finish
-    /// time at which it was cut short.
+    /// Set if the scan of finished tasks hit its limit on examined tasks. Tasks that finished after
+    /// this time may have been missed.
     pub truncated_at: Option<Time>,
 }
 

@@ -4,8 +4,8 @@
 pub mod activity_in_time_window;
 pub mod consistency_check;
 pub mod due_task_forecast;
+pub mod stage_listing_by_time;
 pub mod task_history;
-pub mod tasks_by_time;
 pub mod worker_queues;
 
 use std::cmp::Reverse;

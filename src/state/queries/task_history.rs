@@ -3,7 +3,7 @@
 use crate::model::{Key, Row, Task, Time};
 use crate::state::apply::State;
 use crate::state::records::RetentionClass;
-use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize, ArchivedTask};
+use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize, ArchivedTask};
 use crate::state::records::task_record::Record;
 use crate::state::store::{StoreFault, StoreImage, StoreResult};
 
@@ -100,8 +100,8 @@ fn for_each_archived<E: From<StoreFault>>(
     }
 }
 
-/// Returns the time such that deleting the archived tasks that finished by then shrinks the archive
-/// to `bytes_max`, or `None` if it already fits.
+/// Returns the cutoff time for pruning the archive to `bytes_max`, or `None` if it already fits.
+/// The tasks that finished by the cutoff must be deleted.
 ///
 /// # Errors
 /// The store cannot be read; the node must stop.

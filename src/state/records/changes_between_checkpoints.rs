@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
 use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
-use crate::state::records::archived_task::ArchivedTask;
 use crate::state::records::label_index::{LabelHash, labels};
+use crate::state::records::purged_task_history::ArchivedTask;
 use crate::state::records::task_record::Record;
 use crate::state::records::{CompletionMark, RetentionClass};
 
@@ -80,7 +80,7 @@ impl KeyChanges {
 #[derive(Default)]
 pub struct Layer {
     pub deltas: BTreeMap<Seq, TaskDelta>,
-    /// Keys that were added (`Some`) or removed (`None`).
+    /// Changes to the index from task key to sequence number: added (`Some`) or removed (`None`).
     pub ids: KeyChanges,
     /// Label index entries that were added (`Some`) or removed (`None`).
     pub(crate) labels: BTreeMap<(LabelHash, Key), Option<Seq>>,

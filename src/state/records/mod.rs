@@ -1,12 +1,12 @@
 //! The data types of the state: task records, the core state, and the layers that buffer changes.
 
-pub mod archived_task;
 pub mod changes_between_checkpoints;
 pub mod delay_stats;
+pub mod finished_tasks_watermark;
 pub mod label_index;
+pub mod purged_task_history;
 pub mod revoked_leases;
 pub mod schedule_hash;
-pub mod shard_commit_position;
 pub mod state_hash;
 pub mod task_record;
 
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::model::limits::SHARDS_DEFAULT;
 use crate::model::{Boot, By, Epoch, Key, Level, NodeId, Paused, ShardSet, Stage, Time, encode};
-use shard_commit_position::ProgressTracker;
+use finished_tasks_watermark::ProgressTracker;
 use state_hash::StateHash;
 
 /// Shard sets (task partitionings for external consumers) by name. The default set always exists

@@ -1,9 +1,11 @@
-//! Leases whose attempt was ended by someone other than the worker, such as by a cancel.
+//! Revoked worker leases: those whose attempt was ended by someone other than the worker, for
+//! example by a cancel.
 //!
 //! The worker may still be running the task, so the lease counts against concurrency limits until
-//! the worker reports or the lease expires. It cannot be part of the task's record, because the
-//! task may be run again or replaced meanwhile. Each is stored as a metadata entry that the state
-//! machine writes itself.
+//! the worker reports or the lease expires.
+//!
+//! A revoked lease cannot be stored in the task's record, because the task may be rerun or replaced
+//! meanwhile. The state machine stores it as a separate metadata entry instead.
 
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;

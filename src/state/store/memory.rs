@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize, removal_limit};
 use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::label_index::LabelHash;
+use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize, removal_limit};
 use crate::state::records::task_record::{self, Record};
 use crate::state::records::{CompletionMark, RetentionClass};
 

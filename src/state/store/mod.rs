@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
 use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::label_index::LabelHash;
+use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;
 use crate::state::records::{CompletionMark, CoreState, Memos, RetentionClass};
@@ -48,8 +48,8 @@ impl Encode for CheckpointMeta {
         self.hash.encode(encoder)?;
         self.hashes.encode(encoder)?;
         self.attachment.encode(encoder)?;
-        // Write the trailing section only if there are replicated key-value entries (`memos`) to
-        // put in it, so that older horolog versions can still read the checkpoint otherwise.
+        // Omit the trailing section if there are no metadata entries (`memos`), so that older
+        // horolog versions can still read such a checkpoint.
         if !self.memos.is_empty() {
             META_EXTENSION_FORMAT.encode(encoder)?;
             self.memos.encode(encoder)?;

@@ -3,8 +3,8 @@
 use super::Table;
 use crate::model::limits::PAST_SHOWN_MAX;
 use crate::model::{Key, Seq, Time};
-use crate::state::records::archived_task::ArchiveEntry;
 use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::store::StoreResult;
 
 impl Table {

@@ -1,8 +1,8 @@
 //! Indexes the deadlines of running and accepted tasks.
 //!
-//! A deadline is normally in the timer queue that trigger events read. While its application is
-//! paused by a restore from backup, it is in that application's suspended set instead. Suspension
-//! does not change the task's record.
+//! A deadline is normally in the timer queue, where a `Trigger` event finds it and times out the
+//! attempt. While its application is paused by a restore from backup, it is in that application's
+//! suspended set instead. Suspension does not change the task's record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -30,10 +30,10 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Stage, Task, Ticket, Time};
 use crate::state::records::RetentionClass;
-use crate::state::records::archived_task::ArchivedTask;
 use crate::state::records::changes_between_checkpoints::{
     IndexEntry, Layer, TaskDelta, has_deadline, has_deadline_at, is_due_at,
 };
+use crate::state::records::purged_task_history::ArchivedTask;
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::{NewRow, Record};
 use crate::state::records::{CompletionMark, EntryContext};
@@ -132,8 +132,8 @@ impl Table {
 
     // In-memory look-ups.
 
-    /// Returns the in-memory change buffers, newest first. In a record look-up, the read cache
-    /// ranks just above the oldest buffer (`settled`), and it never holds a record that a newer
+    /// Returns the in-memory change buffers, newest first. The read cache is not among them. It
+    /// takes precedence over the oldest buffer (`settled`), and never holds a record that a newer
     /// buffer has.
     pub(crate) fn layers(&self) -> impl Iterator<Item = &Layer> {
         let older = self
@@ -441,8 +441,6 @@ impl Table {
         }
     }
 
-    // Due tasks.
-
     /// Takes up to `max` waiting tasks that are due by `until`, in (time, seq) order, and returns
     /// whether more remain. The caller must change their stage.
     pub(crate) fn take_due(&mut self, until: Time, max: usize) -> (Vec<Seq>, bool) {
@@ -472,9 +470,11 @@ impl Table {
         self.deadlines = deadlines;
     }
 
-    /// Returns up to `max` tasks of `class` (done or cancelled, or dead) that finished by `until`,
-    /// oldest first, and whether more remain. Looks only in memory, into which `prepare` has loaded
-    /// as many as one log entry can purge.
+    /// Returns up to `max` tasks of the retention class `class` that finished by `until`, oldest
+    /// first, and whether more remain.
+    ///
+    /// Does not read the disk: `prepare` has already loaded as many tasks as one log entry can
+    /// purge.
     pub(crate) fn finished(
         &self,
         class: RetentionClass,

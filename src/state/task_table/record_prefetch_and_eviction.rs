@@ -69,9 +69,11 @@ impl Table {
         Ok(())
     }
 
-    /// Loads into memory at least `limit` tasks that are due by `until`, or all of them if there
-    /// are fewer. It reads little more than `limit`, however many are due. Callers pass more than
-    /// the `Trigger` event will dispatch, so that the event can tell whether due tasks remain.
+    /// Loads at least `limit` of the tasks that are due by `until` into memory, or all of them if
+    /// there are fewer. Reads little more than `limit` tasks, however many are due.
+    ///
+    /// Callers pass a `limit` above the number of tasks that the `Trigger` event will dispatch, so
+    /// that the event can tell whether due tasks remain.
     pub(crate) fn prefetch_due(&mut self, until: Time, limit: usize) -> PrefetchResult {
         let mut ready = 0;
         loop {
@@ -102,9 +104,10 @@ impl Table {
         positions.take(max).map(|(_, seq)| seq).collect()
     }
 
-    /// Loads the tasks of the earliest timer entries in `queue`, until `limit` entries are
-    /// confirmed to match their task's record or no more are due by `until`. Returns the number
-    /// confirmed, which includes the `ready` entries confirmed before the call.
+    /// Loads the tasks of the earliest timer entries in `queue`, and validates each entry against
+    /// its task's record. Stops when `limit` entries are valid or no more are due by `until`.
+    ///
+    /// `ready` is the number of entries validated before the call. Returns the new total.
     fn prefetch_queue(
         &mut self,
         queue: &mut TimerQueue,
@@ -207,9 +210,9 @@ impl Table {
         Ok(first.map(|(at, _)| at))
     }
 
-    /// Loads from the store at least `limit` tasks of `class` (done or cancelled, or dead) that
-    /// finished by `until`, or all of them if there are fewer. Tasks that changed since the last
-    /// checkpoint are already in memory.
+    /// Loads from the store at least `limit` tasks that finished by `until`, or all of them if
+    /// there are fewer. `class` selects either dead tasks, or done and cancelled ones. Tasks that
+    /// changed since the last checkpoint are already in memory.
     pub(crate) fn prefetch_finished(
         &mut self,
         class: RetentionClass,

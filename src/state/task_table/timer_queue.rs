@@ -2,9 +2,9 @@
 //! earliest entries, which have been validated.
 //!
 //! Wheel entries are deleted lazily: an entry is valid only while it matches the task's record.
-//! Checking that needs the record in memory, so `prepare` loads records and moves entries to the
-//! front until there are enough valid ones. No wheel entry precedes a front entry, so the prepared
-//! entries come first.
+//! Checking that needs the record in memory. So before a log entry is applied, `prepare` loads
+//! records and moves entries to the front until it holds enough valid ones. No wheel entry precedes
+//! a front entry, so the prepared entries come first.
 //!
 //! The result is deterministic: it depends only on which entries are valid, not on how far the
 //! wheel has advanced or where the records were stored.
@@ -71,7 +71,8 @@ impl TimerQueue {
 
     /// Returns the approximate memory usage in bytes.
     pub(crate) fn memory(&self) -> usize {
-        /// Size of one entry in a `BTreeSet` that is two thirds full.
+        /// Estimated memory per entry of `front`, assuming that its B-tree nodes are two thirds
+        /// full.
         const FRONT_BYTES: usize = 32;
         self.wheel.memory() + self.front.len() * FRONT_BYTES
     }
@@ -100,15 +101,15 @@ impl TimerQueue {
             .collect()
     }
 
-    /// Adds a timer entry that was checked against its task's record to the sorted set of earliest
-    /// entries. Returns `false` if it was already there, which happens if a task was rescheduled
+    /// Adds a timer to the sorted set of earliest timers. The caller must have checked it against
+    /// the task's record. Returns `false` for a duplicate, which arises when a task is rescheduled
     /// and then moved back to its original time.
     pub(crate) fn push_front(&mut self, at: Time, seq: Seq) -> bool {
         self.front.insert((at, seq))
     }
 
-    /// Returns the first timer entry after `last` among those already checked against their task's
-    /// record, if it is due by `until`.
+    /// Returns the first entry of `front` after `last`, if it is due by `until`. Entries in `front`
+    /// have already been checked against their task's record.
     pub(crate) fn front_after(
         &self,
         last: Option<(Time, Seq)>,
@@ -130,8 +131,9 @@ impl TimerQueue {
     /// Removes and returns up to `max` tasks that are due by `until`, in order, and whether more
     /// remain. Skips timer entries that no longer match their task's record.
     ///
-    /// This includes timers added since `State::prepare` loaded the due tasks. Any entry whose
-    /// record is not in memory sorts after all the loaded ones.
+    /// The result includes timers that were added after `State::prepare` loaded the due tasks.
+    /// Stops at the first entry whose record is not in memory. That misses no loaded task, because
+    /// such entries sort after all the loaded ones.
     pub(crate) fn take(
         &mut self,
         until: Time,

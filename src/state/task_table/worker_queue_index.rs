@@ -44,8 +44,8 @@ pub struct QueueLease {
 pub(crate) struct FairnessGroupIndex {
     /// Ready tasks in dispatch order.
     ready: BTreeMap<(u64, Seq), ReadyTask>,
-    /// Number of worker leases, including revoked ones, whose task has ended although the worker
-    /// may still be running it.
+    /// Number of worker leases. Includes revoked leases, whose task has ended but may still be
+    /// running on the worker.
     leased: usize,
 }
 

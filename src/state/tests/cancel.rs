@@ -121,9 +121,10 @@ fn result_after_cancel_is_recorded_as_stale() {
     );
 }
 
-/// Regression test: a request to reschedule a triggered task withdrew the task's pending attempt.
-/// The request was resent after a lost response and wrongly took effect again. Now the same
-/// withdrawn attempt cannot justify a second change or a cancel.
+/// Changing a triggered task first withdraws its pending attempt. That withdrawal permits only one
+/// change or cancel.
+///
+/// Regression test: a reschedule request that was resent after a lost response took effect twice.
 #[test]
 fn withdrawal_can_be_used_only_once() {
     let mut fx = Fixture::new();

@@ -61,8 +61,8 @@ fn each_shard_is_popped_once_despite_resize() {
     assert_eq!(rejection(fx.apply(pop("eu"))), Refusal::NotFilled);
     assert_eq!(fx.apply(fill(Some("eu"))), counted(1, false));
     assert_eq!(popped(fx.apply(pop("eu"))), Some((0, 2)));
-    // Resize the shard set. The new partition count applies only from the next `FillSets` event,
-    // which makes all partitions available again.
+    // Change the number of partitions from 2 to 5. This takes effect only at the next `FillSets`
+    // event, which makes all partitions available to consumers again.
     fx.apply(make("eu", 5));
     assert_eq!(popped(fx.apply(pop("eu"))), Some((1, 2)));
     assert_eq!(popped(fx.apply(pop("eu"))), None, "all shards were popped");

@@ -4,8 +4,8 @@ use super::*;
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW, REPLACE_REPEATED_WITHIN};
 
 impl Fixture {
-    /// Creates a fixture at the cluster feature level `Level::DEFAULTS`, from which submits store
-    /// their default attempt limit and can replace a finished task.
+    /// Creates a fixture at the cluster feature level `Level::DEFAULTS`. At this level and above, a
+    /// submit stores its default attempt limit and can replace a finished task.
     fn at_defaults_level() -> Fixture {
         let mut fx = Fixture::new();
         fx.raise_to_defaults_level();

@@ -1,4 +1,5 @@
-//! Tests for purging finished tasks, and completions whose task was never submitted.
+//! Tests for purging finished tasks, and for purging completion reports for tasks that were never
+//! submitted.
 
 use super::*;
 

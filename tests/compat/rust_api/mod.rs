@@ -1,10 +1,12 @@
 //! A program written against the released Rust API. Compiling it is the test.
 //!
-//! The submodules list the public items of the release, and the macros turn the lists into struct literals,
-//! exhaustive matches and function calls. A new field or variant, a removal or a changed type is a compile
-//! error. **Fix the library, not the lists.** `_` stands for a type that a program cannot name.
+//! The submodules list the public items of the release, and the macros turn the lists into struct
+//! literals, exhaustive matches and function calls. A new field or variant, a removal or a changed
+//! type is a compile error. **Fix the library, not the lists.** `_` stands for a type that a
+//! program cannot name.
 
-// Most of this code is only type-checked, and the macros spell tuple structs as `Name { 0: value }`.
+// Most of this code is only type-checked, and the macros spell tuple structs as `Name { 0: value
+// }`.
 #![allow(dead_code, clippy::init_numbered_fields, clippy::type_complexity)]
 
 use std::sync::Arc;
@@ -32,7 +34,8 @@ macro_rules! structs {
     };
 }
 
-/// Reads the public fields of structs that also have private ones.
+/// Reads each listed public field, so that removing it or changing its type is a compile error. For
+/// structs that also have private fields.
 macro_rules! fields {
     ($($name:ty { $($field:tt: $kind:ty),* $(,)? })*) => {
         fn public_fields() {

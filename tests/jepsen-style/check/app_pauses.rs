@@ -84,8 +84,8 @@ mod tests {
     use super::NAME;
     use serde_json::{Value, json};
 
-    /// Builds a run with a task that is triggered while its application is paused, and is delivered
-    /// at `delivered`.
+    /// Builds a test run with a task that is triggered while its application is paused, and is
+    /// delivered at `delivered`.
     fn run(delivered: u64, resumed: Option<u64>) -> RunBuilder {
         let mut b = RunBuilder::valid();
         b.log("pause", 4_100, json!({ "app": "app" }));

@@ -71,8 +71,8 @@ fn compare_with_log(
         let (logged, restored) = (replayed.model.version_at(key, index), tasks.get(key));
         let matches = match (logged, restored) {
             (Some(logged), Some(restored)) if restored.index > index => {
-                // The task changed after the restore. That is allowed only because the new cluster
-                // triggers and redispatches due tasks; its pause keeps them from being delivered.
+                // The task changed after the restore. Some changes are expected: the new cluster
+                // starts with deliveries paused, but it still triggers and redispatches due tasks.
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
@@ -99,9 +99,8 @@ fn compare_with_log(
 /// Describes how the schedule that created a task is paused in the restored cluster.
 struct SchedulePause {
     by_restore: bool,
-    /// Whether the task's planned time is after the start of the schedule's pause. If it is
-    /// earlier, the restored cluster still creates the task, unless the original cluster already
-    /// had.
+    /// Whether the task's planned time falls within the pause. A task planned before the pause is
+    /// still created by the restored cluster, if the backup does not already contain it.
     covers_run: bool,
 }
 

@@ -24,7 +24,7 @@ fn pop_result(op: &Op) -> Option<(u64, Popped)> {
     is_pop.then(|| (op.response["decided"].as_u64().unwrap_or(0), popped()))
 }
 
-/// Returns whether any consumer successfully requested a partition during the run.
+/// Returns whether any consumer successfully requested a partition during the test run.
 pub fn applies_to(run: &RecordedRun) -> bool {
     run.ops.iter().any(|op| pop_result(op).is_some())
 }

@@ -1,4 +1,5 @@
-//! Checks the deliveries that the sink recorded, which are the ground truth, against the log.
+//! Checks the deliveries that the webhook sink recorded, which are the ground truth, against the
+//! Raft log. The invariants are numbered as in docs/testing.md:
 //!
 //! * I-7: no delivery arrives before it is due.
 //! * I-18: no delivery arrives after an acknowledged cancel.
@@ -19,7 +20,7 @@ const NAME: &str = "sink's ledger";
 /// How long a fault can have effects after it ends: the slowest election, lease expiry, and
 /// draining the backlog.
 const FAULT_RECOVERY_US: u64 = 15_000_000;
-/// A delivery at most this late counts as on time (invariant I-8).
+/// A delivery at most this late counts as on time (invariant I-8 in docs/testing.md).
 const ON_TIME_US: u64 = 250_000;
 /// No delivery may be later than this, in simulated time, unless an injected fault could have
 /// delayed it.
@@ -371,7 +372,7 @@ fn check_outcomes_arrived(
 }
 
 /// Checks and summarises how late deliveries were, counting only attempts that no injected fault
-/// could have delayed (invariant I-8).
+/// could have delayed (invariant I-8 in docs/testing.md).
 fn check_lateness(
     run: &RecordedRun,
     replayed: &ReplayedLog,

@@ -109,7 +109,7 @@ pub fn sweep<'a>(
     mut visit: impl FnMut(&LeaseHold<'a>, &[&LeaseHold<'a>]),
 ) {
     let mut active: Vec<&LeaseHold<'a>> = Vec::new();
-    // A response may arrive after its lease has expired.
+    // Skip leases that had already expired when the response that granted them reached the worker.
     for hold in holds.iter().filter(|hold| hold.from_us < hold.expires_us) {
         active.retain(|other| other.to_us() > hold.from_us);
         visit(hold, &active);

@@ -135,7 +135,7 @@ pub struct RecordedRun {
 }
 
 impl RecordedRun {
-    /// Loads a run directory. The findings report any malformed content.
+    /// Loads the directory of a recorded test run. The findings report any malformed content.
     pub fn load(dir: &Path) -> (RecordedRun, Findings) {
         let mut findings = Findings::default();
         let mut run = RecordedRun {

@@ -5,8 +5,8 @@
 //! the product. `model/` is an independent reference model, written from docs/api.md and
 //! docs/stages.md.
 //!
-//! `load_recorded_run.rs` loads the directory, and `replay_logs_into_model.rs` applies the merged log to the
-//! reference model.
+//! `load_recorded_run.rs` loads the directory, and `replay_logs_into_model.rs` applies the merged
+//! log to the reference model.
 //!
 //! | checker | property |
 //! |---|---|

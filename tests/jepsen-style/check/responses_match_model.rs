@@ -1,7 +1,7 @@
 //! The "replay" checker: every response must match the reference model at the log index that the
 //! response names.
 //!
-//! It detects:
+//! It detects the following (I-n is an invariant in docs/testing.md):
 //!
 //! * diverging logs (I-26) and decreasing log timestamps (I-10);
 //! * outcomes of attempts that the log never started (I-4, I-7, I-13, I-14, I-15, I-18, I-19);
@@ -454,8 +454,8 @@ mod tests {
         let late = |b: &mut RunBuilder, op: u64, index: u64| {
             b.response_mut(op)["decided"] = json!(index);
         };
-        // This 409 must be flagged as wrong. The state machine rejected the cancel of task `a` at
-        // log index 13, so the response cannot come from the shard's owner at another index.
+        // The checker must flag this 409. The log shows that the state machine rejected the cancel
+        // of task `a` at index 13, so a response that reports index 14 is wrong.
         RunBuilder::valid_with(|b| late(b, 8, 14)).fails(NAME, "op 8 cancel app/a: returned 409");
         let started = RunBuilder::valid_with(|b| {
             // The cancel of task `g` is too late: its attempt has started, and succeeds.

@@ -61,8 +61,8 @@ pub struct RunBuilder {
 }
 
 impl RunBuilder {
-    /// Adds an operation and returns its number. `kind` is the completion type; if it is empty, the
-    /// operation never completes.
+    /// Adds a client operation named `f` to the history and returns its number. `kind` is how it
+    /// completes: `ok`, `fail` or `unknown`. If `kind` is empty, the operation never completes.
     pub fn op(
         &mut self,
         f: &str,
@@ -151,7 +151,7 @@ impl RunBuilder {
         found.expect("the attempt was delivered")
     }
 
-    /// Writes the run's files to `dir`.
+    /// Writes the files of the sample test run to `dir`.
     pub fn write(&self, dir: &Path) {
         let lines = |values: &[Value]| values.iter().map(|v| format!("{v}\n")).collect::<String>();
         fs::write(dir.join("history.ndjson"), lines(&self.history)).unwrap();

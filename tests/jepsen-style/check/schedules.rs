@@ -134,7 +134,7 @@ fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findi
 }
 
 /// Checks that the run history that a node reports for a schedule has exactly the expected
-/// occurrences, each with the expected outcome (invariant I-25).
+/// occurrences, each with the expected outcome (invariant I-25 in docs/testing.md).
 fn check_run_history(
     node: u64,
     schedule: &Schedule,
@@ -262,8 +262,9 @@ fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mu
     }
 }
 
-/// I-20: runs of a schedule that forbids overlap do not overlap at the receiver, unless the log
-/// shows that the earlier attempt was redispatched, timed out or was replaced.
+/// Checks that runs of a schedule that forbids overlap do not overlap at the receiver (invariant
+/// I-20 in docs/testing.md). Overlap is allowed if the log shows that the earlier attempt was
+/// redispatched, timed out or was replaced.
 fn check_no_overlap(
     run: &RecordedRun,
     replayed: &ReplayedLog,
@@ -275,7 +276,8 @@ fn check_no_overlap(
     if schedule.versions.iter().any(|v| allows(&v.definition)) {
         return;
     }
-    // Only deliveries are compared, so skipped and queued occurrences play no part.
+    // Look for overlaps only among actual deliveries. Skipped and queued occurrences have none, so
+    // they cannot overlap.
     let keys: BTreeSet<_> = schedule.history.iter().map(|line| &line.key).collect();
     let deliveries = run.sink.iter().filter(|d| keys.contains(&d.key));
     let mut open: Vec<&Delivery> = Vec::new();
@@ -306,7 +308,8 @@ fn check_no_overlap(
     }
 }
 
-/// I-1: every acknowledged schedule operation is in the log, at the index in its response.
+/// Checks that every acknowledged schedule operation is in the Raft log, at the index given in its
+/// response (invariant I-1 in docs/testing.md).
 fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     for op in run.ops.iter().filter(|op| op.f == "schedule" && op.is_ok()) {
         let kind = match op.request["do"].as_str().unwrap_or_default() {

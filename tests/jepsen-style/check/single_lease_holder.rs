@@ -73,8 +73,8 @@ fn compare_with_log(
             format!("I-7: {hold}, but it was due at {} ms", attempt.at)
         });
     }
-    // The response to an outcome report has the task's current stage. A slow response to a reported
-    // failure may therefore show the success of a later lease.
+    // Also accept the success of a later lease. The response to an outcome report shows the task's
+    // current stage, so a slow response to a reported failure may already say `done`.
     let later = (hold.task.clone(), hold.fence + 1)..=(hold.task.clone(), u64::MAX);
     let mut later = replayed
         .model

@@ -231,7 +231,8 @@ mod tests {
             NAME,
             "shows app/f: I-34: op 17 submit app/f was rejected with 503",
         );
-        // Task `g` was submitted only after the listing.
+        // The checker must reject a listing that includes task `g`, which was submitted only
+        // afterwards.
         let early =
             RunBuilder::valid_with(|b| tasks(b, 14).push(item("g", 22, "scheduled", 4_000, 0)));
         early.fails(NAME, "shows app/g: I-4: op 18 submit app/g came later");

@@ -15,7 +15,7 @@ const TIMEOUT_MS: u64 = 3_000;
 /// Delay before a failed request is retried.
 const RETRY_MS: u64 = 50;
 
-/// The phases of a run, in order.
+/// The phases of a test run, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// Faults are injected, and clients create work and misbehave.
@@ -73,7 +73,7 @@ pub trait Env {
     fn now_us(&self) -> u64;
     /// A random number in `0..end`.
     fn below(&mut self, end: u64) -> u64;
-    /// Sleeps for `ms`, but may return early when the run's phase changes.
+    /// Sleeps for `ms`, but may return early when the test run enters a new phase.
     async fn sleep(&mut self, ms: u64);
     /// Sends a request to a random node. `None` if no complete response arrived.
     async fn send(&mut self, request: Request) -> Option<Response>;
@@ -110,7 +110,7 @@ pub enum Role {
 }
 
 /// The clients that every test run starts. One change-feed consumer is deliberately slow, so that
-/// after a fault it reads events that were recorded before it.
+/// it still has to read events from before a fault once that fault has happened.
 pub const ROLES: [Role; 8] = [
     Role::Producer,
     Role::Worker("w-1"),

@@ -1,13 +1,17 @@
-//! A producer that makes tasks compete for a few keys, and workers that lease them.
+//! Test clients for worker queues: a producer whose tasks share a few fairness keys, and workers
+//! that lease those tasks.
+//!
+//! They record these events for the checkers. Names in backticks in the second column are fields of
+//! the record.
 //!
 //! | record | meaning |
 //! |---|---|
 //! | `queue` | the `settings` of a queue, acknowledged before its first task was submitted |
-//! | `grant` | a poll that was first sent at `sent` returned the `task` |
-//! | `extend` | an extension that was sent at `sent` succeeded |
-//! | `lost` | an extension reported the lease as lost |
-//! | `settle` | the worker stopped working and is about to send the `outcome` |
-//! | `settled` | the response, with the task's `stage` |
+//! | `grant` | a poll that was first sent at time `sent` returned the `task` |
+//! | `extend` | a lease extension that was sent at time `sent` succeeded |
+//! | `lost` | a lease extension reported the lease as lost |
+//! | `settle` | the worker stopped working and is about to report the `outcome` |
+//! | `settled` | the response to that report, with the task's `stage` |
 
 use serde_json::{Value, json};
 

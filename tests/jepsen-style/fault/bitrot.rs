@@ -1,9 +1,11 @@
 //! Corrupts a file of a stopped node: a flipped bit, a truncation, or a block written over another.
 //!
 //! The node is then started on the corrupt file, isolated from its peers. It may detect the
-//! corruption and exit, or keep running if the corruption is harmless, but any state that it
-//! reports must be correct (I-28). Afterwards the original files are restored. No peer saw what the
-//! node did in between, so the restore does not act as a loss of durable data.
+//! corruption and exit, or keep running if the corruption is harmless. Any state that it reports
+//! must be correct (invariant I-28 in docs/testing.md).
+//!
+//! Afterwards the original files are restored. No peer saw what the node did in between, so the
+//! restore does not act as a loss of durable data.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

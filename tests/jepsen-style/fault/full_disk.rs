@@ -18,8 +18,8 @@ const PROBES: u32 = 16;
 /// this may never happen, because the leader keeps them all.
 const SPREAD_WAIT_MS: u64 = 10_000;
 const BALLAST_BYTES: u64 = 256 << 10;
-/// How many bytes to write to the Raft log while a follower's disk is full. This is more than the
-/// follower will apply from memory without being able to write it to disk.
+/// How many bytes to write to the Raft log while a follower's disk is full. This exceeds the
+/// follower's limit on entries that are applied but not yet written to disk.
 const UNSYNCED_BYTES: u64 = 5 * BALLAST_BYTES;
 
 pub fn stays_full(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {

@@ -87,7 +87,8 @@ pub fn remove(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, F
         move |cluster| {
             let path = format!("/v1/cluster/nodes/{leaving}");
             let end = now_ms() + deadline().as_millis() as u64;
-            // The removed node may exit as soon as it learns of its removal.
+            // Repeat the request until the removal is confirmed. Send it through another node,
+            // because the removed node may exit as soon as it learns of its removal.
             loop {
                 let response = request_via_other(cluster, leaving, "DELETE", &path, &Value::Null);
                 let removed = response.is_some_and(|(status, _)| status == 200);

@@ -11,11 +11,11 @@ mod delayed_and_corrupt_traffic;
 mod disk;
 mod full_disk;
 mod kill_and_pause;
+mod lossy_and_slow_links;
 mod lost_files;
 mod membership;
 mod network_partition;
 mod overload;
-mod packet_loss;
 mod webhook_receiver;
 
 use serde_json::Value;
@@ -170,13 +170,13 @@ pub const FAULTS: &[FaultKind] = &[
     kind("partition", "one-way", MEDIUM, network_partition::one_way),
     kind("partition", "leader", MEDIUM, network_partition::leader),
     kind("partition", "bridge", MEDIUM, network_partition::bridge),
-    kind(NETNS, "halves", MEDIUM, packet_loss::halves),
-    kind(NETNS, "ring", MEDIUM, packet_loss::ring),
-    kind(NETNS, "one-way", MEDIUM, packet_loss::one_way),
-    kind(NETNS, "leader", MEDIUM, packet_loss::leader),
-    kind(NETNS, "bridge", MEDIUM, packet_loss::bridge),
-    kind(NETNS, "unplugged", MEDIUM, packet_loss::unplugged),
-    kind(NETNS, "narrow", MEDIUM, packet_loss::narrow),
+    kind(NETNS, "halves", MEDIUM, lossy_and_slow_links::halves),
+    kind(NETNS, "ring", MEDIUM, lossy_and_slow_links::ring),
+    kind(NETNS, "one-way", MEDIUM, lossy_and_slow_links::one_way),
+    kind(NETNS, "leader", MEDIUM, lossy_and_slow_links::leader),
+    kind(NETNS, "bridge", MEDIUM, lossy_and_slow_links::bridge),
+    kind(NETNS, "unplugged", MEDIUM, lossy_and_slow_links::unplugged),
+    kind(NETNS, "narrow", MEDIUM, lossy_and_slow_links::narrow),
     kind("wire", "delay", MEDIUM, delayed_and_corrupt_traffic::delay),
     kind(
         "wire",

@@ -42,7 +42,8 @@ fn shuffled(cluster: &TestCluster, rng: &mut Rng) -> Vec<u64> {
     nodes
 }
 
-/// A partition: the nodes that it is centred on, and the directed links to cut.
+/// A network partition: the nodes that it targets (such as an isolated node, or one half of the
+/// cluster), and the directed links to cut.
 pub type Topology = (Vec<u64>, Links);
 
 pub fn halves(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {

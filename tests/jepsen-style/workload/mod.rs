@@ -7,7 +7,7 @@ mod bulk_actions;
 mod bursts;
 mod consumer_shard_sets;
 mod contended_tasks;
-mod far_future;
+mod far_future_task_changes;
 mod flooding_app;
 mod listings;
 mod reads;
@@ -192,7 +192,7 @@ type ClientRound = fn(&mut WorkloadClient);
 /// The kinds of workload client, as (thread name, number of threads, function that each thread
 /// calls repeatedly).
 const CLIENTS: [(&str, usize, ClientRound); 13] = [
-    ("distant", 1, far_future::run),
+    ("distant", 1, far_future_task_changes::run),
     ("submits", 2, submits::run),
     ("hot", 3, contended_tasks::run),
     ("outside", 1, async_completion::run),

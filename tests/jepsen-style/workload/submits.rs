@@ -11,7 +11,7 @@ const APP: &str = "plain";
 pub fn run(client: &mut WorkloadClient) {
     let id = client.shared.unique_id("p");
     let due = match client.rng.below(20) {
-        // Due after the end of the run.
+        // Due in an hour, after the test has ended.
         0 => now_ms() + 3_600_000,
         // Already overdue.
         1 | 2 => now_ms() - client.rng.below(2_000),

@@ -1,4 +1,5 @@
-//! Parses the DST tables in `src/calendar/tests/fixtures/dst.md`, so that tests can check them against real nodes.
+//! Parses the DST tables in `src/calendar/tests/fixtures/dst.md`, so that tests can check them
+//! against real nodes.
 
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -21,7 +22,7 @@ pub struct DstRow {
 /// schedule settings (`dst.gap`, `dst.overlap`).
 pub const POLICIES: [(&str, &str); 2] = [("skip", "once"), ("after", "twice")];
 
-/// The row names and their cron expressions.
+/// The label of each row in the DST tables, and the cron expression that it stands for.
 pub const EXPRESSIONS: [(&str, &str); 5] = [
     ("daily at 02:00", "0 2 * * *"),
     ("daily at 02:30", "30 2 * * *"),

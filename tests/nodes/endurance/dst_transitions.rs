@@ -64,8 +64,8 @@ fn assert_documented(
     );
 }
 
-/// One cluster is down during each documented transition and restarts a day later. It catches up on
-/// the last two days and skips older occurrences.
+/// Keeps the cluster down during each documented DST transition and restarts it a day later.
+/// Schedules must catch up on the last two days and skip older occurrences.
 #[test]
 #[ignore = "soak"]
 fn soak_catch_up_across_dst_matches_docs() {

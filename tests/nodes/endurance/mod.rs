@@ -9,4 +9,4 @@ mod dst_table_parser;
 mod dst_transitions;
 mod long_outage;
 mod many_schedules;
-mod slow_receiver;
+mod schedule_overlap_prevention;

@@ -36,7 +36,8 @@ fn generate() {
 
     let client = &mut cluster.client(1);
     create_schedules(client);
-    // Allow extra time, because schedule runs are planned slightly before they are due.
+    // The audit below waits until it covers this time. Add a margin, because schedule runs are
+    // planned slightly before they are due.
     let fired = now_ms() + 3_000;
     create_tasks(client);
     create_chains(client);

@@ -223,7 +223,7 @@ fn overloaded_node_offloads_and_lost_executor_costs_one_redispatch() {
     const COUNT: u64 = 36;
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3);
-    // Node 1 can run only two deliveries concurrently.
+    // The node to overload. It is limited to two concurrent deliveries.
     let full = 1;
     cluster
         .node(full)

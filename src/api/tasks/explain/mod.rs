@@ -4,8 +4,8 @@
 //! every node and after every replay. Lateness is broken down by cause, because users need to know
 //! which component delayed a task.
 
+pub(crate) mod all_tasks_problem_summary;
 mod current_status;
-pub(crate) mod failure_and_delay_summary;
 mod local_time;
 mod past_status;
 pub(crate) mod phrases;
@@ -240,7 +240,8 @@ impl<'a> Narrator<'a> {
         }
         match row.kind {
             RowKind::Retry => self.retried(row),
-            // The current status gives the deadline of an attempt that is still accepted.
+            // This attempt is still awaiting its completion report. Omit its deadline here, because
+            // the description of the task's current status includes it.
             RowKind::Accepted
                 if self.task.stage == Stage::Accepted && self.task.fence == row.fence =>
             {

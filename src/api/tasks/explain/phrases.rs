@@ -213,7 +213,8 @@ pub fn shard_move_reason(cause: &str) -> Option<&'static str> {
 pub fn describe_attempt_end(row: &Row, end: &AttemptEnd, executor: ExecutorKind) -> String {
     let result = describe_result(end, executor);
     let subject = match executor {
-        // Without a response, the request may never have reached the receiver.
+        // Without a response, the request may never have reached the receiver, so say "the attempt
+        // took" instead of "the receiver took".
         ExecutorKind::Receiver if end.status == 0 => "attempt",
         _ => executor.name(),
     };

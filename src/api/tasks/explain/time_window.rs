@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::failure_and_delay_summary::{IncidentCollector, IncidentView, describe_cluster_events};
+use super::all_tasks_problem_summary::{IncidentCollector, IncidentView, describe_cluster_events};
 use super::local_time::LocalTimeFormat;
 use super::past_status::{describe_status_at, distance_to_activity};
 use crate::api::request::Api;

@@ -72,8 +72,8 @@ pub struct Load {
 /// Results of a load run.
 #[derive(Debug)]
 pub struct LoadStats {
-    /// Request latency, measured from the planned send time at a fixed rate, and otherwise from the
-    /// actual send time.
+    /// Request latency. If the load has a fixed rate, it is measured from the planned send time.
+    /// Otherwise it is measured from the actual send time.
     pub latency: LatencyHistogram,
     /// Tasks that the server created, including during the warm-up.
     pub created: u64,
@@ -298,8 +298,8 @@ impl LoadConnection {
                     at
                 }
             };
-            // Stop when the run's time is up, even if a fixed-rate run has fallen behind and still
-            // has requests to send.
+            // Stop when the benchmark's time is up, even if a fixed-rate load has fallen behind and
+            // still has requests to send.
             if intended >= end || Instant::now() >= end {
                 return Ok(());
             }

@@ -13,7 +13,7 @@ const PAYLOAD_BYTES: usize = 200;
 /// Target URL for tasks that are never meant to be delivered. Nothing listens there.
 pub const UNREACHABLE_URL: &str = "http://127.0.0.1:9/";
 
-/// The properties shared by all submit requests that the load generator sends in one run.
+/// The properties shared by all submit requests that the load generator sends in one benchmark run.
 #[derive(Clone, Debug)]
 pub struct RequestSpec {
     pub app: String,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::model::{Clock as _, Time};
 use crate::node::SystemClock;
 
-/// The build, machine and time of a run, printed above its results.
+/// The build, machine and time of a benchmark run, printed above its results.
 #[derive(Clone, Debug, Serialize)]
 pub struct SystemInfo {
     pub version: &'static str,

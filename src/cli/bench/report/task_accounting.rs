@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::api::models::TaskStats;
+use crate::api::response_types::TaskStats;
 use crate::cli::bench::load_generator::LoadStats;
 use crate::cli::bench::webhook_receiver::Arrivals;
 use crate::cli::terminal_output::plural;

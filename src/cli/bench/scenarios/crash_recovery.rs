@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::backlog_growth::{BacklogCluster, backlog_sizes};
-use crate::api::models::TaskPage;
+use crate::api::response_types::TaskPage;
 use crate::api::to_cursor;
 use crate::cli::api_client::{ApiClient, api_path};
 use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_id, task_json};
@@ -31,8 +31,8 @@ const PREPARE_DURATION: Duration = Duration::from_secs(4);
 /// To check that tasks survive the restart, they are sampled at this many evenly spaced positions
 /// in the task list.
 const SAMPLE_POSITIONS: u64 = 100;
-/// Number of tasks sampled at each position in the task list, to check that they survive the
-/// restart.
+/// Number of tasks read at each of the `SAMPLE_POSITIONS` positions in the task list, to check that
+/// they survive the restart.
 const SAMPLE_SIZE: usize = 100;
 /// Number of tasks that become due while the node is down.
 const OVERDUE: u64 = 500;

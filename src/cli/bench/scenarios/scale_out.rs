@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::background_traffic::{ProbeResult, SubmitProbe};
 use super::backlog_growth::BacklogCluster;
 use super::load_distribution::wait_until_balanced;
-use crate::api::models::ClusterDto;
+use crate::api::response_types::ClusterDto;
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster_under_test;
 use crate::cli::bench::latency_histogram::single_value;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::api::models::FetchResponse;
+use crate::api::response_types::FetchResponse;
 use crate::cli::api_client::ApiClient;
 use crate::cli::bench::load_generator::{DueTimes, Load};
 use crate::cli::bench::report::Measurement;

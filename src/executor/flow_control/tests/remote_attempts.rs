@@ -9,8 +9,8 @@ fn offloads_oldest_offloadable_attempts() {
     (1..=4).for_each(|n| assert!(flows.push(&hot, reference(n))));
     let one = dequeue_all(&mut flows);
     assert_eq!(seqs(&one), [1]);
-    // Add an attempt to a second queue, whose target reserves a concurrency slot for it. The
-    // attempt must still be available for moving to another node.
+    // Add an attempt for a second, idle target, which immediately reserves a concurrency slot for
+    // it. The reservation must not prevent offloading the attempt to another node.
     assert!(flows.push(&cold, reference(6)));
     let offloaded: Vec<u64> = std::iter::from_fn(|| flows.dequeue_for_offload())
         .map(|(_, reference)| reference.id.0.0)

@@ -1,14 +1,18 @@
-//! Recovery of a ring file: finds its end, tells a torn write from corruption, and makes the result
-//! durable.
+//! Recovery of a ring file: finds its end, distinguishes a torn write from corruption, and makes
+//! the result durable.
 //!
-//! Each record is synced before the next one is written, and the header of each slot (fixed-size
-//! region of the file) before that slot's data. A crash can therefore tear only the last record. If
-//! an intact record follows an unreadable one, or lies beyond the end in a slot without a header,
-//! synced data was lost.
+//! A crash can tear only the last record, because each record is synced before the next one is
+//! written. Likewise, the header of each slot (fixed-size region of the file) is synced before the
+//! slot's data. Synced data was therefore lost if an intact record is found:
 //!
-//! The search for such records must not be fooled by task bodies, which can look like records and
-//! stay behind in reused slots. So a log that ends in the zeroes of a completed append is not
-//! searched, and a record counts only if it contains its own exact position.
+//! * after an unreadable record, or
+//! * beyond the end of the log, in a slot without a header.
+//!
+//! Task bodies can look like records, and remain in reused slots. Two rules keep them from being
+//! mistaken for intact records:
+//!
+//! * There is no search if the log ends in the zeroes that a completed append leaves.
+//! * A record counts only if it contains its own exact position.
 
 use std::io;
 
@@ -115,8 +119,9 @@ impl Ring {
     /// Fails if an intact record exists at or beyond `end`, where recovery stopped. That would mean
     /// corruption in the middle of the log, not just a torn last write.
     fn check_end(&self, end: u64, headerless: Vec<u64>) -> io::Result<()> {
-        // Choose the first chunk to search. The one that contains `end` is skipped if the last
-        // append completed. Later chunks exist only after an interrupted write or data loss.
+        // Search for intact records after `end`, starting in the chunk that contains it. Skip that
+        // chunk if the last append completed. Later chunks exist only after an interrupted write or
+        // data loss.
         let first = end / self.chunk_bytes() + u64::from(self.is_terminated(end)?);
         let live = lock(&self.slots).by_chunk.clone().split_off(&first);
         let live = live.into_iter().map(|(chunk, slot)| (slot, Some(chunk)));
@@ -140,8 +145,8 @@ impl Ring {
         Ok(header == [0; RECORD_HEADER_BYTES])
     }
 
-    /// Searches a slot for an intact record whose position is at least `from`. `number` is the
-    /// chunk that the slot holds, if known.
+    /// Searches a slot (fixed-size region of the file) for an intact record at stream position
+    /// `from` or later. `number` says which chunk of the record stream the slot holds, if known.
     pub(super) fn find_record(
         &self,
         slot: u64,
@@ -171,9 +176,9 @@ impl Ring {
             let plausible = position >= from
                 && position % self.chunk_bytes() == at as u64
                 && number.is_none_or(|number| position / self.chunk_bytes() == number);
-            // `read_record` also finds a record that continues in the next slot. It reads by stream
-            // position, so it can be used only if it is known which chunk of the stream this slot
-            // holds.
+            // Unlike `starts_with_record`, `read_record` also finds a record that continues in the
+            // next slot. But it reads by stream position, so it needs `number`: which chunk of the
+            // record stream this slot holds.
             if plausible
                 && (starts_with_record(&chunk[at..], position)
                     || (number.is_some() && self.read_record(position)?.is_some()))

@@ -208,8 +208,9 @@ fn rejects_truncated_slot_with_records() {
     assert!(disk.bytes() == before);
 }
 
-/// Returns a payload for the record at `position` whose bytes look like valid empty records
-/// `chunks` chunks later in the stream. Recovery must not mistake them for real ones.
+/// Returns a payload, for the record at `position`, that consists of fake empty records. Recovery
+/// must not mistake them for real ones. `chunks` is how many chunks further along in the stream
+/// they claim to be.
 fn imitation(ring: &Ring, position: u64, chunks: u64) -> Vec<u8> {
     let header = |n| {
         encode_record_header(

@@ -1,5 +1,5 @@
-//! Repairs schedules after a leader whose clock ran ahead has planned their occurrences far into
-//! the future: moves the point up to which they count as planned back.
+//! Repairs schedules that a leader with a fast clock has planned far into the future, by rewinding
+//! the time up to which they count as planned.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -146,8 +146,9 @@ impl PlanQueue {
         input.after = input.after.max(range.until);
         input.has_startable = false;
         if input.until.is_some_and(|until| until <= range.until) {
-            // An update replaced this version of the schedule, and it is now planned to its end.
-            // Set no timer: the state machine will report the next version.
+            // An update has replaced this version of the schedule, and all of this version's
+            // occurrences are now planned. Set no timer: the state machine will notify the planner
+            // of the next version.
             self.schedules.insert(
                 range.id,
                 PlannedSchedule {

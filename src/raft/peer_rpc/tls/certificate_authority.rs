@@ -72,7 +72,8 @@ impl CertificateAuthority {
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| IssueError::NoKey)?;
         Ok(CertificateAuthority {
             key: KeyPair::try_from(&key).map_err(IssueError::UnsupportedKey)?,
-            // Only the CA's name appears in issued certificates, so the dates are arbitrary.
+            // The CA's validity dates are arbitrary here, because issuing a certificate uses only
+            // its name.
             params: ca_params(Time::default(), Span::days(1)),
         })
     }

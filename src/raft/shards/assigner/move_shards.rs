@@ -33,9 +33,9 @@ impl ShardAssigner<'_> {
             count = shards.len(),
             "an owner's lease has expired; reassigning its shards"
         );
-        // If the old owner still responds (its lease may have expired only because its clock is
-        // skewed), ask which attempts it is running, so that it can finish them instead of their
-        // being dispatched again.
+        // Ask the old owner which attempts it is running, so that it can finish them and they need
+        // not be redispatched. It may still respond, because its dispatch lease may have expired
+        // only due to clock skew.
         let last_heard = nodes.registry.time_since_report(from, ctx.now());
         let still_running = match last_heard.is_some_and(|silent| silent < ctx.timing.owner_lease())
         {

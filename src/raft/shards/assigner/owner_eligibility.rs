@@ -34,7 +34,8 @@ pub(super) struct OwnerStatus {
 }
 
 impl ShardAssigner<'_> {
-    /// Assesses every member, every shard owner, and every removed node with open attempts.
+    /// Returns each node's fitness to own shards. Covers members, current shard owners, and removed
+    /// nodes with unfinished attempts.
     pub(super) fn owner_statuses(&self, owned: &[Ownership]) -> BTreeMap<NodeId, OwnerStatus> {
         let owners = owned
             .iter()
@@ -105,8 +106,9 @@ impl ShardAssigner<'_> {
         }
     }
 
-    /// Returns whether the node's last status report arrived at least one dispatch lease's length
-    /// before this leader's term started.
+    /// Returns whether the node had already been silent for a full dispatch lease duration when
+    /// this leader's term started, judging by its last status report. If so, the leader may be able
+    /// to reassign its shards sooner.
     pub(super) fn was_silent(&self, node: NodeId) -> bool {
         let (now, lease) = (self.deps.ctx.now(), self.deps.ctx.timing.owner_lease());
         let silent = self.deps.nodes.registry.time_since_report(node, now);

@@ -9,10 +9,11 @@ use crate::model::{Ahead, Cause, Fate, Outcome, Rewind, Schedule, Time};
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
-/// The order in which a schedule's per-outcome counters are decremented for undone occurrences
-/// whose outcome is unknown. Occurrences are undone if a clock that ran ahead planned them, and
-/// their outcome is unknown if they are no longer in the run history. Outcomes that occur in bulk
-/// come first.
+/// The order in which a schedule's outcome counters are decremented when the outcome to subtract is
+/// unknown. Outcomes that occur in bulk come first.
+///
+/// This is needed to undo occurrences that a fast clock planned too early, if they are no longer in
+/// the run history.
 const UNCOUNT_ORDER: [Fate; 8] = [
     Fate::Coalesced,
     Fate::SkippedCatchUp,
@@ -103,9 +104,9 @@ fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ah
     for line in s.first..s.first + s.fires.len() as u64 {
         let Some(fire) = s.line(line) else { continue };
         let is_ahead = fire.planned > to && fire.planned <= ahead.after;
-        // Skip run history entries that this clock rewind does not undo: manual runs, backfills,
-        // occurrences outside the rewound period, and cancelled ones, which an earlier rewind
-        // already subtracted from the counters.
+        // The clock rewind undoes only regular occurrences in the rewound period, not manual runs
+        // or backfills. Also skip cancelled occurrences: an earlier rewind already subtracted them
+        // from the counters.
         if fire.cause != Cause::Planned || !is_ahead || fire.fate == Fate::Cancelled {
             continue;
         }

@@ -75,9 +75,9 @@ impl State {
             }));
         }
         self.edit_schedule(&event.id, |_, s| {
-            // End the schedule's previous version where the new one begins, which is not before
-            // now. Past occurrences that have not been processed yet thus still use the previous
-            // version. If the schedule was deleted, that version keeps its earlier end.
+            // End the previous version where the new one begins: now at the earliest. Past
+            // occurrences that are still unprocessed therefore use the previous version. If the
+            // schedule had been deleted, that version already has an end, which is kept.
             let last = s.versions.back_mut();
             let from = last.as_ref().map_or(entry.now, |last| last.from);
             let from = from.max(entry.now).max(s.watermark);

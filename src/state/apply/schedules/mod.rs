@@ -19,7 +19,7 @@
 mod clock_rewind;
 mod definitions;
 mod fire_occurrences;
-mod manual_runs;
+mod manual_runs_and_backfills;
 mod preload_affected_tasks;
 mod run_completion;
 mod withdraw_pending_runs;

@@ -1,6 +1,6 @@
-//! Stops runs whose task already exists but is not due yet when their schedule is deleted or
-//! paused. With `jitter`, or when missed runs are spread out to catch up, a task may be created a
-//! day before it is due.
+//! Cancels or skips a schedule's pending runs when the schedule is deleted or paused. A pending run
+//! has a task that exists but is not due yet. With `jitter`, or when missed runs are spread out to
+//! catch up, a task may be created a day before it is due.
 //!
 //! Deleting a schedule cancels such runs immediately. Pausing lets them wait: a run that becomes
 //! due during the pause is skipped. If the schedule is resumed first, the run happens on time, and

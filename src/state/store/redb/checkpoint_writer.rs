@@ -13,8 +13,8 @@ use crate::log::GuardedDatabase;
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Row, Seq, Time};
 use crate::state::records::CompletionMark;
-use crate::state::records::archived_task::{ArchiveSize, removal_limit};
 use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::purged_task_history::{ArchiveSize, removal_limit};
 use crate::state::records::task_record::{Record, truncate_history};
 use crate::state::store::{CheckpointMeta, CheckpointWriter, StoreFault, StoreResult};
 

@@ -11,9 +11,9 @@ use super::table_schema::*;
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Row, Schedule, Seq, Time};
 use crate::state::records::CompletionMark;
-use crate::state::records::archived_task::ArchiveSize;
 use crate::state::records::changes_between_checkpoints::IndexEntry;
 use crate::state::records::label_index::{LabelHash, labels};
+use crate::state::records::purged_task_history::ArchiveSize;
 use crate::state::records::schedule_hash::{is_intact, schedule_hash};
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::Record;
@@ -264,7 +264,8 @@ impl IntegrityChecker {
         Ok(())
     }
 
-    /// Checks each table's size against the records. Returns whether any table has extra rows.
+    /// Compares each table's row count with the count expected from the records scanned. Returns
+    /// whether any table has extra rows.
     fn check_table_sizes(&mut self, view: &ReadView) -> StoreResult<bool> {
         let v = &self.report;
         let [waiting, open, finished] = self.index_sizes;

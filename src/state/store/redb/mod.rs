@@ -12,31 +12,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 mod bloom;
 mod bulk_insert;
-mod checkpoint_reader;
 mod checkpoint_writer;
-mod compaction;
 mod database_file;
 mod integrity_checks;
+mod low_disk_compaction;
 mod offline_verify;
+mod pinned_checkpoint_view;
 mod read_transaction;
 mod scrub;
 mod table_schema;
 
 use self::bloom::BloomFilter;
-use self::checkpoint_reader::RedbImage;
 use self::checkpoint_writer::RedbWriter;
-use self::compaction::{compact, should_compact};
 use self::database_file::{
     READING, builder, catch_corruption, check_pages, create, create_tables, open_database,
     read_error,
 };
+use self::low_disk_compaction::{compact, should_compact};
+use self::pinned_checkpoint_view::RedbImage;
 use self::read_transaction::ReadView;
 use self::table_schema::*;
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult};
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
 use crate::state::records::label_index::LabelHash;
+use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
 use crate::state::records::task_record::Record;
 use crate::state::records::{CompletionMark, RetentionClass};
 

@@ -296,7 +296,7 @@ mod tests {
         let output = findings_after(&|txn| {
             let mut past = txn.open_table(ARCHIVE).unwrap();
             let block = past.get(place).unwrap().unwrap().value().to_vec();
-            let (task, mut rows): crate::state::records::archived_task::ArchiveEntry =
+            let (task, mut rows): crate::state::records::purged_task_history::ArchiveEntry =
                 decode_checked("", &block).unwrap();
             rows[0].at = Time(1);
             past.insert(place, &*encode_checked(&(task, rows))).unwrap();

@@ -10,7 +10,7 @@ use super::database_file::read_error;
 use super::table_schema::*;
 use crate::log::page_bytes;
 use crate::model::{Row, Schedule, Seq, Time};
-use crate::state::records::archived_task::{ArchiveEntry, ArchiveSize};
+use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
 use crate::state::records::task_record::Record;
 use crate::state::store::{CheckpointMeta, StoreFault, StoreResult};
 

@@ -75,8 +75,9 @@ fn search(steps: &[Step<'_>], max_states: usize) -> SearchResult {
             let waiting = waiting.map(|n| describe(&steps[*n])).collect();
             best = Some((explained, node.state.clone(), waiting));
         }
-        // The next step must have been invoked before any remaining step completed. Steps with a
-        // response are tried first, so they are pushed last.
+        // The next step must have been invoked before any remaining step completed. Sort the steps
+        // with a known outcome last, so that they end up on top of the search stack and are tried
+        // first.
         let mut next: Vec<usize> = remaining;
         next.retain(|n| steps[*n].op.invoked_us <= first_end);
         next.sort_by_key(|n| {

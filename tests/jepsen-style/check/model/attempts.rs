@@ -152,7 +152,8 @@ impl Model {
                 timestamp_ms(&end["started"]).unwrap_or(0),
             );
         }
-        // A worker may report the outcome of a task that was cancelled while it held the lease.
+        // A withdrawn attempt must have no outcome. Queue tasks are exempt: a worker may report the
+        // outcome of a task that was cancelled while it held the lease.
         if attempt.ending == AttemptEnding::Withdrawn && !attempt.queued {
             let (app, id) = &self.tasks[&seq].key;
             self.violations.push(format!(

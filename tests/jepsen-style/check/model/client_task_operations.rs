@@ -151,9 +151,9 @@ impl Model {
 
     /// Applies a client's report that a task is complete.
     ///
-    /// Returns the HTTP status, and whether the node that is to deliver the task must first be
-    /// asked not to start its pending attempt. If the event results from such a request, it applies
-    /// only to the attempt that the node was asked about.
+    /// Returns the HTTP status, and whether the shard's owner must first be asked to withdraw the
+    /// task's pending attempt. An event that follows such a withdrawal has that attempt's fencing
+    /// token in `asked`, and applies only to that attempt.
     fn complete(&mut self, at: EntryInfo, key: &TaskKey, event: &Value) -> (u64, bool) {
         let ok = event["ok"] == true;
         let Some(seq) = self.ids.get(key).copied() else {

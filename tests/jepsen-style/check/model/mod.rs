@@ -66,7 +66,7 @@ pub struct Attempt {
     pub due: u64,
     /// Index of the log entry that triggered the attempt.
     pub index: u64,
-    /// The leader's wall clock in that log entry, in milliseconds.
+    /// The leader's wall clock in the log entry that triggered the attempt, in milliseconds.
     pub now: u64,
     /// What created the attempt: `triggered`, `run` or `redispatched`.
     pub cause: &'static str,
@@ -178,8 +178,8 @@ pub struct Model {
     pub leases: BTreeMap<(TaskKey, u64), leases::Lease>,
     /// Results of client events, by log index and task.
     pub results: BTreeMap<(u64, TaskKey), Vec<ModelResult>>,
-    /// Each task and operation (such as `cancel`) for which the node that was to deliver the task
-    /// was asked to withdraw its pending attempt.
+    /// Requests to a node to withdraw a task's pending attempt, as (task, operation that needed the
+    /// withdrawal, such as `cancel`).
     pub withdrawal_requests: BTreeSet<(TaskKey, &'static str)>,
     pub schedules: BTreeMap<String, Schedule>,
     /// The current version number of each named metadata entry, such as a calendar. Writes are

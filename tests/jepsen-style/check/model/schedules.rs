@@ -3,7 +3,7 @@
 //! occurrences there should be.
 
 mod calendars;
-mod unstarted_runs;
+mod cancel_unstarted_runs;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,7 +32,7 @@ pub struct RunHistoryEntry {
     pub outcome: &'static str,
     /// Index of the log entry that decided the outcome.
     pub index: u64,
-    /// Time of that log entry, in milliseconds.
+    /// Time of the log entry that decided the outcome, in milliseconds.
     pub decided: u64,
     /// Whether the occurrence's start was deferred, either until an earlier run finished or because
     /// it was missed in an outage and caught up later.

@@ -1,0 +1,476 @@
+//! Startup and shutdown of the replication layer.
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::cluster_handle::{Cluster, Components};
+use super::common::blocking_runner::{BlockingRunner, blocking};
+use super::common::checkpoint_settings::Cadence;
+use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
+use super::common::node_context::NodeContext;
+use super::common::node_health::LocalStatus;
+use super::common::store_directory_trait::StoreDir;
+use super::common::timing_profiles::Timing;
+use super::consensus::data_dir_consistency;
+use super::consensus::local_replica_handle::Replica;
+use super::consensus::log_storage::LogStorage;
+use super::consensus::openraft_network_adapter::NetworkFactory;
+use super::consensus::openraft_types::{CheckpointMetadata, Raft};
+use super::consensus::snapshot_receiver::SnapshotReceiver;
+use super::consensus::stage_and_install_snapshots::SnapshotStore;
+use super::consensus::state_machine::{ApplyContext, StateMachine};
+use super::disk_maintenance::DiskManager;
+use super::disk_maintenance::corruption_scrub::ScrubPace;
+use super::disk_maintenance::free_space::Watermark;
+use super::forwarding::Forwarder;
+use super::leader::Leader;
+use super::leader::leadership_transfer::LeadershipTransfer;
+use super::leader::lost_attempt_watchdog::{Watch, Watchdog};
+use super::leader::purge_finished_tasks::{Purger, Retention};
+use super::membership::MembershipManager;
+use super::membership::bootstrap_or_join::{BootstrapResult, Origin};
+use super::membership::error::BootstrapError;
+use super::node_monitoring::Nodes;
+use super::peer_rpc::{self, ClusterSecret, Listener, Network, NodeIdentity, PeerClient};
+use super::proposal::proposer::Proposer;
+use super::rpc_service::RpcService;
+use super::shards::ShardContext;
+use crate::feed::Feed;
+use crate::log::{Identity, LogFault, LogStore, RECOVERY_ADVICE};
+use crate::model::{Clock, Level};
+use crate::state::SharedState;
+use crate::supervisor::{self, essential, guarded};
+
+/// How long shutdown waits for background tasks before abandoning them.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Configuration and dependencies of the replication layer.
+pub struct RaftOptions {
+    pub dir: PathBuf,
+    /// The ids of the cluster, the node and its data directory, and the number of process starts on
+    /// that directory, including the current one.
+    pub identity: Identity,
+    pub log: LogStore,
+    /// The peer address advertised to other nodes.
+    pub peer_address: String,
+    pub http_address: String,
+    pub listener: Box<dyn Listener>,
+    pub network: Arc<dyn Network>,
+    /// Holds the store and partially received snapshots.
+    pub store_dir: Arc<dyn StoreDir>,
+    pub runner: Arc<dyn BlockingRunner>,
+    pub secret: Option<String>,
+    pub origin: Origin,
+    pub timing: Timing,
+    /// Node labels, matched by task placement rules.
+    pub labels: BTreeMap<String, String>,
+    /// Names of the in-process task handlers on this node, registered by the program that embeds
+    /// horolog as a library.
+    pub handlers: HandlerNames,
+    pub retention: Retention,
+    pub cadence: Cadence,
+    pub scrub: ScrubPace,
+    pub watchdog: Watch,
+    /// Rate limit per application, in submits per second; 0 disables it.
+    pub app_rate: u32,
+    /// The change feed, or `None` to disable it.
+    pub feed: Option<Feed>,
+    /// The highest feature level that this node supports: its release's, or a lower configured one.
+    pub level: Level,
+    pub disk: Watermark,
+    /// A node that has missed heartbeats for this long is reported as dead.
+    pub node_timeout: Duration,
+    pub clock: Arc<dyn Clock>,
+    /// Called on a fatal error, after which the node must stop.
+    pub fault: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+/// An error that prevents the node from starting.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Log(#[from] LogFault),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Membership(#[from] BootstrapError),
+    #[error(
+        "the checkpoint ends at log index {applied}, but the log was purged up to {purged}: \
+         files in the data directory are missing or older than the others; {RECOVERY_ADVICE}"
+    )]
+    Store { purged: u64, applied: u64 },
+    #[error("Raft: {0}")]
+    Raft(String),
+}
+
+/// A started replication layer, with its background tasks.
+pub struct RunningRaft {
+    pub cluster: Cluster,
+    transfer: Arc<LeadershipTransfer>,
+    tasks: TaskTracker,
+}
+
+/// Bootstraps, joins or rejoins the cluster. Returns once this node is a member, which may be
+/// before a leader is known.
+///
+/// `hooks` builds the executor from a handle to the state.
+///
+/// # Errors
+/// See [`StartError`].
+pub async fn start(
+    options: RaftOptions,
+    hooks: impl FnOnce(&SharedState) -> Arc<dyn ExecutorHooks>,
+) -> Result<RunningRaft, StartError> {
+    let tasks = TaskTracker::new();
+    let apply_ctx = Arc::new(ApplyContext::new(
+        &options.cadence,
+        options.level,
+        options.feed.clone(),
+    ));
+    let snapshots = SnapshotStore::open(options.store_dir.clone())?;
+    let me = (options.identity.node, options.identity.boot);
+    let mut machine = StateMachine::open(
+        snapshots.clone(),
+        apply_ctx.clone(),
+        options.runner.clone(),
+        me,
+    )?;
+    let purged = options.log.bounds().purged.map_or(0, |at| at.index);
+    if purged > machine.applied_index() {
+        return Err(StartError::Store {
+            purged,
+            applied: machine.applied_index(),
+        });
+    }
+    let (applied, membership) = machine.applied_state().await?;
+    let checkpoint = CheckpointMetadata::new(applied.as_ref(), &membership);
+    data_dir_consistency::check(&options.identity, &options.log, &checkpoint)?;
+    let hooks = hooks(machine.state());
+    machine.set_executor(hooks.clone());
+    let is_fresh = options.log.bounds().last.is_none() && machine.is_new();
+    let signed_only = apply_ctx.levels.require_signing.clone();
+    let secret = ClusterSecret::require_signing(options.secret.as_deref(), signed_only);
+    let state = machine.state().clone();
+    let built = build(options, (state, apply_ctx, snapshots), hooks, &secret);
+    let (service, transfer, listener, origin) = built;
+    let cluster = service.cluster.clone();
+    let Components {
+        replica,
+        nodes,
+        disk,
+        members,
+        ..
+    } = &*cluster.0;
+    let stop = &replica.ctx.stop;
+    if !is_fresh {
+        nodes.require_stale_check();
+    }
+    if matches!(origin, Origin::Join(_)) {
+        members.want_promotion();
+    }
+    let peers = peer_rpc::serve(listener, Arc::new(service), secret, stop.clone());
+    tasks.spawn(essential("the peer listener", peers));
+
+    // Measure free space before replay, so that checkpoints during replay are sized to fit.
+    disk.check_space();
+    let mut initial_members = None;
+    if is_fresh {
+        let cluster = match members.bootstrap(&origin).await? {
+            BootstrapResult::Initialize { cluster, members } => {
+                initial_members = Some(members);
+                cluster
+            }
+            BootstrapResult::Joined { cluster } => {
+                // This node has joined the cluster before, so its data directory may have been
+                // rolled back to an older copy, even if it holds no log entries. Require the peers
+                // to confirm that it was not.
+                if cluster == members.me().cluster {
+                    nodes.require_stale_check();
+                }
+                cluster
+            }
+        };
+        LogStorage(replica.log.clone()).mark_used().await?;
+        members.set_cluster_id(cluster)?;
+    }
+    let raft = run_raft(replica, machine).await?;
+    if let Some(members) = initial_members {
+        raft.initialize(members)
+            .await
+            .map_err(|e| StartError::Raft(e.to_string()))?;
+    }
+    spawn_loops(&tasks, &cluster.0, raft, origin);
+    Ok(RunningRaft {
+        cluster: cluster.clone(),
+        transfer,
+        tasks,
+    })
+}
+
+/// Starts the background tasks that need Raft.
+fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin: Origin) {
+    let (nodes, disk, members) = (&components.nodes, &components.disk, &components.members);
+    let (state, stop) = (
+        components.replica.state.clone(),
+        components.replica.ctx.stop.clone(),
+    );
+    let proposer = components
+        .proposer
+        .clone()
+        .run(raft.clone(), state, stop.clone());
+    tasks.spawn(essential("the proposer", proposer));
+    tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
+    tasks.spawn(essential(
+        "the leader loop",
+        components.leader.clone().run(),
+    ));
+    tasks.spawn(essential(
+        "the lease loop",
+        nodes.clone().renew_leader_lease(),
+    ));
+    tasks.spawn(essential("the task loader", disk.clone().run_prefetcher()));
+    tasks.spawn(essential(
+        "the checkpoint loop",
+        disk.clone().run_checkpoints(),
+    ));
+    tasks.spawn(essential("the disk monitor", disk.clone().monitor_space()));
+    tasks.spawn(essential(
+        "the stall monitor",
+        disk.clone().monitor_stalls(),
+    ));
+    tasks.spawn(essential("the scrubber", disk.clone().run_scrubber()));
+    tasks.spawn(guarded(
+        "the address update",
+        members.clone().announce_address(),
+    ));
+    tasks.spawn(guarded(
+        "voter promotion",
+        members.clone().request_promotion(),
+    ));
+    tasks.spawn(guarded(
+        "peer discovery",
+        members.clone().discover_peers(origin),
+    ));
+    // If the node fails inside a host process that keeps running, it must stop its heartbeats so
+    // that its peers take over.
+    let failure = supervisor::failure();
+    tasks.spawn(async move {
+        if stop
+            .run_until_cancelled(failure.cancelled())
+            .await
+            .is_some()
+        {
+            stop.cancel();
+            let _ = raft.shutdown().await;
+        }
+    });
+}
+
+/// Constructs the components in dependency order.
+fn build(
+    options: RaftOptions,
+    (state, apply_ctx, snapshots): (SharedState, Arc<ApplyContext>, SnapshotStore),
+    hooks: Arc<dyn ExecutorHooks>,
+    secret: &ClusterSecret,
+) -> (
+    RpcService,
+    Arc<LeadershipTransfer>,
+    Box<dyn Listener>,
+    Origin,
+) {
+    let me = NodeIdentity {
+        cluster: options.identity.cluster,
+        node: options.identity.node,
+        incarnation: options.identity.incarnation,
+    };
+    let fault = options.fault.clone();
+    options
+        .log
+        .on_fault(Box::new(move |e| fault(e.to_string())));
+    let ctx = Arc::new(NodeContext {
+        node: me.node,
+        boot: options.identity.boot,
+        dir: options.dir,
+        http: options.http_address,
+        peer: options.peer_address,
+        timing: options.timing,
+        clock: options.clock.clone(),
+        runner: options.runner,
+        stop: CancellationToken::new(),
+        fault: options.fault,
+    });
+    let local = Arc::new(LocalStatus::default());
+    let peers = Arc::new(PeerClient::new(me, secret.clone(), options.network));
+    let replica = Replica::new(ctx, options.log, state, apply_ctx.clone(), peers);
+    let replica = Arc::new(replica);
+    let proposer = Proposer::new(options.clock, local.clone(), apply_ctx, options.app_rate);
+    let proposer = Arc::new(proposer);
+    let nodes = Arc::new(Nodes::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        hooks.clone(),
+        options.labels,
+        options.handlers,
+    ));
+    let disk = Arc::new(DiskManager::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        nodes.clone(),
+        options.disk,
+        options.cadence,
+        options.scrub,
+    ));
+    let forward = Arc::new(Forwarder::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        nodes.clone(),
+        disk.clone(),
+        hooks.clone(),
+    ));
+    let transfer = Arc::new(LeadershipTransfer::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        nodes.clone(),
+        disk.clone(),
+    ));
+    let leader = Leader::new(
+        local.clone(),
+        nodes.clone(),
+        forward.clone(),
+        ShardContext::new(local.clone(), replica.clone(), nodes.clone(), hooks.clone()),
+        transfer.clone(),
+        Purger::new(replica.clone(), proposer.clone(), options.retention),
+        Watchdog::new(
+            replica.clone(),
+            forward.clone(),
+            hooks.clone(),
+            options.watchdog,
+        ),
+    );
+    let members = MembershipManager::new(
+        local.clone(),
+        replica.clone(),
+        nodes.clone(),
+        transfer.clone(),
+        me,
+    );
+    let snapshot_receiver = SnapshotReceiver::new(replica.clone(), local.clone(), snapshots);
+    let components = Components {
+        local,
+        replica,
+        proposer,
+        nodes,
+        disk,
+        forward,
+        leader: Arc::new(leader),
+        members: Arc::new(members),
+        node_timeout: options.node_timeout,
+    };
+    let service = RpcService {
+        cluster: Cluster(Arc::new(components)),
+        snapshot_receiver,
+        executor: hooks,
+    };
+    (service, transfer, options.listener, options.origin)
+}
+
+async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, StartError> {
+    let failed = |e: String| StartError::Raft(e);
+    let (ctx, cluster) = (&replica.ctx, replica.peers.me().cluster);
+    let config = openraft::Config {
+        // A follower whose log was rolled back normally detects that and stops. If no peer can
+        // prove the loss, the leader must replicate the entries again instead of panicking.
+        allow_log_reversion: Some(true),
+        ..ctx.timing.config(cluster)
+    };
+    let config = config.validate().map_err(|e| failed(e.to_string()))?;
+    let raft = Raft::new(
+        ctx.node,
+        Arc::new(config),
+        NetworkFactory {
+            peers: replica.peers.clone(),
+            snapshot_transfers: replica.snapshot_transfers.clone(),
+            runner: ctx.runner.clone(),
+            vote_hold: replica.vote_hold.clone(),
+            clock: ctx.clock.clone(),
+        },
+        LogStorage(replica.log.clone()),
+        machine,
+    );
+    let raft = raft.await.map_err(|e| failed(e.to_string()))?;
+    replica.set_raft(raft.clone());
+    Ok(raft)
+}
+
+impl RunningRaft {
+    /// Prepares a graceful shutdown: stops standing for election, drains this node's shards, then
+    /// transfers leadership if this node leads. Waits up to `limit` for each step. Running attempts
+    /// continue.
+    pub async fn drain_and_step_down(&self, limit: Duration) {
+        let Components {
+            replica, members, ..
+        } = &*self.cluster.0;
+        let (node, Some(raft)) = (replica.ctx.node, replica.raft()) else {
+            return;
+        };
+        raft.runtime_config().elect(false);
+        if replica.voters().iter().all(|id| *id == node) {
+            return;
+        }
+        if tokio::time::timeout(limit, members.drain_for_shutdown())
+            .await
+            .is_err()
+        {
+            tracing::warn!("timed out waiting for other nodes to take over the shards");
+        }
+        if replica.leader() != Some(node) || !self.transfer.step_down().await {
+            return;
+        }
+        let mut metrics = raft.server_metrics();
+        let moved = async {
+            while replica.leader().is_none_or(|leader| leader == node) {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        if tokio::time::timeout(limit, moved).await.is_err() {
+            tracing::warn!("timed out waiting for another node to take over leadership");
+        }
+    }
+
+    /// Stops Raft and closes the log. Every acknowledged write is already durable.
+    pub async fn stop(self) {
+        let replica = &self.cluster.0.replica;
+        replica.ctx.stop.cancel();
+        replica.state.read(|state| state.stop_waiting_for_space());
+        if let Some(raft) = replica.raft() {
+            // Raft stops even if this returns an error.
+            let _ = raft.shutdown().await;
+        }
+        self.tasks.close();
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait())
+            .await
+            .is_err()
+        {
+            tracing::warn!("some background tasks did not stop in time");
+        }
+        if let Some(feed) = &replica.apply_ctx.feed {
+            feed.close();
+        }
+        let log = replica.log.clone();
+        // An error means that closing panicked, which the log has reported itself.
+        let closed = blocking(&*replica.ctx.runner, "closing the log", move || log.close());
+        let _ = closed.await;
+    }
+}
