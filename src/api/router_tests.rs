@@ -317,8 +317,9 @@ async fn rejects_cross_site_writes() {
     let request = Request::post("/v1/tasks/a/b/run").header("sec-fetch-site", "cross-site");
     let response = call(&default_router(), request.body(Body::empty()).unwrap()).await;
     assert_eq!(response.status, 403);
-    // `GET /shard/pop` changes state, so a cross-site request for it must be rejected. Otherwise an
-    // image tag on another site could consume tasks.
+    // `GET /shard/pop` changes state (it hands the next partition of the tasks to a consumer), so a
+    // cross-site request for it must be rejected. Otherwise an image tag on another site could
+    // consume tasks.
     let request = Request::get("/shard/pop?id=a").header("sec-fetch-site", "cross-site");
     let response = call(&default_router(), request.body(Body::empty()).unwrap()).await;
     assert_eq!(response.status, 403);

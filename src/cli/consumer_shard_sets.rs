@@ -14,13 +14,13 @@ use crate::model::Span;
 pub enum ShardsCommand {
     /// Lists the shard sets.
     List,
-    /// Creates a shard set, or resizes it. A new size takes effect when `horolog shards fill`
-    /// starts the next round.
+    /// Creates a shard set, or resizes it. A new size takes effect when `horolog shards fill` next
+    /// starts handing out its shards (partitions of the tasks) to consumers.
     #[command(alias = "make")]
     Create {
         /// Name of the set.
         name: String,
-        /// Number of shards.
+        /// Number of shards (partitions of the tasks).
         total: u16,
     },
     /// Deletes a set. Its tasks are not affected.
@@ -29,8 +29,8 @@ pub enum ShardsCommand {
         /// Name of the set.
         name: String,
     },
-    /// Starts a new round of a shard set: makes the tasks that are due soon available to consumers.
-    /// `horolog shards pop` then hands each shard to one consumer.
+    /// Starts a new round in which each shard (a partition of the upcoming tasks) is handed to one
+    /// consumer. `horolog shards pop` hands out the next shard.
     Fill {
         /// Name of the set.
         name: String,
@@ -38,12 +38,12 @@ pub enum ShardsCommand {
         #[arg(long, value_name = "DURATION")]
         window: Option<String>,
     },
-    /// Returns the tasks of the next shard that no consumer has taken in the current round, and
-    /// marks that shard as taken. `horolog shards fill` starts a round.
+    /// Takes the next shard (a partition of the tasks) and returns its tasks. Each shard is handed
+    /// out once, until `horolog shards fill` makes all of them available again.
     Pop {
         /// Name of the set.
         name: String,
-        /// Take this shard, even if it was taken before.
+        /// Take this shard (a partition of the tasks), even if it was taken before.
         #[arg(long, value_name = "N")]
         shard: Option<u16>,
         /// Maximum number of tasks to return.
@@ -53,7 +53,7 @@ pub enum ShardsCommand {
         #[arg(long, requires = "shard")]
         cursor: Option<String>,
     },
-    /// Shows which shard of a set a task belongs to.
+    /// Shows which shard (a partition of the tasks) of a set a task belongs to.
     #[command(alias = "hit")]
     Locate {
         /// Name of the set.
@@ -65,7 +65,8 @@ pub enum ShardsCommand {
     },
 }
 
-/// Extra request timeout for `horolog shards fill`.
+/// Extra request timeout for `horolog shards fill`, which starts a new round of handing task
+/// partitions to consumers.
 const FILL_TIMEOUT: Span = Span::seconds(30);
 
 /// Runs a `shards` subcommand.

@@ -1,4 +1,6 @@
-//! `horolog import`: submits the tasks in a file in batches.
+//! `horolog import`: imports tasks and schedules. Tasks come from a file or an SQL query and are
+//! submitted in batches. Schedules come from the database of another scheduler (Quartz or XXL-JOB).
+//! Reading a database requires the `sql` feature.
 //!
 //! Every task needs an id. That makes submitting idempotent, so an interrupted import can simply be
 //! rerun.

@@ -43,8 +43,8 @@ impl AttemptSlot {
         }
     }
 
-    /// Returns whether the attempt is placed on other nodes, or on several nodes. Also true if no
-    /// node is available for it.
+    /// Returns `false` only if the attempt is placed on this node alone (`NodeChoice::Local`).
+    /// Returns `true` if it goes to another node, is broadcast, or has no node available.
     pub fn is_remote(&self) -> bool {
         self.choice != NodeChoice::Local
     }

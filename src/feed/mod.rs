@@ -96,9 +96,11 @@ struct FeedInner {
     started: AtomicBool,
 }
 
-/// Records where the feed's events are. Those up to position `written` are on disk, listed in
-/// `blocks`. Those after `from` are in memory, in `recent`. `upto` is the end of the feed.
-/// Invariant: `from <= written <= upto`.
+/// Records where the feed's events are, by feed position:
+/// * up to `written`: on disk, listed in `blocks`;
+/// * after `from`, up to `upto` (the end of the feed): in memory, in `recent`.
+///
+/// Invariant: `from <= written <= upto`, so an event can be both on disk and in memory.
 #[derive(Default)]
 struct FeedIndex {
     blocks: VecDeque<(BlockHeader, RecordLocation)>,

@@ -1,9 +1,9 @@
 //! Tests of consumer shard sets, through `/v1`, the legacy routes and the CLI. A set splits
-//! upcoming tasks into partitions (shards) for external consumers.
+//! upcoming tasks into partitions for external consumers.
 //!
-//! A `fill` request starts a round that covers the tasks due within a time window. Each `pop`
-//! request then gives one consumer the next partition. Each test has its own node, because a round
-//! covers all tasks in the cluster.
+//! A `fill` request starts a new round, in which each partition of the tasks due within a time
+//! window is handed to one consumer. A `pop` request hands out the next partition. Each test has
+//! its own node, because a round covers all tasks in the cluster.
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -58,7 +58,7 @@ fn fills_pops_and_resizes_set() {
     );
 
     // Consumers are part-way through fetching the partitions. A new partition count applies only
-    // from the next round (the next `fill` request).
+    // from the next `fill` request, which starts handing out all partitions again.
     let mut seen = BTreeSet::new();
     let mut take = |node: &Node, total: u64| -> Option<u64> {
         let (status, mut popped) = post(node, "/v1/shards/eu/pop?limit=20", &json!({}));

@@ -201,7 +201,8 @@ struct Finding {
 }
 
 impl Finding {
-    /// Returns the invariant that the message names, such as `I-9`.
+    /// Returns the invariant that the message names, such as `I-9` (invariant I-9 in
+    /// docs/testing.md).
     fn invariant(&self) -> Option<&str> {
         let from = self.text.find("I-")?;
         let named = &self.text[from..];

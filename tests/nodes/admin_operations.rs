@@ -133,8 +133,8 @@ fn removal_requires_remaining_quorum() {
     receiver.wait_tasks(1);
 }
 
-/// Invariant I-16: the attempts in flight on a removed node are redispatched without waiting for
-/// their timeout.
+/// Invariant I-16 in docs/testing.md: the attempts in flight on a removed node are redispatched
+/// without waiting for their timeout.
 #[test]
 fn redispatches_attempts_of_removed_node() {
     const COUNT: usize = 24;

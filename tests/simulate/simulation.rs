@@ -470,7 +470,7 @@ impl World {
     }
 
     /// Checks that nodes that have applied the same log index have the same state hash (invariant
-    /// I-27).
+    /// I-27 in docs/testing.md).
     fn compare_state_hashes(&mut self) {
         for machine in &self.machines {
             let Some(process) = &machine.process else {

@@ -61,7 +61,8 @@ impl Redeliveries {
 }
 
 /// Asserts that:
-/// * every duplicate delivery has its own redispatch or retry event (invariant I-17);
+/// * every duplicate delivery has its own redispatch or retry event (invariant I-17 in
+///   docs/testing.md);
 /// * no task completed twice (I-15);
 /// * a task that moved in a planned shard transfer was delivered only once.
 #[track_caller]

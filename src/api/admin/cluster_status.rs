@@ -17,8 +17,8 @@ use crate::raft::{Cluster, NodeView, ShardView};
 #[schema(as = Cluster)]
 pub struct ClusterDto {
     /// The feature level that all nodes support, which determines the available features. Level 1
-    /// has tasks; level 2 adds schedules, shard sets and paused applications. It rises
-    /// automatically once every member supports a higher level.
+    /// has tasks; level 2 adds schedules, shard sets (which partition tasks among consumers) and
+    /// paused applications. It rises automatically once every member supports a higher level.
     pub feature_level: u16,
     pub leader: Option<NodeId>,
     pub term: u64,

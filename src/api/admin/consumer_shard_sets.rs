@@ -1,8 +1,9 @@
-//! Routes for named shard sets. A shard set splits all tasks into partitions ("shards") so that
-//! several external consumers can divide them up.
+//! Routes for named shard sets. A shard set splits all tasks into partitions so that several
+//! external consumers can divide them up. The API calls these partitions "shards", but only those
+//! of the set `default` are the shards that the cluster assigns to nodes.
 //!
-//! A *fill* starts a round that covers the tasks due soon. Each *pop* then hands the next shard of
-//! that round, with its tasks, to one consumer.
+//! A *fill* starts a new round, in which each partition of the upcoming tasks is handed to one
+//! consumer. A *pop* hands out the next partition, with its tasks.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -24,8 +25,8 @@ use crate::model::{
 use crate::raft::ProposalClass;
 use crate::state::TaskFilter;
 
-/// Maximum number of task list pages scanned to collect one shard's tasks. At this limit, the
-/// response ends early with a cursor.
+/// Maximum number of task list pages scanned to collect the tasks of one partition of a shard set.
+/// At this limit, the response ends early with a cursor.
 const PAGES_MAX: usize = 32;
 
 /// The current state of a shard set: a named partitioning of all tasks, which external consumers
@@ -34,27 +35,31 @@ const PAGES_MAX: usize = 32;
 #[schema(as = ShardSet)]
 pub struct SetView {
     pub name: String,
-    /// The number of shards that tasks are partitioned into. Shards are handed to consumers in
-    /// rounds, and a change takes effect when the next round starts.
+    /// The number of shards (partitions of the tasks). A change takes effect at the next fill,
+    /// which starts a new round of handing each shard to one consumer.
     pub total: u16,
     pub fill: Option<FillView>,
-    /// The shard that contains the task named by the `app` and `id` query parameters.
+    /// The shard (a partition of the tasks) that contains the task named by the `app` and `id`
+    /// query parameters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
 }
 
-/// The most recent fill of a shard set: a round in which each shard is handed to one consumer.
+/// The most recent fill of a shard set. A fill starts a round in which each shard (a partition of
+/// the upcoming tasks) is handed to one consumer.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardFill)]
 pub struct FillView {
-    /// The Raft log index at which this round of handing shards to consumers started.
+    /// The Raft log index at which this round of handing shards (partitions of the tasks) to
+    /// consumers started.
     pub index: u64,
-    /// The total number of shards to hand to consumers in this round. A round hands out each shard
-    /// once.
+    /// The total number of shards (partitions of the tasks) to hand to consumers in this round. A
+    /// round hands out each shard once.
     pub total: u16,
     /// Consumers receive only tasks that are due up to this time.
     pub until: Time,
-    /// The next shard to hand to a consumer; equal to `total` once all have been handed out.
+    /// The next shard (a partition of the tasks) to hand to a consumer; equal to `total` once all
+    /// have been handed out.
     pub next: u16,
 }
 
@@ -70,12 +75,13 @@ pub struct SetsView {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSet {
-    /// The number of shards, 1–4,096.
+    /// The number of shards (partitions of the tasks), 1–4,096.
     #[schema(example = 12)]
     total: u16,
 }
 
-/// Options for a fill, which starts a new round of handing a set's shards to consumers.
+/// Options for a fill, which starts a new round in which each shard (a partition of the upcoming
+/// tasks) is handed to one consumer.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct NewFill {
@@ -89,11 +95,12 @@ pub struct NewFill {
 pub struct PoppedView {
     pub set: String,
     pub total: u16,
-    /// The shard number; null if every shard has already been handed out in this round.
+    /// The number of the shard (a partition of the tasks); null if every shard has already been
+    /// handed to a consumer since the last fill request.
     pub shard: Option<u16>,
     pub tasks: Vec<TaskView>,
-    /// Set if the shard has more tasks than fit in this response. To get them, repeat the request
-    /// with this value as `cursor` and with the same `shard`.
+    /// Set if the shard (a partition of the tasks) has more tasks than fit in this response. To get
+    /// them, repeat the request with this value as `cursor` and with the same `shard`.
     pub next: Option<String>,
 }
 
@@ -114,7 +121,7 @@ impl From<&ShardSet> for SetView {
     }
 }
 
-/// The shard (task partition) handed to a consumer, with its tasks.
+/// The partition of a shard set that was handed to a consumer, with its tasks.
 pub struct PopResult {
     pub index: u64,
     pub fill: Fill,
@@ -123,10 +130,10 @@ pub struct PopResult {
     pub next: Option<Key>,
 }
 
-/// A consumer's request to take one shard (task partition) of a set and list its tasks.
+/// A consumer's request to take one partition of a shard set and list its tasks.
 pub struct PopRequest {
     pub name: String,
-    /// The shard to read. `None` takes the next one that no consumer has taken in this round.
+    /// The partition to read. `None` takes the next one that has not been handed to a consumer yet.
     pub shard: Option<u16>,
     pub limit: usize,
     pub after: Option<Key>,
@@ -152,8 +159,8 @@ impl PopRequest {
 }
 
 impl Api {
-    /// Creates a shard set with `total` shards, or changes its shard count. Deletes the set if
-    /// `total` is `None`.
+    /// Creates a shard set with `total` partitions, or changes its partition count. Deletes the set
+    /// if `total` is `None`.
     pub(crate) async fn put_set(
         &self,
         name: &str,
@@ -171,8 +178,9 @@ impl Api {
         }
     }
 
-    /// Resets the named shard set, or all sets, so that consumers can take each shard again.
-    /// Returns the log index of the event.
+    /// Starts a new round, in which each partition of the upcoming tasks is handed to one consumer.
+    /// Applies to the named shard set, or to all sets if `name` is `None`. Returns the log index of
+    /// the event.
     pub(crate) async fn fill_sets(
         &self,
         name: Option<&str>,
@@ -197,8 +205,9 @@ impl Api {
         }
     }
 
-    /// Hands a shard to a consumer, and lists the shard's unfinished tasks that are due within the
-    /// current round's time window.
+    /// Hands a consumer the next partition of a shard set, or reads the one that `request` names.
+    /// Lists its unfinished tasks that are due within the time window of the latest `fill_sets`
+    /// call.
     pub(crate) async fn pop_shard(
         &self,
         request: PopRequest,
@@ -280,8 +289,8 @@ pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
     Ok(json(&SetsView { sets }))
 }
 
-/// Returns a shard set. If the query names a task by `app` and `id`, also returns the task's shard,
-/// which is a stable hash of (app, id) modulo the number of shards.
+/// Returns a shard set. If the query names a task by `app` and `id`, also returns the task's shard
+/// (a partition of the tasks), which is a stable hash of (app, id) modulo the number of shards.
 #[utoipa::path(get, path = "/v1/shards/{name}", operation_id = "set", tag = "shards", params(
     ("app" = Option<String>, Query, description = "With `id`: the task to locate, which need not exist"),
     ("id" = Option<String>, Query, description = "With `app`: the task to locate"),
@@ -343,8 +352,8 @@ pub async fn remove(
     Ok(with_index_header(index, json(&SetView::from(&set))))
 }
 
-/// Fills a shard set: starts a new round of consumption over the tasks that are due soon. Each
-/// shard (task partition) can then be handed to a consumer again.
+/// Fills a shard set: starts a new round in which each shard (a partition of the upcoming tasks) is
+/// handed to one consumer.
 #[utoipa::path(post, path = "/v1/shards/{name}/fill", operation_id = "fill_shard_set", tag = "shards",
     request_body = Option<NewFill>, responses(
     (status = 200, description = "The shard set", body = SetView),
@@ -361,8 +370,8 @@ pub async fn fill(
     Ok(with_index_header(index, json(&SetView::from(&set))))
 }
 
-/// Hands the caller the next shard that no consumer has taken in the current round, or reads a
-/// given shard, and returns its tasks.
+/// Hands the caller the next shard (a partition of the tasks), or reads a given shard, and returns
+/// its tasks. A fill request starts a round, in which each shard is handed out once.
 #[utoipa::path(post, path = "/v1/shards/{name}/pop", operation_id = "pop_shard_set", tag = "shards", params(
     ("shard" = Option<u16>, Query, description = "Return this shard, even if it has already been popped"),
     ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query),

@@ -1,5 +1,8 @@
-//! The legacy routes for shard sets, which split tasks into partitions ("shards") for external
-//! consumers.
+//! The legacy routes for shard sets, which split tasks into partitions for external consumers. The
+//! API calls these partitions "shards".
+//!
+//! A *fill* starts a new round, in which each partition of the upcoming tasks is handed to one
+//! consumer. A *pop* hands out the next partition.
 
 use axum::extract::{Request, State};
 use serde::Deserialize;
@@ -37,7 +40,7 @@ pub struct LegacyFillRequest {
     id: Option<String>,
 }
 
-/// Creates a shard set, or changes its number of shards.
+/// Creates a shard set, or changes its number of shards (partitions of the tasks).
 #[utoipa::path(post, path = "/shard/create", operation_id = "old_create_shards", tag = "old paths",
     responses((status = 200, body = Envelope)))]
 pub async fn create(
@@ -50,8 +53,8 @@ pub async fn create(
     Ok(api.success_envelope(index, data))
 }
 
-/// Fills one shard set, or all of them: starts a new round in which consumers can take each shard's
-/// upcoming tasks.
+/// Fills one shard set, or all of them: starts a new round in which each shard (a partition of the
+/// upcoming tasks) is handed to one consumer.
 #[utoipa::path(post, path = "/shard/fill", operation_id = "old_fill_shards", tag = "old paths", request_body = LegacyFillRequest,
     responses((status = 200, body = Envelope)))]
 pub async fn fill(
@@ -68,8 +71,8 @@ pub async fn fill(
     Ok(api.success_envelope(index, Vec::new()))
 }
 
-/// Returns the tasks of one shard: the given shard, or else the next one that no consumer has taken
-/// in the current round.
+/// Returns the tasks of one shard (a partition of the tasks): the given shard, or else the next one
+/// that no consumer has taken since the last `/shard/fill` request.
 #[utoipa::path(get, path = "/shard/pop", operation_id = "old_pop_shard", tag = "old paths", params(
     ("id" = Option<String>, Query, description = "The shard set; `default` if omitted"),
     ("shard" = Option<u16>, Query, description = "Return this shard, even if it has already been popped"),

@@ -190,7 +190,7 @@ fn check_origin(
         // addressed by any host name, and reveal nothing.
         _ if access == RouteAccess::Open => Ok(()),
         // Internal routes never count as read-only, because `GET /shard/pop` changes state despite
-        // being a GET.
+        // being a GET: it hands the next partition of the tasks to a consumer.
         LOOPBACK => cross_site::check_anonymous(
             request,
             &settings.hosts,

@@ -109,10 +109,13 @@ impl Api {
 
     /// Validates a task's definition (`spec`) and builds the event that submits the task.
     ///
-    /// The event holds a digest of the task, which is used to recognise a repeated submit. From
-    /// feature level `Level::DEFAULTS` on, the digest is computed from what the client sent, before
-    /// the server adds anything. The server can therefore add the trace context and the API's
-    /// default attempt limit (which differs from the state machine's) without changing the digest.
+    /// The event holds a digest of the task, which is used to recognise a repeated submit.
+    ///
+    /// From feature level `Level::DEFAULTS` on, the server adds two things to `spec`:
+    /// * the API's default attempt limit, which differs from the state machine's;
+    /// * the request's trace context, if it has one.
+    ///
+    /// The digest is computed first, so it depends only on what the client sent.
     pub(crate) fn submit_event(
         &self,
         app: &str,

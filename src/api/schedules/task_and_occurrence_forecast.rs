@@ -50,7 +50,7 @@ struct CacheState {
     tasks: Option<TaskCounts>,
 }
 
-/// The most recent count of waiting tasks per bucket.
+/// A cache of the number of waiting tasks that are due in each time bucket of a forecast.
 struct TaskCounts {
     /// The cache key: start time, bucket width and number of buckets.
     key: (Time, Span, usize),

@@ -167,8 +167,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for IdleStream<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // The server is writing a response, so it has detected the HTTP version. Switch from the
-        // initial timeout to the idle timeout.
+        // A new connection has a shorter timeout until enough bytes arrive to detect the HTTP
+        // version. The server only writes once it knows the version, so count those bytes as
+        // received, which switches to the normal idle timeout.
         self.record_received(PREFACE_BYTES);
         let poll = Pin::new(&mut self.inner).poll_write(context, bytes);
         self.with_timeout(poll, context)

@@ -10,8 +10,9 @@ use super::{AttemptRef, Core, FlowKey};
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::{LiveNode, LiveNodes, random_below};
 
-/// Maximum number of in-flight attempts delegated to each peer: half of a peer connection's limit
-/// on concurrent requests.
+/// Maximum number of task attempts that any one other node may be executing for this node at a
+/// time. It is half of the 512 concurrent requests that a connection between nodes allows
+/// (`MAX_CONCURRENT_REQUESTS` in `src/raft/peer_rpc/server.rs`).
 const MAX_REMOTE_PER_NODE: usize = 256;
 
 /// Tracks the number of attempts delegated to each peer, and which peers to avoid for a while.

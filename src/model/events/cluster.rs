@@ -1,4 +1,5 @@
-//! Cluster events: shard ownership, feature levels, retention, metadata, shard sets and repairs.
+//! Cluster events: shard ownership, feature levels, retention, metadata, shard sets (task
+//! partitionings for external consumers) and repairs.
 
 use bincode::{Decode, Encode};
 use serde::ser::SerializeStruct as _;

@@ -1,6 +1,6 @@
-//! Shard sets: named views that partition the same tasks into different numbers of shards, so that
-//! consumers can divide the tasks among themselves. Only [`ShardSet::DEFAULT`] determines which
-//! node runs a task.
+//! Shard sets: named views that split the same tasks into different numbers of partitions, so that
+//! external consumers can divide the tasks among themselves. Only the partitions of
+//! [`ShardSet::DEFAULT`] are the cluster's shards, which determine the node that runs a task.
 
 use bincode::{Decode, Encode};
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub struct Fill {
 }
 
 impl ShardSet {
-    /// The name of the built-in shard set, whose shards are the ones assigned to nodes to run
-    /// tasks. Its shard count is fixed when the cluster is created.
+    /// The name of the built-in shard set. Its partitions are the cluster's shards, which are
+    /// assigned to nodes to run tasks. Their number is fixed when the cluster is created.
     pub const DEFAULT: &'static str = "default";
 
     pub fn new(name: Arc<str>, total: u16) -> ShardSet {
@@ -49,7 +49,7 @@ impl ShardSet {
         }
     }
 
-    /// Validates the name and shard count of a set.
+    /// Validates the name and partition count of a shard set.
     ///
     /// # Errors
     /// Returns a message for the user.
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn hash_to_shard_mapping_is_stable() {
-        // These values must never change: consumers rely on a task staying in the same shard.
+        // These values must never change: consumers rely on a task staying in the same partition.
         let set = |total| ShardSet::new("x".into(), total);
         let hash = Key::new("shop", "order-17").unwrap().hash();
         assert_eq!((set(64).hit(hash), set(1).hit(hash)), (Shard(17), Shard(0)));

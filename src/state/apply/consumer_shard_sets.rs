@@ -1,8 +1,9 @@
 //! Shard sets: named partitionings that let external consumers divide the due tasks among
 //! themselves.
 //!
-//! A *fill* starts a round in which every partition (shard) of the set is available, and each *pop*
-//! hands the next one to a consumer. A set is only a view: it never changes or moves a task.
+//! A *fill* starts a new round, in which each partition of the upcoming tasks is handed to one
+//! consumer. A *pop* hands out the next partition. A set is only a view: it never changes or moves
+//! a task.
 
 use crate::model::limits::SHARD_SETS_MAX;
 use crate::model::{Fill, FillSets, MakeSet, Outcome, PopShard, Refusal, ShardSet};

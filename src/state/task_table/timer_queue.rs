@@ -62,7 +62,8 @@ impl TimerQueue {
         }
     }
 
-    /// Returns the earliest time at which a valid entry may exist.
+    /// Returns a lower bound on the next due time, or `None` if the queue is empty. The next timer
+    /// may be due later, because the earliest entry may belong to a cancelled timer.
     pub(crate) fn next(&self) -> Option<Time> {
         let front = self.front.first().map(|(at, _)| *at);
         let wheel = self.wheel.next_due().map(Time);

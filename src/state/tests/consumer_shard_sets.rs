@@ -1,5 +1,8 @@
-//! Tests for shard sets, which hand task partitions to external consumers in rounds: creating,
-//! resizing, starting a round (fill) and taking a partition (pop).
+//! Tests for shard sets, which split tasks into partitions for external consumers: creating,
+//! resizing, filling and popping.
+//!
+//! A *fill* starts a new round, in which each partition of the upcoming tasks is handed to one
+//! consumer. A *pop* hands out the next partition.
 
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};

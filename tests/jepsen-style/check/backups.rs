@@ -1,6 +1,7 @@
-//! Checks backups (invariant I-41). A backup must contain every write acknowledged before it was
-//! requested. A cluster restored from it must have the state at the backup's log index, start with
-//! everything paused, and issue higher fencing tokens than the original.
+//! Checks backups (invariant I-41 in docs/testing.md). A backup must contain every write
+//! acknowledged before it was requested. A cluster restored from it must have the state at the
+//! backup's log index, start with everything paused, and issue higher fencing tokens than the
+//! original.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

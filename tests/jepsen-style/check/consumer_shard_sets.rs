@@ -1,9 +1,9 @@
-//! Checks consumer shard sets, which split tasks into partitions (shards) for external consumers.
+//! Checks consumer shard sets, which split tasks into partitions for external consumers.
 //!
-//! A `fill` request starts a round, and each `pop` request takes the round's next partition. In a
-//! round, every partition must go to exactly one consumer and contain only its own tasks. The
-//! workload resizes sets and starts new rounds concurrently; a round keeps the number of partitions
-//! that it started with.
+//! A `fill` request starts a new round of handing the partitions of the upcoming tasks to
+//! consumers, and a `pop` request hands out the next partition. In a round, every partition must go
+//! to exactly one consumer and contain only its own tasks. The workload resizes sets and starts new
+//! rounds concurrently; a round keeps the number of partitions that it started with.
 
 use super::load_recorded_run::{Op, RecordedRun};
 use super::model::{Popped, shard_of};

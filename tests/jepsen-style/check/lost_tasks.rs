@@ -96,8 +96,8 @@ fn check_created_once((app, id): &TaskKey, ops: &[&Op], findings: &mut Findings)
     });
 }
 
-/// Checks that a task that exists was submitted by a request that was not rejected (invariants I-4,
-/// I-34).
+/// Checks that a task that exists was submitted by a request that was not rejected (invariants I-4
+/// and I-34 in docs/testing.md).
 fn check_was_submitted(
     (app, id): &TaskKey,
     task: &FinalTask,

@@ -197,8 +197,8 @@ fn check_write(op: &Op, replayed: &ReplayedLog, findings: &mut Findings) {
 }
 
 /// Checks that each request takes effect at most once, even if its response was lost, and that
-/// nothing takes effect without a request (invariant I-2). Skips tasks that a bulk operation could
-/// have matched.
+/// nothing takes effect without a request (invariant I-2 in docs/testing.md). Skips tasks that a
+/// bulk operation could have matched.
 fn check_at_most_once(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     let mut effects: BTreeMap<(&TaskKey, &str), Vec<u64>> = BTreeMap::new();
     for ((index, key), results) in &replayed.model.results {
@@ -227,7 +227,7 @@ fn check_at_most_once(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
 }
 
 /// Checks that a read that starts after a write was acknowledged returns the task as of that write
-/// or later (invariant I-31).
+/// or later (invariant I-31 in docs/testing.md).
 fn check_no_stale_reads(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     for (key, ops) in run.by_key() {
         // Maps the time at which an operation completed to the highest log index that any client

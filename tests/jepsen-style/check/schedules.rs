@@ -120,7 +120,8 @@ fn planned_entries(report: &Value) -> impl Iterator<Item = ((u64, u64), &Value)>
     })
 }
 
-/// Checks that no occurrence appears twice in a schedule's run history (invariant I-22).
+/// Checks that no occurrence appears twice in a schedule's run history (invariant I-22 in
+/// docs/testing.md).
 fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
     for (at, _) in planned_entries(report) {
@@ -245,7 +246,7 @@ fn check_entry(
 }
 
 /// Checks that each occurrence of a schedule was started or skipped on time, unless an injected
-/// fault could have delayed it (invariant I-8).
+/// fault could have delayed it (invariant I-8 in docs/testing.md).
 fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mut Findings) {
     let entries = schedule
         .history
@@ -334,7 +335,7 @@ fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
 }
 
 /// Checks that each task created by a schedule is due at its occurrence's planned time, plus at
-/// most the schedule's jitter (invariants I-7, I-24).
+/// most the schedule's jitter (invariants I-7 and I-24 in docs/testing.md).
 fn check_due_times(replayed: &ReplayedLog, findings: &mut Findings) {
     for (id, schedule) in &replayed.model.schedules {
         for line in schedule

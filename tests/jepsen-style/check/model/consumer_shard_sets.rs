@@ -1,12 +1,14 @@
-//! Reference model of consumer shard sets, which split tasks into partitions (shards) for external
-//! consumers. A `fill` request starts a round, and each `pop` request gives one consumer the
-//! round's next partition.
+//! Reference model of consumer shard sets, which split tasks into partitions for external
+//! consumers.
+//!
+//! A *fill* starts a new round, in which each partition of the upcoming tasks is handed to one
+//! consumer. A *pop* hands out the next partition.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Name of the built-in shard set. Its shards are the ones assigned to nodes, so they determine
-/// which node runs each task.
+/// Name of the built-in shard set. Its partitions are the cluster's shards, so they determine which
+/// node runs each task.
 const DEFAULT: &str = "default";
 
 /// The result of a consumer's request for the next partition of a shard set.
