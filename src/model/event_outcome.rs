@@ -26,7 +26,7 @@ pub enum Outcome {
     /// The event was applied and has no result to return, as with an attempt's report or a metadata
     /// write.
     Folded,
-    /// `count` tasks were triggered, purged or redispatched.
+    /// The event affected `count` items: tasks, schedules, shard sets or repairs, by kind of event.
     Counted {
         count: u32,
         /// Whether the batch limit was reached, so that repeating the event would process more

@@ -56,7 +56,7 @@ pub struct DrainRequest {
     drain: Option<bool>,
 }
 
-/// Adds a node: first as a learner, then as a voter.
+/// Adds a node as a learner and, unless `promote` is false, makes it a voter once it has caught up.
 #[utoipa::path(post, path = "/v1/cluster/nodes", tag = "cluster", responses(
     (status = 200, description = "The cluster after adding the node", body = ClusterDto),
     (status = 409, description = "The membership was not changed"),

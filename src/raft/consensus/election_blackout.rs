@@ -6,11 +6,13 @@
 //!
 //! # Safety argument
 //!
-//! Let a leader have lease length `L` and margin `M`, and let a quorum `Q` acknowledge appends that
-//! it sent at time `t` or later. Assume that clocks drift apart by less than `M` during `L + M`.
+//! `raft.timing` selects one of a fixed set of profiles, each with a lease length `L` and a margin
+//! `M`. "Shortest" and "longest" below are over all profiles. Let a quorum `Q` acknowledge appends
+//! that the leader sent at time `t` or later. Assume that clocks drift apart by less than `M`
+//! during `L + M`.
 //!
-//! 1. Every lease based on `Q`, for reads or dispatch, ends by `t + L`: an owner uses the *leader's*
-//!    `L`, or the shortest one until it has learned it.
+//! 1. Every lease based on `Q`, for reads or dispatch, ends by `t + L`: a shard owner uses the
+//!    *leader's* `L`, or the shortest `L` until it knows the leader's profile.
 //! 2. A member of `Q` received its append at `r ≥ t`. It neither grants nor requests a vote before
 //!    `r + H`, where `H` is the *leader's* `L + M`, or the longest one if it does not know the timing
 //!    of that term or has restarted.
@@ -23,9 +25,10 @@
 //! A leadership transfer bypasses step 2. The old leader stops serving reads and granting leases
 //! first, and the new one revokes no shard for the longest `L + M`.
 //!
-//! A *legacy* node does not report its timing and always uses its own. While there is one, `H` and
-//! the wait before revoking a shard are the longest, and reads use a quorum round instead of the
-//! lease. Nothing here can restrain a legacy node that is *faster* than its peers.
+//! A *legacy* node (an older version) does not report its timing and always uses its own. While
+//! there is one, `H` and the wait before revoking a shard are the longest, and reads use a quorum
+//! round instead of the lease. Nothing here can restrain a legacy node that is *faster* than its
+//! peers.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -13,7 +13,7 @@ impl State {
     /// tasks and reports.
     ///
     /// `purged_until` (the finish time up to which tasks are purged) advances only when no expired
-    /// task of that kind remains, so all replicas agree on whether there is `more` to purge.
+    /// task of that kind remains, so every such task that finished by then has been purged.
     pub(super) fn purge(&mut self, event: &Retire) -> Outcome {
         let max = event.max.min(RETIRE_MAX) as usize;
         // A purged task's history is archived unless it finished at or before `history_floor`.

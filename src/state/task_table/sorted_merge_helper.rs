@@ -1,4 +1,4 @@
-//! Helper for merging batches read from several sorted sources.
+//! Finds how far a merge of size-limited batches from several sorted sources is complete.
 
 /// Returns the item up to which the merged `sources` are known to have no gaps.
 ///

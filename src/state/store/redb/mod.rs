@@ -190,8 +190,8 @@ impl RedbStore {
     }
 }
 
-/// Returns the smallest byte string that sorts after `key`. This works because ids contain no zero
-/// byte.
+/// Returns the start of a range scan that resumes after `key`: the encoded key plus a zero byte.
+/// For `None`, the scan starts at the beginning.
 fn bytes_after(key: Option<&Key>) -> Vec<u8> {
     key.map_or_else(Vec::new, |key| [&*encode_key(key), b"\0"].concat())
 }
