@@ -9,8 +9,8 @@
 //!                                         └─► a probe failed: open, for twice as long
 //! ```
 //!
-//! The breaker reads no clock; callers pass in monotonic time. Attempts wait while it is open, and fail only if their start deadline passes
-//! meanwhile.
+//! The breaker reads no clock; callers pass in monotonic time. Attempts wait while it is open, and
+//! fail only if their start deadline passes meanwhile.
 
 use std::time::Duration;
 
