@@ -38,8 +38,10 @@ impl Level {
     pub const QUEUES: Level = Level(7);
     /// Stricter rules for worker leases, expiry and restored clusters.
     pub const SAFETY: Level = Level(8);
+    /// Replicates the Raft timing, and lets each node migrate its store to format 3.
+    pub const SCALE: Level = Level(9);
     /// The highest level that this version supports.
-    pub const NEWEST: Level = Level::SAFETY;
+    pub const NEWEST: Level = Level::SCALE;
 }
 
 impl std::fmt::Display for Level {
