@@ -1,8 +1,8 @@
-/** Browser helpers: launching, creating contexts and signing in. */
+/** Browser helpers: opening a page and signing in. */
 
 import { accessSync, constants } from "node:fs";
 import { delimiter, join } from "node:path";
-import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
+import { chromium, type Page } from "playwright-core";
 import { type Cluster, TOKEN, until } from "./cluster.js";
 
 /** Executable names of the supported browsers. */
@@ -15,6 +15,8 @@ const BROWSER_ARGS = [
   "--disable-component-update",
   "--disable-sync",
 ];
+/** Bounds the browser calls that have no timeout of their own. */
+const SESSION_TIMEOUT_MS = 240_000;
 
 /** Returns `$CHROMIUM`, or the first supported browser on `PATH`. */
 function findBrowser(): string {
@@ -32,27 +34,47 @@ function findBrowser(): string {
   throw new Error(`none of ${BROWSER_NAMES.join(", ")} is on PATH; set CHROMIUM to a browser executable`);
 }
 
-export async function launchBrowser(): Promise<Browser> {
-  return chromium.launch({ executablePath: findBrowser(), args: BROWSER_ARGS });
+export interface PageOptions {
+  theme?: "light" | "dark";
+  width?: number;
 }
 
-export type Theme = "light" | "dark";
-
-/** Creates a browser context with no cookies or stored preferences. */
-export async function newContext(
-  browser: Browser,
+/**
+ * Runs `run` on a page in a new browser, and fails if that takes longer than `SESSION_TIMEOUT_MS`.
+ *
+ * The browser is killed afterwards. Closing a page or context can hang forever if it races with a navigation, such as
+ * the redirect after a form or an auto-refresh.
+ */
+export async function withPage(
   cluster: Cluster,
-  { theme = "light", width = 1280 }: { theme?: Theme; width?: number } = {},
-): Promise<BrowserContext> {
-  const context = await browser.newContext({
-    baseURL: cluster.url,
-    colorScheme: theme,
-    viewport: { width, height: width < 600 ? 844 : 900 },
-    timezoneId: "Europe/Berlin",
+  { theme = "light", width = 1280 }: PageOptions,
+  run: (page: Page) => Promise<void>,
+): Promise<void> {
+  const server = await chromium.launchServer({ executablePath: findBrowser(), args: BROWSER_ARGS, host: "127.0.0.1" });
+  const session = async () => {
+    const browser = await chromium.connect(server.wsEndpoint());
+    const page = await browser.newPage({
+      baseURL: cluster.url,
+      colorScheme: theme,
+      viewport: { width, height: width < 600 ? 844 : 900 },
+      timezoneId: "Europe/Berlin",
+    });
+    // Pages can take up to 30 s to auto-refresh.
+    page.setDefaultTimeout(60_000);
+    await run(page);
+  };
+  let timer: NodeJS.Timeout | undefined;
+  const timeout = new Promise<never>((_, reject) => {
+    timer = setTimeout(() => {
+      reject(new Error(`the browser session did not end within ${SESSION_TIMEOUT_MS} ms`));
+    }, SESSION_TIMEOUT_MS);
   });
-  // Pages can take up to 30 s to auto-refresh.
-  context.setDefaultTimeout(60_000);
-  return context;
+  try {
+    await Promise.race([session(), timeout]);
+  } finally {
+    clearTimeout(timer);
+    await server.kill();
+  }
 }
 
 export async function signIn(page: Page, to = "/ui", token = TOKEN): Promise<void> {

@@ -2,35 +2,32 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
-import { launchBrowser, newContext, signIn, submitToken } from "./browser.js";
+import type { Page } from "playwright-core";
+import { signIn, submitToken, withPage } from "./browser.js";
 import { Cluster, Receiver, until } from "./cluster.js";
 
 let cluster: Cluster;
 let receiver: Receiver;
-let browser: Browser;
 
 before(async () => {
-  [cluster, receiver, browser] = await Promise.all([Cluster.start(3), Receiver.start(), launchBrowser()]);
+  [cluster, receiver] = await Promise.all([Cluster.start(3), Receiver.start()]);
 });
 
 after(async () => {
-  await browser.close();
   await Promise.all([cluster.stop(), receiver.stop()]);
 });
 
 /** Runs `run` as a signed-in user. Fails on any Content Security Policy violation or JavaScript error. */
 async function withSignedInPage(run: (page: Page) => Promise<void>, token?: string): Promise<void> {
-  const context = await newContext(browser, cluster);
-  const page = await context.newPage();
   const errors: string[] = [];
-  page.on("pageerror", (error) => errors.push(error.message));
-  page.on("console", (message) => {
-    if (message.type() === "error" && !message.text().includes("status of")) errors.push(message.text());
+  await withPage(cluster, {}, async (page) => {
+    page.on("pageerror", (error) => errors.push(error.message));
+    page.on("console", (message) => {
+      if (message.type() === "error" && !message.text().includes("status of")) errors.push(message.text());
+    });
+    await signIn(page, "/ui", token);
+    await run(page);
   });
-  await signIn(page, "/ui", token);
-  await run(page);
-  await context.close();
   assert.deepEqual(errors, []);
 }
 
@@ -49,22 +46,21 @@ async function navigate(page: Page, name: string): Promise<void> {
 const http = (url: string) => ({ http: { url, method: "POST" } });
 
 test("sign-in redirects to the requested page and hides the session from scripts", async () => {
-  const context = await newContext(browser, cluster);
-  const page = await context.newPage();
-  await page.goto("/ui/cluster");
-  await page.getByLabel("Token").fill("a guess");
-  await page.getByRole("button", { name: "Sign in" }).click();
-  await page.getByRole("alert").waitFor();
-  await submitToken(page, "0perator");
-  await page.getByRole("heading", { name: "Cluster" }).waitFor();
-  assert.equal(await page.evaluate(() => document.cookie), "");
-  const [cookie] = await context.cookies();
-  assert.ok(cookie?.httpOnly && cookie.sameSite === "Strict");
-  assert.ok(!Buffer.from(cookie.value, "base64url").includes("0perator"));
-  await page.getByRole("button", { name: "Sign out" }).click();
-  await page.goto("/ui");
-  await page.getByLabel("Token").waitFor();
-  await context.close();
+  await withPage(cluster, {}, async (page) => {
+    await page.goto("/ui/cluster");
+    await page.getByLabel("Token").fill("a guess");
+    await page.getByRole("button", { name: "Sign in" }).click();
+    await page.getByRole("alert").waitFor();
+    await submitToken(page, "0perator");
+    await page.getByRole("heading", { name: "Cluster" }).waitFor();
+    assert.equal(await page.evaluate(() => document.cookie), "");
+    const [cookie] = await page.context().cookies();
+    assert.ok(cookie?.httpOnly && cookie.sameSite === "Strict");
+    assert.ok(!Buffer.from(cookie.value, "base64url").includes("0perator"));
+    await page.getByRole("button", { name: "Sign out" }).click();
+    await page.goto("/ui");
+    await page.getByLabel("Token").waitFor();
+  });
 });
 
 test("the overview lists a late task and the task page explains the delay", async () => {

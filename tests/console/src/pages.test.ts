@@ -5,8 +5,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { after, before, test } from "node:test";
 import type { AxeResults } from "axe-core";
-import type { Browser } from "playwright-core";
-import { launchBrowser, newContext, signIn } from "./browser.js";
+import { signIn, withPage } from "./browser.js";
 import { Cluster, Receiver } from "./cluster.js";
 import { PAGES, populate } from "./world.js";
 
@@ -14,39 +13,36 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 
 let cluster: Cluster;
 let receiver: Receiver;
-let browser: Browser;
 
 before(async () => {
-  [cluster, receiver, browser] = await Promise.all([Cluster.start(1), Receiver.start(), launchBrowser()]);
+  [cluster, receiver] = await Promise.all([Cluster.start(1), Receiver.start()]);
   await populate(cluster, receiver, 150);
 });
 
 after(async () => {
-  await browser.close();
   await Promise.all([cluster.stop(), receiver.stop()]);
 });
 
 for (const [theme, width] of [["light", 1280], ["dark", 1280], ["light", 390]] as const) {
   test(`no axe violations or horizontal overflow: ${theme}, ${width} pixels`, async () => {
-    const context = await newContext(browser, cluster, { theme, width });
-    const page = await context.newPage();
-    await page.goto("/ui/sign-in");
-    const checkPage = async (name: string) => {
-      // Evaluate through the driver, because the Content Security Policy blocks injected scripts.
-      await page.evaluate(AXE);
-      const found = await page.evaluate<AxeResults>("axe.run()");
-      const violations = found.violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join("\n")}`);
-      assert.deepEqual(violations, [], name);
-      const overflow = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
-      assert.ok(overflow <= 0, `${name} is ${overflow} pixels too wide`);
-    };
-    await checkPage("sign-in");
-    await signIn(page);
-    for (const [name, path] of Object.entries(PAGES)) {
-      await page.goto(path);
-      assert.equal(await page.getByRole("alert").count(), 0, name);
-      await checkPage(name);
-    }
-    await context.close();
+    await withPage(cluster, { theme, width }, async (page) => {
+      await page.goto("/ui/sign-in");
+      const checkPage = async (name: string) => {
+        // Evaluate through the driver, because the Content Security Policy blocks injected scripts.
+        await page.evaluate(AXE);
+        const found = await page.evaluate<AxeResults>("axe.run()");
+        const violations = found.violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join("\n")}`);
+        assert.deepEqual(violations, [], name);
+        const overflow = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
+        assert.ok(overflow <= 0, `${name} is ${overflow} pixels too wide`);
+      };
+      await checkPage("sign-in");
+      await signIn(page);
+      for (const [name, path] of Object.entries(PAGES)) {
+        await page.goto(path);
+        assert.equal(await page.getByRole("alert").count(), 0, name);
+        await checkPage(name);
+      }
+    });
   });
 }
