@@ -60,6 +60,10 @@ bugs! {
     CheckpointIndex = "checkpoint-index",
     /// Seeded bug: checkpoints omit finished tasks' ids, so duplicate submits are accepted.
     DedupLost = "dedup-lost",
+    /// Seeded bug: a merge of the store's newer runs drops tombstones, so deleted rows return.
+    MergeDropsTombstones = "merge-drops-tombstones",
+    /// Seeded bug: a store rewrite misses the id changes of checkpoints written while it runs.
+    RewriteMissesIds = "rewrite-misses-ids",
     /// Seeded bug: a restart does not load waiting tasks from disk into the timing wheel.
     WheelNotRebuilt = "wheel-not-rebuilt",
     /// Seeded bug: snapshots omit completions reported for tasks not yet submitted.

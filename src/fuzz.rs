@@ -240,6 +240,7 @@ mod tests {
     fn sample_store_file() -> Vec<u8> {
         let disk = SimDisk::new();
         let store = RedbStore::with_backend(disk.clone()).unwrap();
+        let store = store.with_first_format(crate::state::StoreFormat::SortedRuns);
         let mut state = State::new(Box::new(store));
         apply_sample_log(&mut state);
         let checkpoint = state.begin_checkpoint(Vec::new()).unwrap();

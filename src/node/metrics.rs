@@ -165,6 +165,9 @@ fn storage_metrics(cluster: &Cluster) -> Vec<Metric> {
     // Ignore a store error here; the operations that need the store report it.
     let history = cluster.state().read(|state| state.archive_size());
     let history = history.unwrap_or_default();
+    let (format, rewrite) = cluster
+        .state()
+        .read(|state| (state.store_format(), state.store_rewrite()));
     vec![
         (
             "horolog_apply_index",
@@ -180,6 +183,21 @@ fn storage_metrics(cluster: &Cluster) -> Vec<Metric> {
             "horolog_checkpoint_age_seconds",
             "Time since the newest checkpoint, or since the process started if it made none",
             gauge(cluster.checkpoint_age().as_secs()),
+        ),
+        (
+            "horolog_store_bytes",
+            "Size of the store on disk, including free pages",
+            gauge(cluster.state().read(|state| state.disk_usage())),
+        ),
+        (
+            "horolog_store_format",
+            "Format number of the store, or 0 before its first checkpoint",
+            gauge(format.map_or(0, |format| format as u64)),
+        ),
+        (
+            "horolog_store_rewrite_percent",
+            "Progress of the store's migration or compaction, or 0 if none is running",
+            gauge(u64::from(rewrite.percent())),
         ),
         (
             "horolog_log_bytes",

@@ -157,7 +157,12 @@ pub async fn start(
     let signed_only = apply_ctx.levels.require_signing.clone();
     let secret = ClusterSecret::require_signing(options.secret.as_deref(), signed_only);
     let state = machine.state().clone();
-    let built = build(options, (state, apply_ctx, snapshots), hooks, &secret);
+    let built = build(
+        options,
+        (state, apply_ctx, snapshots.clone()),
+        hooks,
+        &secret,
+    );
     let (service, transfer, listener, origin) = built;
     let cluster = service.cluster.clone();
     let Components {
@@ -206,6 +211,8 @@ pub async fn start(
             .map_err(|e| StartError::Raft(e.to_string()))?;
     }
     spawn_loops(&tasks, &cluster.0, raft, origin);
+    let rewriter = disk.clone().run_store_rewriter(snapshots);
+    tasks.spawn(essential("the store rewriter", rewriter));
     Ok(RunningRaft {
         cluster: cluster.clone(),
         transfer,

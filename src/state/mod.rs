@@ -67,8 +67,8 @@ pub use records::task_record::Record;
 pub use records::{CompletionMark, Memo, Ownership, RetentionClass};
 pub use shared_state::SharedState;
 pub use store::{
-    CheckpointMeta, CheckpointWriter, MemoryStore, RedbStore, Store, StoreFault, StoreImage,
-    StoreScrub, VerifyReport, verify_store,
+    CheckpointMeta, CheckpointWriter, MemoryStore, RedbStore, RewriteProgress, Store, StoreFault,
+    StoreFormat, StoreImage, StoreRewrite, StoreScrub, VerifyReport, verify_store,
 };
 pub use task_table::record_prefetch_and_eviction::PrefetchProgress;
 pub use task_table::worker_queue_index::{FairnessGroup, QueueIndex, QueueLease, ReadyTask};

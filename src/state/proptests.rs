@@ -13,11 +13,12 @@ mod generators;
 mod list_queries;
 mod schedules;
 mod script_to_log;
+mod store_rewrite;
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
-use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash};
+use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash, StoreFormat};
 use crate::model::{Batch, Change, Outcome, Time};
 use generators::ScriptStep;
 use script_to_log::LogBuilder;
@@ -187,7 +188,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(crate::test_config::cases(12))]
+    #![proptest_config(crate::test_config::cases(24))]
 
     /// Closing and reopening the store at any point, then applying the rest of the log, gives the
     /// same result as replaying the whole log (invariants I-5, I-9 and I-27 in docs/testing.md).
@@ -195,6 +196,7 @@ proptest! {
     fn reopened_store_plus_log_tail_equals_replay(
         steps in steps(),
         cuts in any::<[prop::sample::Index; 3]>(),
+        format in prop::sample::select(&StoreFormat::ALL[..]),
         seed: u64,
     ) {
         let log = script_to_log::log(&steps);
@@ -203,7 +205,7 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let open = || {
             let store = RedbStore::open(&dir.path().join("state.redb")).unwrap();
-            State::open(Box::new(store)).unwrap().0
+            State::open(Box::new(store.with_first_format(format))).unwrap().0
         };
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(log.len() + 1)).collect();
         cuts.sort_unstable();

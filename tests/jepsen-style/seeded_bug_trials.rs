@@ -65,6 +65,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::VoteNotSaved => &[Tests("raft::consensus::storage_tests"), KILLS],
         Bug::PurgeBeyondCheckpoint => &[Tests("raft::consensus::storage_tests"), SNAPSHOTS],
         Bug::CheckpointIndex | Bug::WheelNotRebuilt | Bug::DedupLost => &[STORE, KILLS],
+        Bug::MergeDropsTombstones => &[Tests("state::store::redb::lsm")],
+        Bug::RewriteMissesIds => &[Tests("state::proptests::store_rewrite")],
         Bug::SnapshotDropsMarks | Bug::SnapshotDropsHistory => &[SNAPSHOT, SNAPSHOTS],
         Bug::OwnClock | Bug::RandomJitter => &[REPLICAS, NO_FAULTS],
         Bug::HashedOrder => &[REPLICAS],

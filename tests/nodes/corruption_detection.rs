@@ -233,7 +233,7 @@ fn detects_bit_flip_in_store_and_replaces_node() {
     let victim = follower(&cluster);
     cluster.node(victim).kill();
     let path = store(cluster.node(victim));
-    flip_bits(&path, &id(77));
+    flip_bits(&path, &id(0));
     let logs = wait_fatal_exit(&mut cluster, victim);
     println!("{}", logs.lines().last().unwrap_or_default());
     assert_others_healthy(&cluster, victim, "without");
@@ -349,7 +349,7 @@ fn scrub_detects_bit_rot_in_store() {
     let mut cluster = cluster();
     let victim = follower(&cluster);
     let path = store(cluster.node(victim));
-    flip_bits(&path, &id(123));
+    flip_bits(&path, &id(0));
     let logs = wait_fatal_exit(&mut cluster, victim);
     assert!(
         logs.contains("the scrub found corruption in the store"),
@@ -378,8 +378,8 @@ fn scrub_detects_bit_rot_in_leader_log() {
 }
 
 #[test]
-fn detects_missing_record() {
-    const RECORDS: TableDefinition<u64, &[u8]> = TableDefinition::new("tasks");
+fn detects_missing_block() {
+    const BLOCKS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("blocks");
     let mut cluster = cluster();
     let victim = follower(&cluster);
     assert!(cluster.node(victim).terminate().success());
@@ -387,25 +387,16 @@ fn detects_missing_record() {
     {
         let db = Database::open(store(cluster.node(victim))).unwrap();
         let txn = db.begin_write().unwrap();
-        let dropped = txn
-            .open_table(RECORDS)
-            .unwrap()
-            .remove(42)
-            .unwrap()
-            .is_some();
-        assert!(dropped, "task 42 exists in the store");
+        // A block's key is a segment id and its last key. Remove the one that ends the id index.
+        let last_id = format!("\0{}", id(TASKS - 1));
+        let keep = |key: &[u8], _: &[u8]| !key.ends_with(last_id.as_bytes());
+        txn.open_table(BLOCKS).unwrap().retain(keep).unwrap();
         txn.commit().unwrap();
     }
     let found = findings(&cluster.node(victim).dir.clone());
-    for part in [
-        "store: `ids` maps test/",
-        "to task 42, which does not exist",
-        "a record was lost or changed",
-    ] {
-        assert!(found.contains(part), "{part} is not in {found}");
-    }
+    assert!(found.contains("corrupt on disk (missing)"), "{found}");
     let logs = wait_fatal_exit(&mut cluster, victim);
-    assert!(logs.contains("to task 42, which does not exist"), "{logs}");
+    assert!(logs.contains("corrupt on disk (missing)"), "{logs}");
     assert_others_healthy(&cluster, victim, "without");
 }
 

@@ -121,7 +121,7 @@ fn wait_ready(node: &Node) {
 }
 
 /// Runs a maintenance job with `horolog cluster run`.
-fn run_job(node: &Node, job: &str) {
+pub fn run_job(node: &Node, job: &str) {
     let server = format!("http://{}", node.http);
     let mut command = binary();
     command.args(["cluster", "run", job, "--server", &server]);
@@ -129,11 +129,28 @@ fn run_job(node: &Node, job: &str) {
     assert!(output.status.success(), "{output:?}\n{}", node.logs());
 }
 
+/// Returns text that the store cannot compress. `seed` selects it.
+pub fn incompressible(seed: u64, bytes: usize) -> String {
+    let mut random = vec![0; bytes];
+    let mut hasher = blake3::Hasher::new();
+    hasher
+        .update(&seed.to_le_bytes())
+        .finalize_xof()
+        .fill(&mut random);
+    let letter = |n: u8| {
+        char::from(if n % 52 < 26 {
+            b'a' + n % 52
+        } else {
+            b'A' + n % 52 - 26
+        })
+    };
+    random.into_iter().map(letter).collect()
+}
+
 /// Submits large tasks until one is rejected for lack of space. Returns the number accepted and the
 /// rejection.
 fn fill_with_tasks(client: &mut Client) -> (usize, Value) {
     let mut accepted = 0;
-    let body = "x".repeat(3_000);
     loop {
         let mut lines = String::new();
         for n in 0..200 {
@@ -142,7 +159,7 @@ fn fill_with_tasks(client: &mut Client) -> (usize, Value) {
                 now_ms() + DAY_MS,
                 closed_url(),
             );
-            task["target"]["http"]["body"] = json!(body);
+            task["target"]["http"]["body"] = json!(incompressible((accepted + n) as u64, 3_000));
             lines.push_str(&format!("{task}\n"));
         }
         let media = "application/x-ndjson";
@@ -156,7 +173,7 @@ fn fill_with_tasks(client: &mut Client) -> (usize, Value) {
     }
 }
 
-fn cancel_all(client: &mut Client) -> u64 {
+pub fn cancel_all(client: &mut Client) -> u64 {
     let (mut changed, mut cursor) = (0, Value::Null);
     loop {
         let mut body = json!({ "filter": { "app": APP }, "action": "cancel" });

@@ -33,4 +33,5 @@ mod readiness_and_startup_checks;
 mod released;
 mod schedules;
 mod shard_ownership;
+mod store_rewrite;
 mod upgrade;

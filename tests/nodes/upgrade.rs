@@ -4,6 +4,7 @@
 //! `just upgrade` starts from the released version, `just upgrade REVISION` builds and starts from
 //! that revision, and `just upgrade PATH` starts from a binary.
 
+use crate::store_rewrite::{LEVEL, assert_has_tasks, submit_labelled, unpin_level, wait_migrated};
 use crate::support::background_load::StopOnDrop;
 use crate::support::cluster::Cluster;
 use crate::support::http_client::Client;
@@ -282,6 +283,7 @@ fn upgrade(cluster: &mut Cluster) {
             (level(&cluster.view(leader)) == expected).then_some(())
         });
     }
+    cluster.nodes.iter().for_each(wait_migrated);
     println!("feature level {before}, then {}", level(&cluster.view(1)));
 }
 
@@ -360,6 +362,43 @@ fn soak_rolling_upgrade_from_earlier_version() {
         acknowledged.len(),
         receiver.lateness_ms()
     );
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_rollback_while_the_old_level_is_held() {
+    let earlier = earlier_binary();
+    let mut cluster = Cluster::new(1);
+    cluster.node(1).binary = Some(earlier.clone());
+    cluster = cluster.start();
+    let held = level(&cluster.view(1)).to_string();
+    let node = cluster.node(1);
+    submit_labelled(node, 0..1_000);
+    for (binary, count) in [(None, 2_000), (Some(earlier.clone()), 3_000), (None, 4_000)] {
+        assert!(node.terminate().success());
+        node.env.retain(|(name, _)| name != LEVEL);
+        node.env.push((LEVEL.into(), held.clone()));
+        node.binary = binary;
+        node.start();
+        node.wait_ready();
+        submit_labelled(node, count - 1_000..count);
+        node.post("/v1/lifecycle/checkpoint", &json!({}))
+            .expect(200);
+        assert_has_tasks(node, count);
+    }
+    unpin_level(node);
+    node.wait_ready();
+    wait_migrated(node);
+
+    // The earlier version refuses the migrated directory, and leaves it intact.
+    assert!(node.terminate().success());
+    node.binary = Some(earlier);
+    node.start();
+    assert_eq!(node.wait_exit().code(), Some(1));
+    node.binary = None;
+    node.start();
+    node.wait_ready();
+    assert_has_tasks(node, 4_000);
 }
 
 #[test]

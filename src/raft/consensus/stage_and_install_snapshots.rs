@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::openraft_types::CheckpointMetadata;
 use super::state_machine::decode_metadata;
 use crate::raft::common::store_directory_trait::StoreDir;
-use crate::state::{SnapshotEncoder, SnapshotRestorer, State, StoreImage};
+use crate::state::{RedbStore, SnapshotEncoder, SnapshotRestorer, State, StoreFault, StoreImage};
 
 /// Manages the database files in a node's store directory: the one in use, and temporary ones for
 /// snapshots that are being received.
@@ -51,12 +51,29 @@ struct StagedStore {
     file: StagingFile,
 }
 
-/// The temporary file into which a received snapshot is written. Dropping this deletes the file,
-/// unless `keep` is set.
-struct StagingFile {
+/// The temporary file into which a received snapshot or a rewrite of the store is written. Dropping
+/// this deletes the file, unless `keep` is set.
+pub(crate) struct StagingFile {
     store_dir: Arc<dyn StoreDir>,
     name: String,
     keep: bool,
+}
+
+impl StagingFile {
+    /// Atomically and durably renames the file over the live store. Calls `on_step` at each point
+    /// where a test may simulate a crash.
+    pub(crate) fn replace_store(
+        &mut self,
+        on_step: &mut dyn FnMut(&'static str),
+    ) -> io::Result<()> {
+        on_step("staged");
+        self.store_dir.rename(&self.name, STORE_FILE)?;
+        self.keep = true;
+        on_step("renamed");
+        self.store_dir.sync()?;
+        on_step("synced");
+        Ok(())
+    }
 }
 
 impl Drop for StagingFile {
@@ -66,10 +83,7 @@ impl Drop for StagingFile {
             && e.kind() != io::ErrorKind::NotFound
         {
             // A warning is enough, because the leftover file is deleted at the next startup.
-            tracing::warn!(
-                name = self.name,
-                "cannot delete an incomplete snapshot: {e}"
-            );
+            tracing::warn!(name = self.name, "cannot delete a temporary store: {e}");
         }
     }
 }
@@ -110,18 +124,20 @@ impl SnapshotStore {
         Ok((state, metadata))
     }
 
-    /// Creates a temporary database file into which an incoming snapshot is written.
-    pub(crate) fn receive(&self) -> io::Result<IncomingSnapshot> {
+    /// Creates an empty store in a temporary file.
+    pub(crate) fn create_staging_store(&self) -> Result<(RedbStore, StagingFile), StoreFault> {
         let number = self.next_id.fetch_add(1, Ordering::Relaxed);
         let file = StagingFile {
             store_dir: self.store_dir.clone(),
             name: format!("state-{number}.installing"),
             keep: false,
         };
-        let store = self
-            .store_dir
-            .open_store(&file.name)
-            .map_err(io::Error::other)?;
+        Ok((self.store_dir.open_store(&file.name)?, file))
+    }
+
+    /// Creates a temporary database file into which an incoming snapshot is written.
+    pub(crate) fn receive(&self) -> io::Result<IncomingSnapshot> {
+        let (store, file) = self.create_staging_store().map_err(io::Error::other)?;
         Ok(IncomingSnapshot {
             restoring: SnapshotRestorer::new(Box::new(store)),
             file,
@@ -162,12 +178,7 @@ impl SnapshotStore {
         let staged = received.lock().take();
         let mut staged =
             staged.ok_or_else(|| io::Error::other("the snapshot is already installed"))?;
-        on_step("staged");
-        self.store_dir.rename(&staged.file.name, STORE_FILE)?;
-        staged.file.keep = true;
-        on_step("renamed");
-        self.store_dir.sync()?;
-        on_step("synced");
+        staged.file.replace_store(on_step)?;
         Ok((staged.state, staged.metadata))
     }
 }

@@ -417,7 +417,9 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn install_snapshot(&mut self, _meta: &Meta, snapshot: SnapshotData) -> io::Result<()> {
         let (snapshots, apply_ctx) = (self.snapshots.clone(), self.apply_ctx.clone());
+        let rewrite = self.state.read(State::store_rewrite);
         let install = move || {
+            rewrite.close();
             let (mut state, metadata) = match snapshot {
                 SnapshotData::Received(received) => snapshots.install(&received)?,
                 SnapshotData::Local { image, .. } => snapshots.install(&snapshots.copy(image)?)?,

@@ -191,10 +191,9 @@ impl DiskManager {
                 if self.ctx.stop.is_cancelled() {
                     return;
                 }
-                // Do not throttle the scan of the store while disk space is scarce: the store
-                // cannot reuse freed pages until the scan ends, so a slow scan could fill the disk.
-                let pins_space = matches!(scan, ScrubScan::Store(_)) && self.space.is_scarce();
-                if pins_space {
+                // A slow scan that keeps the store from reusing freed pages could fill the disk.
+                let pins_pages = matches!(&scan, ScrubScan::Store(scrub) if scrub.pins_pages());
+                if pins_pages && self.space.is_scarce() {
                     pause = Duration::ZERO;
                 }
                 if !unthrottled && pause > PAUSE_MIN {

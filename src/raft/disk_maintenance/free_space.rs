@@ -6,7 +6,7 @@
 //! majority. Outcomes, cancels and triggers are always accepted, because they finish existing work
 //! and retention then frees space.
 //!
-//! The log and store files rarely shrink. Deleted data leaves free pages, which are reused first
+//! The log and store files shrink only when mostly empty. Deleted data leaves free pages, which are reused first
 //! and so count as available space. Counting them requires reading the files, so it is done only
 //! while the file system itself is short of space.
 
@@ -26,6 +26,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// a burst of submits or a checkpoint could fill the disk within a second.
 const NEAR_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const NEAR_FACTOR: u64 = 4;
+/// Background work leaves this many times the low-space threshold free.
+const RESERVE_FACTOR: u64 = 2;
 /// Free space is also checked after a certain volume of events has been applied. This is the lower
 /// bound on that volume, in bytes, which keeps checks rare when the low-space threshold is tiny or
 /// zero.
@@ -186,6 +188,14 @@ impl DiskManager {
     /// Returns the estimated bytes in free pages that new tasks can reuse.
     pub(crate) fn reusable(&self) -> u64 {
         self.space.reusable(self.replica.apply_ctx.dirty.bytes())
+    }
+
+    /// Returns the free bytes that background work may use without coming near the low-space
+    /// threshold, or `None` if they are unknown.
+    pub(super) fn spare_bytes(&self) -> Option<u64> {
+        let total = self.space.total.load(Ordering::Relaxed);
+        let reserve = self.watermark.bytes(total).saturating_mul(RESERVE_FACTOR);
+        Some(self.space.measured_free()?.saturating_sub(reserve))
     }
 
     /// Monitors disk space until shutdown.

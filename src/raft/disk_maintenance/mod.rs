@@ -1,5 +1,5 @@
-//! Management of the local disk: free space, checkpoints, log purging, prefetching, scrubbing and
-//! stall detection.
+//! Management of the local disk: free space, checkpoints, log purging, prefetching, scrubbing,
+//! store rewrites and stall detection.
 
 pub(crate) mod checkpoint_scheduler;
 mod corruption_marker;
@@ -8,6 +8,7 @@ pub(crate) mod free_space;
 mod log_retention;
 mod prefetch_due_tasks;
 mod stall_detection;
+mod store_rewriter;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -60,7 +60,7 @@ use crate::state::records::task_record::NewRow;
 use crate::state::records::{
     CoreState, EntryContext, Memos, Ownership, RetentionClass, full_state_hash,
 };
-use crate::state::store::{Store, StoreFault};
+use crate::state::store::{Store, StoreFault, StoreRewrite};
 use crate::state::task_table::Table;
 
 /// The whole replicated state of one node.
@@ -68,6 +68,7 @@ pub struct State {
     pub(crate) core: CoreState,
     pub(crate) memos: Memos,
     pub(crate) table: Table,
+    pub(crate) rewrite: StoreRewrite,
     /// Recent state hashes by log index, for comparison with other replicas.
     pub(crate) hashes: VecDeque<(u64, StateHash)>,
     /// Notifications for the executor, collected while the current log entry is applied.
@@ -83,6 +84,7 @@ impl State {
             core: CoreState::default(),
             memos: Memos::new(),
             table: Table::new(store),
+            rewrite: StoreRewrite::default(),
             hashes: VecDeque::new(),
             changes: Vec::new(),
             delay_stats: DelayStats::default(),

@@ -19,7 +19,8 @@ use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::schedule_hash::schedule_hash;
 use crate::state::records::task_record::Record;
 use crate::state::store::{
-    CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreScrub,
+    CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreFormat, StoreImage, StoreRewrite,
+    StoreScrub,
 };
 use crate::state::task_table::record_prefetch_and_eviction::PrefetchProgress;
 
@@ -29,6 +30,7 @@ pub struct Checkpoint {
     meta: CheckpointMeta,
     /// Dropped after the write, so that a finished checkpoint does not keep the store open.
     writer: Mutex<Option<Box<dyn CheckpointWriter>>>,
+    rewrite: StoreRewrite,
     /// Evicted cache entries, held here so that they are not freed on the apply thread.
     _evicted: std::collections::BTreeMap<Seq, Box<Record>>,
 }
@@ -53,7 +55,8 @@ impl Checkpoint {
         let writer = writer.take();
         let writer =
             writer.ok_or_else(|| StoreFault("this checkpoint was already written".into()))?;
-        writer.write(&self.layer, &self.meta)
+        self.rewrite
+            .write_checkpoint(&*writer, &self.layer, &self.meta)
     }
 }
 
@@ -109,6 +112,7 @@ impl State {
             layer,
             meta,
             writer: Mutex::new(Some(self.table.store.writer())),
+            rewrite: self.rewrite.clone(),
             _evicted: evicted,
         })
     }
@@ -143,7 +147,39 @@ impl State {
     /// # Errors
     /// The store cannot be read; the node must stop.
     pub fn end_checkpoint(&mut self) -> Result<Vec<Arc<Layer>>, StoreFault> {
+        self.rewrite.switch(&mut self.table.store);
         self.table.settle()
+    }
+
+    /// Returns the handle through which this state's store is rewritten.
+    pub fn store_rewrite(&self) -> StoreRewrite {
+        self.rewrite.clone()
+    }
+
+    /// Switches reads to an installed rewrite of the store. If a checkpoint is in progress, its end
+    /// does that instead.
+    pub fn switch_store(&mut self) {
+        if self.table.frozen.is_none() {
+            self.rewrite.switch(&mut self.table.store);
+        }
+    }
+
+    /// Returns an image of whatever was last written to the store.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn latest_image(&self) -> Result<Box<dyn StoreImage>, StoreFault> {
+        self.table.store.image()
+    }
+
+    /// Returns the format of the store's file, or `None` before its first checkpoint.
+    pub fn store_format(&self) -> Option<StoreFormat> {
+        self.table.store.format()
+    }
+
+    /// Estimates the store's disk usage after a rewrite, if its format allows that.
+    pub fn store_live_bytes(&self) -> Option<u64> {
+        self.table.store.live_bytes()
     }
 
     /// Returns a read-only image of the last checkpoint, or `None` if there is no checkpoint yet.
@@ -151,7 +187,7 @@ impl State {
     /// # Errors
     /// The store cannot be read; the node must stop.
     pub fn image(&self) -> Result<Option<CheckpointImage>, StoreFault> {
-        let image = self.table.store.image()?;
+        let image = self.latest_image()?;
         let saved = image.checkpoint_meta()?;
         Ok(saved.map(|saved| (image, saved.attachment, saved.core.applied)))
     }
@@ -173,6 +209,7 @@ impl State {
     /// Makes checkpoints fail on a full disk instead of waiting for free space.
     pub fn stop_waiting_for_space(&self) {
         self.table.store.stop_waiting_for_space();
+        self.rewrite.stop_waiting_for_space();
     }
 
     /// Returns the number of changed records that the next checkpoint must write. Adds one if that

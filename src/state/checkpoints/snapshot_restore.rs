@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
 
-use crate::model::{Key, Row, Schedule, Seq, decode, decode_first};
+use crate::model::{Key, Row, Schedule, decode, decode_first};
 use crate::state::apply::State;
 use crate::state::checkpoints::snapshot_encoder::{
     ARCHIVE, END, HEADER, MAGIC, MAGIC_WITH_MEMOS, MARKS, RECORDS, SCHEDULES, SnapshotError,
     SnapshotTotals, checksum, corrupt,
 };
 use crate::state::records::CompletionMark;
-use crate::state::records::changes_between_checkpoints::{Layer, TaskDelta};
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::records::schedule_hash::{is_intact, schedule_hash};
 use crate::state::records::state_hash::StateHash;
@@ -190,14 +190,7 @@ impl SnapshotRestorer {
         self.hash.add(record.hash);
         let row = self.counts.entry(record.task.key.app.clone()).or_default();
         row[record.task.stage as usize] += 1;
-        self.layer.index_task(&record.task);
-        let seq: Seq = record.task.seq;
-        let cell = TaskDelta {
-            old_index: None,
-            record: Some(Box::new(record)),
-            rows,
-        };
-        self.layer.deltas.insert(seq, cell);
+        self.layer.import_task(record, rows);
         Ok(())
     }
 
@@ -224,12 +217,7 @@ impl SnapshotRestorer {
             return Err(corrupt("an archived task does not match its hash"));
         }
         self.received.archived += 1;
-        let cell = TaskDelta {
-            rows,
-            ..TaskDelta::default()
-        };
-        self.layer.deltas.insert(archived.position().1, cell);
-        self.layer.add_archived(archived);
+        self.layer.import_archived((archived, rows));
         Ok(())
     }
 

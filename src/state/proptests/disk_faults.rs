@@ -10,7 +10,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
-use super::super::{LabelHash, RedbStore, Store as _};
+use super::super::{LabelHash, RedbStore, Store as _, StoreFormat};
 use super::generators::ScriptStep;
 use super::script_to_log;
 use super::{State, StateHash, empty, steps};
@@ -88,9 +88,10 @@ fn apply_entry(state: &mut State, log: &[Vec<u8>], index: usize) -> Result<(), S
     Ok(())
 }
 
-fn open(disk: &SimDisk) -> Result<State, String> {
+fn open(disk: &SimDisk, format: StoreFormat) -> Result<State, String> {
     let store = RedbStore::with_backend(disk.clone()).map_err(|e| e.to_string())?;
-    let opened = State::open(Box::new(store)).map_err(|e| e.to_string())?;
+    let opened =
+        State::open(Box::new(store.with_first_format(format))).map_err(|e| e.to_string())?;
     Ok(opened.0)
 }
 
@@ -145,7 +146,7 @@ impl CutStats {
 /// Runs `cuts` rounds of power loss and recovery over one log. The error describes any lost or
 /// corrupt data.
 fn run_power_cuts(
-    reference: &ReferenceLog,
+    (reference, format): (&ReferenceLog, StoreFormat),
     seed: u64,
     cuts: u64,
     skip_fsync: bool,
@@ -155,15 +156,15 @@ fn run_power_cuts(
     let mut disk = SimDisk::new();
     // A real store file is complete before it is renamed into place, so never cut power during
     // creation.
-    open(&disk)?;
+    open(&disk, format)?;
     for cut in 0..cuts {
         let with_context = |message: String| format!("seed {seed}, cut {cut}: {message}");
-        let mut state = open(&disk).map_err(with_context)?;
+        let mut state = open(&disk, format).map_err(with_context)?;
         if state.applied() == reference.last() {
             drop(state);
             disk = SimDisk::new();
-            open(&disk)?;
-            state = open(&disk)?;
+            open(&disk, format)?;
+            state = open(&disk, format)?;
         }
         if skip_fsync {
             disk.ignore_syncs();
@@ -175,13 +176,13 @@ fn run_power_cuts(
         if rng.below(4) == 0 {
             // Cut the power again during recovery.
             after.power_off_after(rng.below(12));
-            let opening = open(&after);
+            let opening = open(&after, format);
             stats.while_opening += u64::from(opening.is_err());
             let again = after.after_power_loss(rng.next_u64());
             drop(opening);
             after = again;
         }
-        let found = open(&after).map_err(with_context)?;
+        let found = open(&after, format).map_err(with_context)?;
         let applied = found.applied();
         if !allowed.contains(&applied) {
             return Err(with_context(format!(
@@ -196,8 +197,7 @@ fn run_power_cuts(
     Ok(())
 }
 
-#[test]
-fn checkpoints_are_atomic_and_durable_under_power_cuts() {
+fn checkpoints_are_atomic_and_durable_under_power_cuts(format: StoreFormat) {
     let runner = Mutex::new(TestRunner::deterministic());
     let total = Mutex::new(CutStats::default());
     let chains = test_config::power_cuts(CUTS).div_ceil(CUTS_PER_LOG);
@@ -207,7 +207,7 @@ fn checkpoints_are_atomic_and_durable_under_power_cuts() {
             ReferenceLog::of(script.unwrap().current()),
             CutStats::default(),
         );
-        run_power_cuts(&reference, seed, CUTS_PER_LOG, false, &mut stats)?;
+        run_power_cuts((&reference, format), seed, CUTS_PER_LOG, false, &mut stats)?;
         total.lock().unwrap().add(&stats);
         Ok(())
     };
@@ -228,8 +228,7 @@ fn checkpoints_are_atomic_and_durable_under_power_cuts() {
 
 /// Cuts the power at each disk operation in turn, during a second checkpoint and the following
 /// reopen.
-#[test]
-fn power_cut_at_every_step_leaves_intact_checkpoint() {
+fn power_cut_at_every_step_leaves_intact_checkpoint(format: StoreFormat) {
     let mut runner = TestRunner::deterministic();
     let logs = (0..8).map(|_| ReferenceLog::new(&mut runner));
     let reference = logs.max_by_key(|reference| reference.log.len()).unwrap();
@@ -238,7 +237,7 @@ fn power_cut_at_every_step_leaves_intact_checkpoint() {
         let mut steps = 0;
         loop {
             let disk = SimDisk::new();
-            let mut state = open(&disk).unwrap();
+            let mut state = open(&disk, format).unwrap();
             let mut to = |index: u64| {
                 for index in state.applied() + 1..=index {
                     apply_entry(&mut state, &reference.log, index as usize).unwrap();
@@ -250,8 +249,8 @@ fn power_cut_at_every_step_leaves_intact_checkpoint() {
             disk.power_off_after(steps);
             let written = to(second);
             drop(state);
-            let opened = open(&disk).is_ok();
-            let found = open(&disk.after_power_loss(seed * 1_000 + steps)).unwrap();
+            let opened = open(&disk, format).is_ok();
+            let found = open(&disk.after_power_loss(seed * 1_000 + steps), format).unwrap();
             let applied = found.applied();
             match written {
                 Ok(_) => assert_eq!(applied, second, "step {steps}"),
@@ -268,12 +267,19 @@ fn power_cut_at_every_step_leaves_intact_checkpoint() {
     }
 }
 
-#[test]
-fn detects_data_loss_when_fsync_is_noop() {
+fn detects_data_loss_when_fsync_is_noop(format: StoreFormat) {
     let mut runner = TestRunner::deterministic();
     let reference = ReferenceLog::new(&mut runner);
     let lost = |seed: &u64| {
-        let run = || run_power_cuts(&reference, *seed, 8, true, &mut CutStats::default());
+        let run = || {
+            run_power_cuts(
+                (&reference, format),
+                *seed,
+                8,
+                true,
+                &mut CutStats::default(),
+            )
+        };
         // Severe corruption makes redb panic, which also counts as detected loss.
         !matches!(catch_unwind(AssertUnwindSafe(run)), Ok(Ok(())))
     };
@@ -281,15 +287,14 @@ fn detects_data_loss_when_fsync_is_noop() {
     assert!(losses > 12, "only {losses} of 16 runs detected data loss");
 }
 
-#[test]
-fn full_disk_fails_checkpoint_and_keeps_previous() {
+fn full_disk_fails_checkpoint_and_keeps_previous(format: StoreFormat) {
     let mut runner = TestRunner::deterministic();
     let reference = ReferenceLog::new(&mut runner);
     let (first, second) = (reference.last() / 3, reference.last() * 2 / 3);
     let mut rejected = 0;
     for free_pages in 0..40_u64 {
         let disk = SimDisk::new();
-        let mut state = open(&disk).unwrap();
+        let mut state = open(&disk, format).unwrap();
         let checkpoint = |state: &mut State, to: u64| {
             for index in state.applied() + 1..=to {
                 apply_entry(state, &reference.log, index as usize).unwrap();
@@ -302,7 +307,7 @@ fn full_disk_fails_checkpoint_and_keeps_previous() {
         let result = checkpoint(&mut state, second);
         drop(state);
         disk.heal();
-        let found = open(&disk).unwrap();
+        let found = open(&disk, format).unwrap();
         let expected = match &result {
             Ok(_) => second,
             Err(e) => {
@@ -313,10 +318,10 @@ fn full_disk_fails_checkpoint_and_keeps_previous() {
         };
         assert_eq!(found.applied(), expected, "{free_pages}");
         reference.check(found, true).unwrap();
-        let mut again = open(&disk).unwrap();
+        let mut again = open(&disk, format).unwrap();
         checkpoint(&mut again, reference.last()).unwrap();
         drop(again);
-        assert_eq!(open(&disk).unwrap().applied(), reference.last());
+        assert_eq!(open(&disk, format).unwrap().applied(), reference.last());
     }
     assert!((2..40).contains(&rejected), "{rejected} checkpoints failed");
 }
@@ -361,14 +366,13 @@ fn query_all(store: &RedbStore) -> Vec<Option<String>> {
     results
 }
 
-#[test]
-fn flipped_bit_is_harmless_or_detected() {
+fn flipped_bit_is_harmless_or_detected(format: StoreFormat) {
     let mut runner = TestRunner::deterministic();
     // Generate a few random logs and use the longest, so that the store has more data to corrupt.
     let logs = (0..8).map(|_| ReferenceLog::new(&mut runner));
     let reference = logs.max_by_key(|reference| reference.log.len()).unwrap();
     let disk = SimDisk::new();
-    let mut state = open(&disk).unwrap();
+    let mut state = open(&disk, format).unwrap();
     // Write only one checkpoint, so that few pages are obsolete and a flipped bit is likely to hit
     // live data.
     for index in 1..=reference.log.len() {
@@ -419,3 +423,27 @@ fn flipped_bit_is_harmless_or_detected() {
     println!("300 flips: {rejected} rejected on read, {verified} found only by verification");
     assert!(rejected > 60, "only {rejected} flips hit anything");
 }
+
+/// Defines the tests above for one format.
+macro_rules! tests_for {
+    ($module:ident, $format:expr, [$($test:ident),*]) => {
+        mod $module {
+            $(#[test]
+            fn $test() {
+                super::$test($format);
+            })*
+        }
+    };
+    ($module:ident, $format:expr) => {
+        tests_for!($module, $format, [
+            checkpoints_are_atomic_and_durable_under_power_cuts,
+            power_cut_at_every_step_leaves_intact_checkpoint,
+            detects_data_loss_when_fsync_is_noop,
+            full_disk_fails_checkpoint_and_keeps_previous,
+            flipped_bit_is_harmless_or_detected
+        ]);
+    };
+}
+
+tests_for!(format_2, super::StoreFormat::BTrees);
+tests_for!(format_3, super::StoreFormat::SortedRuns);

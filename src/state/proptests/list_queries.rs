@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 use crate::model::*;
-use crate::state::{MemoryStore, TaskFilter, tests};
+use crate::state::{MemoryStore, StoreFormat, TaskFilter, tests};
 use model_checker::{ModelChecker, StoreBackend};
 
 const HOUR: u64 = 3_600_000;
@@ -160,8 +160,8 @@ fn run(backend: StoreBackend, steps: &[Step]) -> BTreeMap<&'static str, u32> {
     checker.coverage
 }
 
-fn disk() -> StoreBackend {
-    StoreBackend::Disk(tempfile::tempdir().unwrap())
+fn disk(format: StoreFormat) -> StoreBackend {
+    StoreBackend::Disk(tempfile::tempdir().unwrap(), format)
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -182,7 +182,9 @@ proptest! {
 
     #[test]
     fn queries_match_model_with_disk_store(steps in steps()) {
-        run(disk(), &steps);
+        for format in StoreFormat::ALL {
+            run(disk(format), &steps);
+        }
     }
 }
 

@@ -9,9 +9,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
+use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
 use crate::state::records::label_index::{LabelHash, labels};
-use crate::state::records::purged_task_history::ArchivedTask;
+use crate::state::records::purged_task_history::{ArchiveEntry, ArchivedTask};
 use crate::state::records::task_record::Record;
 use crate::state::records::{CompletionMark, RetentionClass};
 
@@ -47,6 +48,31 @@ pub struct TaskDelta {
     /// History events added since the previous checkpoint, oldest first. Empty if the task was
     /// purged and its history is not being archived.
     pub rows: Vec<Row>,
+    /// Whether the spec of a stored task was replaced, so that it must be written again.
+    pub spec_changed: bool,
+}
+
+impl TaskDelta {
+    /// Returns the history rows to store (`Some`) or evict (`None`), by ascending row number.
+    /// `record` is this delta's record. A full history keeps row 0 and the newest rows.
+    pub(crate) fn history_changes(
+        &self,
+        record: &Record,
+    ) -> impl Iterator<Item = (u32, Option<&Row>)> {
+        let last_evicted = |written: u32| written.saturating_sub(HISTORY_ROWS_MAX as u32);
+        let first_new = record.rows.saturating_sub(self.rows.len() as u32);
+        let evicted_now = last_evicted(record.rows);
+        // A task from a snapshot is new to the store but may have lost rows already. Its first row
+        // is still row 0.
+        let is_stored = self.old_index.is_some();
+        let stored = if is_stored { first_new } else { 0 };
+        let evicted = last_evicted(stored) + 1..stored.min(evicted_now + 1);
+        let added = (first_new..).zip(&self.rows).filter_map(move |(n, row)| {
+            let n = if !is_stored && n == first_new { 0 } else { n };
+            (n == 0 || n > evicted_now).then_some((n, Some(row)))
+        });
+        evicted.map(|n| (n, None)).chain(added)
+    }
 }
 
 /// The task keys that were added or removed between two checkpoints. Their hashes are also kept in
@@ -58,7 +84,7 @@ pub struct KeyChanges {
 }
 
 impl KeyChanges {
-    fn insert(&mut self, key: Key, seq: Option<Seq>) {
+    pub(crate) fn insert(&mut self, key: Key, seq: Option<Seq>) {
         self.hashes.insert(key.hash());
         self.by_key.insert(key, seq);
     }
@@ -169,6 +195,28 @@ impl Layer {
             .get(&seq)
             .and_then(|delta| delta.record.as_ref());
         record.is_some_and(|record| record.task.stage.is_final())
+    }
+
+    /// Adds a task with its whole history, for a store that does not have it yet.
+    pub(crate) fn import_task(&mut self, record: Record, rows: Vec<Row>) {
+        self.index_task(&record.task);
+        let seq = record.task.seq;
+        let delta = TaskDelta {
+            record: Some(Box::new(record)),
+            rows,
+            ..TaskDelta::default()
+        };
+        self.deltas.insert(seq, delta);
+    }
+
+    /// Adds an archived task with its whole history, for a store that does not have it yet.
+    pub(crate) fn import_archived(&mut self, (archived, rows): ArchiveEntry) {
+        let delta = TaskDelta {
+            rows,
+            ..TaskDelta::default()
+        };
+        self.deltas.insert(archived.position().1, delta);
+        self.add_archived(archived);
     }
 
     /// Adds a purged task to the archive.

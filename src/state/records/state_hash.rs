@@ -22,6 +22,11 @@ impl StateHash {
         StateHash(u128::from_le_bytes(half))
     }
 
+    /// Returns a short form that suffices to detect accidental damage.
+    pub(crate) fn fingerprint(self) -> [u8; 4] {
+        (self.0 as u32).to_le_bytes()
+    }
+
     pub fn add(&mut self, other: StateHash) {
         self.0 = self.0.wrapping_add(other.0);
     }

@@ -5,6 +5,7 @@
 
 mod memory;
 mod redb;
+mod rewrite;
 
 use bincode::de::{Decoder, read::Reader as _};
 use bincode::enc::Encoder;
@@ -13,7 +14,7 @@ use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{Key, Row, Schedule, Seq, Time};
+use crate::model::{Key, Level, Row, Schedule, Seq, Time};
 use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
@@ -23,6 +24,28 @@ use crate::state::records::{CompletionMark, CoreState, Memos, RetentionClass};
 
 pub use self::redb::{RedbStore, StoreScrub, VerifyReport, verify_store};
 pub use memory::MemoryStore;
+pub use rewrite::{RewriteProgress, StoreRewrite};
+
+/// The layout of a store file. The discriminant is its format number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StoreFormat {
+    /// One redb B-tree per table. Includes format 1.
+    BTrees = 2,
+    /// One LSM tree per table.
+    SortedRuns = 3,
+}
+
+impl StoreFormat {
+    pub const ALL: [StoreFormat; 2] = [StoreFormat::BTrees, StoreFormat::SortedRuns];
+
+    /// Returns the newest format that every version which supports `level` can open.
+    pub fn at_level(level: Level) -> StoreFormat {
+        match level >= Level::SCALE {
+            true => StoreFormat::SortedRuns,
+            false => StoreFormat::BTrees,
+        }
+    }
+}
 
 /// The metadata that is saved with every checkpoint.
 #[derive(Clone, Debug)]
@@ -155,6 +178,14 @@ pub trait Store: Send {
     /// Returns the disk usage of the store's file in bytes.
     fn disk_usage(&self) -> u64 {
         0
+    }
+    /// Estimates the disk usage of a fresh copy of the store, if that is known without reading it.
+    fn live_bytes(&self) -> Option<u64> {
+        None
+    }
+    /// Returns the format of the store's file, or `None` if no checkpoint has been written to one.
+    fn format(&self) -> Option<StoreFormat> {
+        None
     }
     /// Makes checkpoints fail on a full disk instead of waiting for free space.
     fn stop_waiting_for_space(&self) {}

@@ -242,6 +242,7 @@ impl Table {
                 old_index: None,
                 record: Some(Box::new(record)),
                 rows: vec![row],
+                spec_changed: false,
             },
         );
     }
@@ -264,6 +265,7 @@ impl Table {
             f(&mut record.task);
             if !Arc::ptr_eq(&spec, &record.task.spec) {
                 record.spec_hash = xxhash_rust::xxh3::xxh3_64(&record.task.spec);
+                delta.spec_changed = true;
                 self.dirty.relabel(&spec, &record.task);
             }
             record.task.index = entry.index;
@@ -325,6 +327,7 @@ impl Table {
                 old_index: delta.old_index,
                 record: None,
                 rows,
+                spec_changed: false,
             },
         );
     }
@@ -357,6 +360,7 @@ impl Table {
             old_index: Some(IndexEntry::of(&record.task)),
             record: Some(record),
             rows: Vec::new(),
+            spec_changed: false,
         })
     }
 

@@ -1,7 +1,7 @@
 //! Tests that the history of a purged task stays readable for its own retention period.
 
 use super::*;
-use crate::state::{RedbStore, TaskHistory, archive_cutoff};
+use crate::state::{RedbStore, StoreFormat, TaskHistory, archive_cutoff};
 
 /// Builds an event that purges the tasks that finished by the time `finished`, and deletes the
 /// archived history of those that finished by the time `history`.
@@ -103,10 +103,16 @@ fn reused_id_lists_all_tasks_newest_first() {
 
 #[test]
 fn history_merges_rows_from_all_layers() {
+    StoreFormat::ALL
+        .into_iter()
+        .for_each(merge_rows_from_all_layers);
+}
+
+fn merge_rows_from_all_layers(format: StoreFormat) {
     let dir = tempfile::tempdir().unwrap();
     let store = RedbStore::open(&dir.path().join("state.redb")).unwrap();
     let mut fx = Fixture {
-        state: State::new(Box::new(store)),
+        state: State::new(Box::new(store.with_first_format(format))),
         ..Fixture::new()
     };
     fx.apply(assign_all(OWNER, 1));

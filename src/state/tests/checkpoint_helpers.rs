@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::model::Task;
-use crate::state::{Layer, MemoryStore, SnapshotEncoder, State, Store, TaskDelta};
+use crate::state::{Layer, MemoryStore, SnapshotEncoder, State, Store};
 
 impl State {
     /// Returns a snapshot of the current state, including changes since the last checkpoint,
@@ -19,21 +19,10 @@ impl State {
             ..Layer::default()
         };
         for (record, rows) in self.table.all() {
-            layer.index_task(&record.task);
-            let delta = TaskDelta {
-                old_index: None,
-                record: Some(Box::new(record.clone())),
-                rows,
-            };
-            layer.deltas.insert(record.task.seq, delta);
+            layer.import_task(record.clone(), rows);
         }
-        for (archived, rows) in self.all_archived() {
-            let delta = TaskDelta {
-                rows,
-                ..TaskDelta::default()
-            };
-            layer.deltas.insert(archived.position().1, delta);
-            layer.add_archived(archived);
+        for entry in self.all_archived() {
+            layer.import_archived(entry);
         }
         store
             .writer()

@@ -1,7 +1,9 @@
 //! Tests for size limits and extreme inputs: the state machine must handle any batch.
 
 use super::*;
+use crate::log::sim_disk::SimDisk;
 use crate::state::task_table::timer_queue::TimerQueue;
+use crate::state::{RedbStore, StoreFormat};
 
 #[test]
 fn truncated_history_keeps_first_and_newest_rows() {
@@ -16,6 +18,31 @@ fn truncated_history_keeps_first_and_newest_rows() {
     assert_eq!(kept[0].kind, RowKind::Submitted);
     assert_eq!(kept.last().unwrap().kind, RowKind::Cancelled);
     assert_eq!(kept[kept.len() - 2].until, Time(10_000 + rows - 1));
+}
+
+#[test]
+fn truncated_history_survives_checkpoints_and_a_snapshot() {
+    for format in StoreFormat::ALL {
+        let disk = || {
+            let store = RedbStore::with_backend(SimDisk::new()).unwrap();
+            Box::new(store.with_first_format(format))
+        };
+        let (mut in_memory, mut on_disk) = (Fixture::new(), Fixture::new());
+        on_disk.state = State::new(disk());
+        in_memory.submit_at("a", 9_000);
+        on_disk.submit_at("a", 9_000);
+        for count in [510, 1, 1, 7, 600, 1] {
+            for fx in [&mut in_memory, &mut on_disk] {
+                let changes = (0..count).map(|n| change_due("a", 10_000 + 2 * n + count).into());
+                fx.apply_batch(changes.collect());
+            }
+            on_disk.state.checkpoint_now(Vec::new()).unwrap();
+            assert_eq!(on_disk.rows("a"), in_memory.rows("a"), "{format:?}");
+            let snapshot = on_disk.state.snapshot_now(b"");
+            on_disk.state = State::restore(&mut &snapshot[..], disk()).unwrap().0;
+            assert_eq!(on_disk.rows("a"), in_memory.rows("a"), "{format:?}");
+        }
+    }
 }
 
 #[test]

@@ -78,6 +78,9 @@ fn opens_and_resumes_data_of_released_version() {
     let client = &mut cluster.client(1);
     let found = differences(&before, &read_snapshot(client));
     assert!(found.is_empty(), "{}", found.join("\n"));
+    crate::store_rewrite::wait_migrated(&cluster.nodes[0]);
+    let found = differences(&before, &read_snapshot(client));
+    assert!(found.is_empty(), "after migration: {}", found.join("\n"));
     assert_resubmit_is_idempotent(client);
     assert_work_resumes(client, &receiver);
 

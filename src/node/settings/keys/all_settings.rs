@@ -113,7 +113,7 @@ pub const KEYS: &[Key] = &[
         "interval between scrubs, which check log and store for corruption; the first runs at \
          startup; `0s`: only on request"),
     key("scrub.bytes_per_second", Number, "",
-        "scrub read rate; unlimited for the store while the disk is nearly full"),
+        "scrub read rate; unlimited for a store that has not been migrated while the disk is nearly full"),
     key("disk.refuse_below", Text, "",
         "free space below which submits, but not outcomes and cancels, are rejected: `512MiB` \
          (at most a tenth of the file system) or `5%`; `0`: off"),

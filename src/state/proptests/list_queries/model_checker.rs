@@ -8,7 +8,7 @@ use super::{Step, key, spec};
 use crate::model::*;
 use crate::state::proptests::pseudo_random;
 use crate::state::{
-    Checkpoint, MemoryStore, RedbStore, State, Store, TaskFilter, tests, verify_store,
+    Checkpoint, MemoryStore, RedbStore, State, Store, StoreFormat, TaskFilter, tests, verify_store,
 };
 
 /// The model's view of a task.
@@ -42,21 +42,25 @@ impl ModelTask {
 /// The store behind the state under test.
 pub(super) enum StoreBackend {
     Memory(MemoryStore),
-    Disk(tempfile::TempDir),
+    Disk(tempfile::TempDir, StoreFormat),
 }
 
 impl StoreBackend {
     fn store(&self) -> Box<dyn Store> {
         match self {
             StoreBackend::Memory(store) => Box::new(store.clone()),
-            StoreBackend::Disk(_) => Box::new(RedbStore::open(&self.path()).unwrap()),
+            StoreBackend::Disk(_, format) => Box::new(
+                RedbStore::open(&self.path())
+                    .unwrap()
+                    .with_first_format(*format),
+            ),
         }
     }
 
     fn path(&self) -> PathBuf {
         match self {
             StoreBackend::Memory(_) => PathBuf::new(),
-            StoreBackend::Disk(dir) => dir.path().join("state.redb"),
+            StoreBackend::Disk(dir, _) => dir.path().join("state.redb"),
         }
     }
 }
@@ -329,7 +333,7 @@ impl ModelChecker {
     pub(super) fn restart(&mut self) {
         self.in_flight = None;
         self.state = None;
-        if let StoreBackend::Disk(_) = self.backend {
+        if let StoreBackend::Disk(..) = self.backend {
             let checked = verify_store(&self.backend.path()).unwrap();
             assert_eq!(checked.findings, [""; 0]);
         }

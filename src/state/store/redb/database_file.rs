@@ -1,37 +1,17 @@
 //! Creates, opens and checks the store's file.
-//!
-//! redb may panic on a corrupt page instead of returning an error, so every read catches panics and
-//! reports them as corruption.
 
 use redb::Database;
 use std::path::Path;
 
-use super::table_schema::*;
+use super::errors::{RECOVERY_HINT, catch_corruption, fault};
+use super::format2::create_tables;
 use crate::log::{
-    BlockChecker, ChecksummedFile, GuardedDatabase, catch_engine_panic, remove_if_exists,
-    rename_durably,
+    BlockChecker, ChecksummedFile, GuardedDatabase, remove_if_exists, rename_durably,
 };
 use crate::state::store::{StoreFault, StoreResult};
 
 /// Size of redb's page cache. Due tasks are prefetched, so a larger cache would barely help.
 const CACHE_BYTES: usize = 64 << 20;
-
-pub(super) const READING: &str = "reading the store";
-
-pub(super) fn read_error(e: impl std::fmt::Display) -> StoreFault {
-    fault(READING, e)
-}
-
-/// Runs a redb operation and converts a panic into a store fault.
-pub(super) fn catch_corruption<T>(
-    context: &str,
-    work: impl FnOnce() -> StoreResult<T>,
-) -> StoreResult<T> {
-    catch_engine_panic(work).unwrap_or_else(|reason| {
-        let reason = format!("the file is corrupt ({reason}); {RECOVERY_HINT}");
-        Err(fault(context, reason))
-    })
-}
 
 /// Converts an open error into a store fault, adding recovery advice if the file is corrupt.
 fn open_error(context: &str, e: redb::DatabaseError) -> StoreFault {
@@ -85,22 +65,4 @@ pub(super) fn create(path: &Path) -> StoreResult<()> {
     create_tables(&db).map_err(|e| failed(&e))?;
     drop(db);
     rename_durably(&temp, path).map_err(|e| failed(&e))
-}
-
-pub(super) fn create_tables(db: &Database) -> Result<(), redb::Error> {
-    let txn = db.begin_write()?;
-    txn.open_table(TASKS)?;
-    txn.open_table(IDS)?;
-    txn.open_table(LABELS)?;
-    txn.open_table(WAITING)?;
-    txn.open_table(OPEN)?;
-    txn.open_table(FINISHED)?;
-    txn.open_table(HISTORY)?;
-    txn.open_table(MARKS)?;
-    txn.open_table(MARKS_BY_TIME)?;
-    txn.open_table(SCHEDULES)?;
-    txn.open_table(ARCHIVE)?;
-    txn.open_table(ARCHIVE_IDS)?;
-    txn.open_table(META)?;
-    Ok(txn.commit()?)
 }

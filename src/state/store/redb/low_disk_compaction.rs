@@ -4,20 +4,18 @@
 //! sparse regions, which a nearly full disk cannot back. Compaction blocks the state machine, so it
 //! is done only when the store has few rows.
 
-use redb::{CompactionError, Database, ReadableTableMetadata, backends::InMemoryBackend};
+use redb::{CompactionError, Database, backends::InMemoryBackend};
 use std::sync::Arc;
 
 use super::RedbStore;
-use super::database_file::{create_tables, read_error};
-use super::read_transaction::ReadView;
-use crate::log::{BlockChecker, GuardedDatabase};
+use super::database::{StoreDatabase, View};
+use super::errors::read_error;
+use super::format2::create_tables;
+use crate::log::GuardedDatabase;
 use crate::state::store::StoreResult;
 
 /// Smaller files are never compacted.
 const MIN_FILE_BYTES: u64 = 8 << 20;
-/// A store with more rows than this is not compacted. Compacting this many blocks the state machine
-/// for a few tens of milliseconds.
-const ROWS_MAX: u64 = 10_000;
 /// Compact only if at most 1/N of the file is in use.
 const MAX_USED_DIVISOR: u64 = 4;
 /// Compact only if at most 1/N of the disk is free.
@@ -28,38 +26,32 @@ const MIN_FREE_BYTES: u64 = 2 << 20;
 impl RedbStore {
     /// Compacts the file if that is worthwhile and there is no other reader.
     pub(super) fn compact_if_needed(&mut self) -> StoreResult<()> {
-        let worthwhile = match &self.blocks {
-            Some(blocks) => should_compact(&self.db, blocks)?,
-            None => false,
-        };
-        if !worthwhile || Arc::strong_count(&self.db) > 1 {
+        if Arc::strong_count(&self.database) > 1 || !should_compact(&self.database)? {
             return Ok(());
         }
         // Close the store's read transaction by swapping in an empty view, because an open one
         // would block compaction. The caller opens a new one.
         self.view = empty_view()?;
-        match Arc::get_mut(&mut self.db) {
-            Some(db) => compact(db),
+        match Arc::get_mut(&mut self.database) {
+            Some(database) => compact(&mut database.db),
             None => Ok(()),
         }
     }
 }
 
 /// Returns whether the disk is nearly full and the file is nearly empty.
-pub(super) fn should_compact(db: &Database, blocks: &BlockChecker) -> StoreResult<bool> {
+pub(super) fn should_compact(database: &StoreDatabase) -> StoreResult<bool> {
+    let Some(blocks) = &database.blocks else {
+        return Ok(false);
+    };
     let allocated = blocks.allocated_bytes();
     // Do not compact if the free space cannot be determined.
     let (free, total) = blocks.disk_space().unwrap_or((u64::MAX, 0));
     if allocated < MIN_FILE_BYTES || free > total / LOW_SPACE_DIVISOR || free < MIN_FREE_BYTES {
         return Ok(false);
     }
-    let view = ReadView::new(db)?;
-    let rows = [view.tasks.len(), view.history.len(), view.archive.len()];
-    let rows: u64 = rows
-        .into_iter()
-        .sum::<Result<u64, _>>()
-        .map_err(read_error)?;
-    Ok(rows <= ROWS_MAX && view.bytes_used()? <= allocated / MAX_USED_DIVISOR)
+    let view = database.view()?;
+    Ok(view.is_nearly_empty()? && view.bytes_used()? <= allocated / MAX_USED_DIVISOR)
 }
 
 pub(super) fn compact(db: &mut GuardedDatabase) -> StoreResult<()> {
@@ -72,9 +64,9 @@ pub(super) fn compact(db: &mut GuardedDatabase) -> StoreResult<()> {
 }
 
 /// Returns a view of an empty in-memory store.
-fn empty_view() -> StoreResult<ReadView> {
+fn empty_view() -> StoreResult<View> {
     let db = Database::builder().create_with_backend(InMemoryBackend::new());
     let db = db.map_err(read_error)?;
     create_tables(&db).map_err(read_error)?;
-    ReadView::new(&db)
+    StoreDatabase::new(GuardedDatabase::new(db), None).view()
 }

@@ -1,40 +1,42 @@
-//! The on-disk store, backed by a redb file.
+//! The on-disk store, backed by a redb file in one of two formats ([`StoreFormat`]).
+//!
+//! A new file has the empty tables of format 2, which older versions can open. Its first checkpoint
+//! chooses the format by the cluster's feature level.
 //!
 //! One read transaction stays open between checkpoints, so look-ups need no setup. It is renewed
 //! after each checkpoint, because an open transaction prevents old pages from being reused.
 
-use redb::{Database, ReadableTable, ReadableTableMetadata, StorageBackend};
+use redb::{Database, StorageBackend};
 use std::fs;
-use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-mod bloom;
-mod bulk_insert;
-mod checkpoint_writer;
+mod database;
 mod database_file;
+mod errors;
+mod format2;
+mod format3;
 mod integrity_checks;
 mod low_disk_compaction;
+mod lsm;
 mod offline_verify;
 mod pinned_checkpoint_view;
-mod read_transaction;
+mod row_encoding;
 mod scrub;
-mod table_schema;
+mod tables;
+#[cfg(test)]
+mod test_fixture;
 
-use self::bloom::BloomFilter;
-use self::checkpoint_writer::RedbWriter;
-use self::database_file::{
-    READING, builder, catch_corruption, check_pages, create, create_tables, open_database,
-    read_error,
-};
+use self::database::{StoreDatabase, View};
+use self::database_file::{builder, check_pages, create, open_database};
+use self::errors::{READING, catch_corruption, fault, read_error};
+use self::format2::KeyFilter;
 use self::low_disk_compaction::{compact, should_compact};
 use self::pinned_checkpoint_view::RedbImage;
-use self::read_transaction::ReadView;
-use self::table_schema::*;
-use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult};
+use super::{CheckpointMeta, CheckpointWriter, Store, StoreFormat, StoreImage, StoreResult};
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
 use crate::state::records::task_record::Record;
@@ -50,21 +52,19 @@ pub use self::scrub::StoreScrub;
 /// scrub.
 const CHECK_ON_OPEN_MAX_BYTES: u64 = 256 << 20;
 
-/// A store in a redb database, with a Bloom filter over its keys.
+/// A store in a redb database.
 pub struct RedbStore {
-    db: Arc<GuardedDatabase>,
-    /// Verifies the block checksums of the underlying file. `None` on a simulated disk.
-    blocks: Option<BlockChecker>,
-    view: ReadView,
-    bloom: Arc<BloomFilter>,
-    /// Whether the Bloom filter contains every key in the file.
-    bloom_ready: Arc<AtomicBool>,
-    stop: Arc<AtomicBool>,
+    view: View,
+    /// Only in format 2; format 3 stores its filters in the file.
+    key_filter: Option<KeyFilter>,
+    database: Arc<StoreDatabase>,
+    /// Overrides the format that the feature level would choose for the first checkpoint.
+    first_format: Option<StoreFormat>,
 }
 
 impl Drop for RedbStore {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.key_filter.iter().for_each(KeyFilter::stop_filling);
         self.stop_waiting_for_space();
     }
 }
@@ -91,17 +91,22 @@ impl RedbStore {
     pub fn with_backend(backend: impl StorageBackend) -> StoreResult<RedbStore> {
         let context = "opening the store";
         let failed = |e: &dyn std::fmt::Display| fault(context, e);
-        let new = backend.len().map_err(|e| failed(&e))? == 0;
         let length = backend.len().map_err(|e| failed(&e))?;
         let db = catch_corruption(context, || {
             let db = builder().create_with_backend(backend);
             let db = db.map_err(|e| failed(&e))?;
-            if new {
-                create_tables(&db).map_err(|e| failed(&e))?;
+            if length == 0 {
+                format2::create_tables(&db).map_err(|e| failed(&e))?;
             }
             Ok(db)
         })?;
         RedbStore::from_database(db, None, length)
+    }
+
+    /// Makes an empty store use `format` regardless of the feature level. For tests and benchmarks.
+    pub fn with_first_format(mut self, format: StoreFormat) -> RedbStore {
+        self.first_format = Some(format);
+        self
     }
 
     fn from_database(
@@ -109,91 +114,71 @@ impl RedbStore {
         blocks: Option<BlockChecker>,
         length: u64,
     ) -> StoreResult<RedbStore> {
-        let mut db = GuardedDatabase::new(db);
-        if length <= CHECK_ON_OPEN_MAX_BYTES
-            && let Err(e) = check_pages(&mut db)
-        {
-            // Do not close the database, because closing would write to the corrupt file.
-            db.leak();
-            return Err(e);
-        }
-        if let Some(blocks) = &blocks
-            && catch_corruption(READING, || should_compact(&db, blocks)).unwrap_or(false)
-        {
-            catch_corruption("compacting the store", || compact(&mut db))?;
-        }
-        let db = Arc::new(db);
-        let view = match catch_corruption(READING, || ReadView::new(&db)) {
+        let mut database = StoreDatabase::new(GuardedDatabase::new(db), blocks);
+        let view = match first_view(&mut database, length) {
             Ok(view) => view,
             Err(e) => {
-                if let Some(db) = Arc::into_inner(db) {
-                    db.leak();
-                }
+                // Do not close the database, because closing would write to the corrupt file.
+                database.db.leak();
                 return Err(e);
             }
         };
-        let ids = view.ids.len().map_err(read_error)? + view.marks.len().map_err(read_error)?;
-        let store = RedbStore {
-            db,
-            blocks,
+        let mut store = RedbStore {
             view,
-            bloom: Arc::new(BloomFilter::for_ids(ids)),
-            bloom_ready: Arc::new(AtomicBool::new(ids == 0)),
-            stop: Arc::default(),
+            key_filter: None,
+            database: Arc::new(database),
+            first_format: None,
         };
-        if ids > 0 {
-            store.fill_bloom()?;
-        }
+        catch_corruption(READING, || store.update_key_filter())?;
         Ok(store)
     }
 
-    /// Fills the Bloom filter in the background. Until that finishes, every look-up goes to the
-    /// table.
-    fn fill_bloom(&self) -> StoreResult<()> {
-        let (view, bloom) = (ReadView::new(&self.db)?, self.bloom.clone());
-        let (ready, stop) = (self.bloom_ready.clone(), self.stop.clone());
-        let fill = move || -> StoreResult<()> {
-            for row in view.ids.iter().map_err(read_error)? {
-                if stop.load(Ordering::Relaxed) {
-                    return Ok(());
+    fn update_key_filter(&mut self) -> StoreResult<()> {
+        match &self.view {
+            View::SortedRuns(_) => self.key_filter = None,
+            View::BTrees(_) if self.key_filter.as_ref().is_none_or(KeyFilter::is_full) => {
+                // Simulations are single-threaded, and their stores are small.
+                let in_background = self.database.blocks.is_some();
+                if let View::BTrees(view) = self.database.view()? {
+                    self.key_filter = Some(KeyFilter::fill(view, in_background)?);
                 }
-                bloom.add(&decode_key(row.map_err(read_error)?.0.value())?);
             }
-            for row in view.marks.iter().map_err(read_error)? {
-                bloom.add(&decode_key(row.map_err(read_error)?.0.value())?);
-            }
-            ready.store(true, Ordering::Release);
-            Ok(())
-        };
-        let fill = move || {
-            if let Err(e) = catch_corruption(READING, fill) {
-                // Only log the error. Without the Bloom filter, look-ups read the table directly,
-                // and report any read error to their caller.
-                tracing::warn!("cannot fill the Bloom filter: {e}");
-            }
-        };
-        if self.blocks.is_none() {
-            // In a simulation, fill the filter on this thread: simulations are single-threaded, and
-            // their stores are small.
-            fill();
-            return Ok(());
+            View::BTrees(_) => {}
         }
-        let thread = std::thread::Builder::new().name("store-filter".into());
-        thread
-            .spawn(fill)
-            .map(drop)
-            .map_err(|e| fault("starting a thread", e))
+        Ok(())
     }
 
     fn is_definitely_absent(&self, key: &Key) -> bool {
-        self.bloom_ready.load(Ordering::Acquire) && !self.bloom.may_contain(key)
+        let filter = self.key_filter.as_ref();
+        filter.is_some_and(|filter| filter.is_definitely_absent(key))
     }
 }
 
-/// Returns the start of a range scan that resumes after `key`: the encoded key plus a zero byte.
-/// For `None`, the scan starts at the beginning.
-fn bytes_after(key: Option<&Key>) -> Vec<u8> {
-    key.map_or_else(Vec::new, |key| [&*encode_key(key), b"\0"].concat())
+/// Checks and compacts a newly opened file of `length` bytes, and opens a view.
+fn first_view(database: &mut StoreDatabase, length: u64) -> StoreResult<View> {
+    if length <= CHECK_ON_OPEN_MAX_BYTES {
+        check_pages(&mut database.db)?;
+    }
+    if catch_corruption(READING, || should_compact(database)).unwrap_or(false) {
+        catch_corruption("compacting the store", || compact(&mut database.db))?;
+    }
+    database.view()
+}
+
+/// Writes checkpoints concurrently with readers.
+struct RedbWriter {
+    database: Arc<StoreDatabase>,
+    key_filter: Option<KeyFilter>,
+    first_format: Option<StoreFormat>,
+}
+
+impl CheckpointWriter for RedbWriter {
+    fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()> {
+        let by_level = StoreFormat::at_level(meta.core.level);
+        let format = self.first_format.unwrap_or(by_level);
+        self.database
+            .write(layer, meta, format, self.key_filter.as_ref())
+    }
 }
 
 impl Store for RedbStore {
@@ -206,25 +191,14 @@ impl Store for RedbStore {
     }
 
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
-        catch_corruption(READING, || {
-            if self.is_definitely_absent(key) {
-                return Ok(None);
-            }
-            let row = self.view.ids.get(&*encode_key(key)).map_err(read_error)?;
-            Ok(row.map(|row| Seq(row.value())))
-        })
+        match self.is_definitely_absent(key) {
+            true => Ok(None),
+            false => catch_corruption(READING, || self.view.seq(key)),
+        }
     }
 
     fn keys_after(&self, after: Option<&Key>, max: usize) -> StoreResult<Vec<(Key, Seq)>> {
-        catch_corruption(READING, || {
-            let from = bytes_after(after);
-            let rows = self.view.ids.range(&*from..).map_err(read_error)?.take(max);
-            rows.map(|row| {
-                let (key, seq) = row.map_err(read_error)?;
-                Ok((decode_key(key.value())?, Seq(seq.value())))
-            })
-            .collect()
-        })
+        catch_corruption(READING, || self.view.keys_after(after, max))
     }
 
     fn labelled_after(
@@ -233,20 +207,7 @@ impl Store for RedbStore {
         after: Option<&Key>,
         max: usize,
     ) -> StoreResult<Vec<(Key, Seq)>> {
-        catch_corruption(READING, || {
-            let from = bytes_after(after);
-            let rows = self.view.labels.range((label.0, &*from)..);
-            let mut labelled = Vec::new();
-            for row in rows.map_err(read_error)?.take(max) {
-                let (index_key, seq) = row.map_err(read_error)?;
-                let (of, key) = index_key.value();
-                if of != label.0 {
-                    break;
-                }
-                labelled.push((decode_key(key)?, Seq(seq.value())));
-            }
-            Ok(labelled)
-        })
+        catch_corruption(READING, || self.view.labelled_after(label, after, max))
     }
 
     fn waiting_after(
@@ -255,33 +216,11 @@ impl Store for RedbStore {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>> {
-        catch_corruption(READING, || {
-            let from = after.map_or(Bound::Unbounded, |(at, seq)| Bound::Excluded((at.0, seq.0)));
-            let end = (until, Seq(u64::MAX));
-            if after.is_some_and(|after| after >= end) {
-                return Ok(Vec::new());
-            }
-            let range = (from, Bound::Included((until.0, u64::MAX)));
-            let rows = self
-                .view
-                .waiting
-                .range(range)
-                .map_err(read_error)?
-                .take(max);
-            rows.map(|row| {
-                let (at, seq) = row.map_err(read_error)?.0.value();
-                Ok((Time(at), Seq(seq)))
-            })
-            .collect()
-        })
+        catch_corruption(READING, || self.view.waiting_after(after, until, max))
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {
-        catch_corruption(READING, || {
-            let rows = self.view.open.iter().map_err(read_error)?;
-            rows.map(|row| Ok(Seq(row.map_err(read_error)?.0.value())))
-                .collect()
-        })
+        catch_corruption(READING, || self.view.open_tasks())
     }
 
     fn finished(
@@ -291,24 +230,7 @@ impl Store for RedbStore {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>> {
-        catch_corruption(READING, || {
-            let from = after.map_or((0, 0), |(at, seq)| (at.0, seq.0.saturating_add(1)));
-            if from > (until.0, u64::MAX) {
-                return Ok(Vec::new());
-            }
-            let range = (class as u8, from.0, from.1)..=(class as u8, until.0, u64::MAX);
-            let rows = self
-                .view
-                .finished
-                .range(range)
-                .map_err(read_error)?
-                .take(max);
-            rows.map(|row| {
-                let (_, at, seq) = row.map_err(read_error)?.0.value();
-                Ok((Time(at), Seq(seq)))
-            })
-            .collect()
-        })
+        catch_corruption(READING, || self.view.finished(class, after, until, max))
     }
 
     fn finished_before(
@@ -317,111 +239,76 @@ impl Store for RedbStore {
         before: Option<(Time, Seq)>,
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>> {
-        catch_corruption(READING, || {
-            let class = class as u8;
-            let end = before.map_or((class + 1, 0, 0), |(at, seq)| (class, at.0, seq.0));
-            let rows = self.view.finished.range((class, 0, 0)..end);
-            let rows = rows.map_err(read_error)?.rev().take(max);
-            rows.map(|row| {
-                let (_, at, seq) = row.map_err(read_error)?.0.value();
-                Ok((Time(at), Seq(seq)))
-            })
-            .collect()
-        })
+        catch_corruption(READING, || self.view.finished_before(class, before, max))
     }
 
     fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>> {
-        catch_corruption(READING, || {
-            if self.is_definitely_absent(key) {
-                return Ok(None);
-            }
-            let row = self.view.marks.get(&*encode_key(key)).map_err(read_error)?;
-            row.map(|row| decode_checked("a mark", row.value()))
-                .transpose()
-        })
+        match self.is_definitely_absent(key) {
+            true => Ok(None),
+            false => catch_corruption(READING, || self.view.mark(key)),
+        }
     }
 
     fn schedules(&self) -> StoreResult<Vec<Schedule>> {
-        catch_corruption(READING, || self.view.all_schedules())
+        catch_corruption(READING, || self.view.schedules())
     }
 
     fn marks_until(&self, until: Time, max: usize) -> StoreResult<Vec<(Time, Key)>> {
-        catch_corruption(READING, || {
-            let end = until.0.saturating_add(1);
-            let rows = self
-                .view
-                .marks_by_time
-                .range(..(end, &b""[..]))
-                .map_err(read_error)?
-                .take(max);
-            rows.map(|row| {
-                let row = row.map_err(read_error)?.0;
-                let (at, key) = row.value();
-                Ok((Time(at), decode_key(key)?))
-            })
-            .collect()
-        })
+        catch_corruption(READING, || self.view.marks_until(until, max))
     }
 
     fn archived(&self, key: &Key, floor: Time, max: usize) -> StoreResult<Vec<ArchiveEntry>> {
-        catch_corruption(READING, || {
-            let key = encode_key(key);
-            let ids = self.view.archive_ids.range((&*key, 0)..=(&*key, u64::MAX));
-            let mut found = Vec::new();
-            for row in ids.map_err(read_error)?.rev() {
-                let (index_key, at) = row.map_err(read_error)?;
-                let (at, seq) = (Time(at.value()), Seq(index_key.value().1));
-                if at > floor && found.len() < max {
-                    found.push(self.view.archived_task(at, seq)?);
-                }
-            }
-            Ok(found)
-        })
+        catch_corruption(READING, || self.view.archived(key, floor, max))
     }
 
     fn first_archived_after(&self, after: Time) -> StoreResult<Option<Time>> {
-        catch_corruption(READING, || {
-            let mut first = self.view.archive_range(Some((after, Seq(u64::MAX))), 1)?;
-            Ok(first.next().transpose()?.map(|(at, ..)| at))
-        })
+        let after = Some((after, Seq(u64::MAX)));
+        let first = catch_corruption(READING, || self.view.archived_sizes_after(after, 1))?;
+        Ok(first.first().map(|(at, ..)| *at))
     }
 
     fn archive_size(&self) -> StoreResult<ArchiveSize> {
-        Ok(self.view.archive_size)
+        Ok(self.view.header().archive_size)
     }
 
     fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>> {
-        Ok(self.view.checkpoint_meta.get().cloned().flatten())
+        Ok(self.view.header().checkpoint.clone())
     }
 
     fn writer(&self) -> Box<dyn CheckpointWriter> {
         Box::new(RedbWriter {
-            db: self.db.clone(),
-            bloom: self.bloom.clone(),
+            database: self.database.clone(),
+            key_filter: self.key_filter.clone(),
+            first_format: self.first_format,
         })
     }
 
     fn image(&self) -> StoreResult<Box<dyn StoreImage>> {
-        let view = catch_corruption(READING, || ReadView::new(&self.db))?;
         Ok(Box::new(RedbImage {
-            view,
-            blocks: self.blocks.clone(),
-            _db: self.db.clone(),
+            view: self.database.view()?,
+            database: self.database.clone(),
         }))
     }
 
     fn scrub(&self) -> StoreResult<Option<StoreScrub>> {
-        StoreScrub::new(self.db.clone(), self.blocks.clone()).map(Some)
+        StoreScrub::new(self.database.clone()).map(Some)
     }
 
     fn disk_usage(&self) -> u64 {
-        self.blocks
-            .as_ref()
-            .map_or(0, BlockChecker::allocated_bytes)
+        self.database.allocated_bytes()
+    }
+
+    fn live_bytes(&self) -> Option<u64> {
+        self.view.live_bytes()
+    }
+
+    fn format(&self) -> Option<StoreFormat> {
+        let header = self.view.header();
+        header.checkpoint.as_ref().map(|_| header.format)
     }
 
     fn stop_waiting_for_space(&self) {
-        if let Some(blocks) = &self.blocks {
+        if let Some(blocks) = &self.database.blocks {
             blocks.stop_waiting_for_space();
         }
     }
@@ -429,13 +316,8 @@ impl Store for RedbStore {
     fn refresh(&mut self) -> StoreResult<()> {
         catch_corruption(READING, || {
             self.compact_if_needed()?;
-            self.view = ReadView::new(&self.db)?;
-            if self.bloom.is_full() && self.bloom_ready.swap(false, Ordering::AcqRel) {
-                let ids = self.view.ids.len().map_err(read_error)?;
-                self.bloom = Arc::new(BloomFilter::for_ids(ids));
-                self.fill_bloom()?;
-            }
-            Ok(())
+            self.view = self.database.view()?;
+            self.update_key_filter()
         })
     }
 }

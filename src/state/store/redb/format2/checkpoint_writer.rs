@@ -1,55 +1,22 @@
-//! Writes a checkpoint in one redb transaction, table by table and in key order.
+//! Writes a checkpoint, table by table and in key order.
 
-use redb::{Durability, ReadableTable, Table, WriteTransaction};
-use std::sync::Arc;
+use redb::{ReadableTable, Table, WriteTransaction};
 
-use super::bloom::BloomFilter;
+use super::super::row_encoding::*;
 use super::bulk_insert::insert_sorted;
-use super::database_file::catch_corruption;
 use super::read_transaction::decode_archived;
 use super::table_schema::*;
 use crate::bugs::{self, Bug};
-use crate::log::GuardedDatabase;
-use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Row, Seq, Time};
 use crate::state::records::CompletionMark;
 use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 use crate::state::records::purged_task_history::{ArchiveSize, removal_limit};
 use crate::state::records::task_record::{Record, truncate_history};
-use crate::state::store::{CheckpointMeta, CheckpointWriter, StoreFault, StoreResult};
-
-/// Writes checkpoints concurrently with readers.
-pub(super) struct RedbWriter {
-    pub(super) db: Arc<GuardedDatabase>,
-    pub(super) bloom: Arc<BloomFilter>,
-}
-
-impl CheckpointWriter for RedbWriter {
-    fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()> {
-        // Add the new task keys to the Bloom filter before writing them to the file, so that a
-        // concurrent reader gets at worst a false positive.
-        layer
-            .ids
-            .by_key()
-            .keys()
-            .chain(layer.marks.keys())
-            .for_each(|key| self.bloom.add(key));
-        let failed = |e: &dyn std::fmt::Display| fault("writing a checkpoint", e);
-        catch_corruption("writing a checkpoint", || {
-            let mut txn = self.db.begin_write().map_err(|e| failed(&e))?;
-            txn.set_durability(Durability::Immediate)
-                .map_err(|e| failed(&e))?;
-            // Quick repair avoids a scan of the whole file when opening after a crash.
-            txn.set_quick_repair(true);
-            write_all(&txn, layer, meta).map_err(|e| failed(&e))?;
-            txn.commit().map_err(|e| failed(&e))
-        })
-    }
-}
+use crate::state::store::{CheckpointMeta, StoreFault};
 
 type WriteResult = Result<(), redb::Error>;
 
-fn write_all(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> WriteResult {
+pub fn write(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> WriteResult {
     write_tasks(&mut txn.open_table(TASKS)?, layer)?;
     write_ids(&mut txn.open_table(IDS)?, layer)?;
     write_labels(&mut txn.open_table(LABELS)?, layer)?;
@@ -58,10 +25,7 @@ fn write_all(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> Wr
     write_archive(txn, &history, layer, meta.core.history_floor)?;
     write_history(&mut history, layer)?;
     write_marks(txn, layer)?;
-    write_schedules(&mut txn.open_table(SCHEDULES)?, layer)?;
-    txn.open_table(META)?
-        .insert(CHECKPOINT_META, &*encode_checked(meta))?;
-    Ok(())
+    write_schedules(&mut txn.open_table(SCHEDULES)?, layer)
 }
 
 /// Returns the changed tasks in `layer` that were not purged, by sequence number.
@@ -174,35 +138,25 @@ fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 
 fn write_history(table: &mut Table<(u64, u32), &[u8]>, layer: &Layer) -> WriteResult {
     for seq in purged_tasks(layer) {
-        remove_rows(table, seq, 0, u32::MAX)?;
-    }
-    let rows = live_tasks(layer).flat_map(|(seq, record, delta)| {
-        let first = record.rows - (delta.rows.len() as u32).min(record.rows);
-        (first..)
-            .zip(&delta.rows)
-            .map(move |(n, row)| ((seq, n), encode_checked(row)))
-    });
-    insert_sorted(table, rows, |place| *place, |row| &row[..])?;
-    for (seq, record, _) in live_tasks(layer) {
-        // Evict the task's oldest history events beyond the limit, but keep the very first.
-        let surplus = record.rows.saturating_sub(HISTORY_ROWS_MAX as u32);
-        if surplus > 0 {
-            remove_rows(table, seq, 1, surplus)?;
+        let mut keys = Vec::new();
+        for row in table.range((seq, 0)..=(seq, u32::MAX))? {
+            keys.push(row?.0.value());
+        }
+        for key in keys {
+            table.remove(key)?;
         }
     }
-    Ok(())
-}
-
-/// Removes a task's history rows `from..=to`.
-fn remove_rows(table: &mut Table<(u64, u32), &[u8]>, seq: u64, from: u32, to: u32) -> WriteResult {
-    let mut numbers = Vec::new();
-    for row in table.range((seq, from)..=(seq, to))? {
-        numbers.push(row?.0.value());
+    let changes = || {
+        live_tasks(layer).flat_map(|(seq, record, delta)| {
+            let changes = delta.history_changes(record);
+            changes.map(move |(number, row)| ((seq, number), row))
+        })
+    };
+    for (key, _) in changes().filter(|(_, row)| row.is_none()) {
+        table.remove(key)?;
     }
-    for number in numbers {
-        table.remove(number)?;
-    }
-    Ok(())
+    let rows = changes().filter_map(|(key, row)| Some((key, encode_checked(row?))));
+    insert_sorted(table, rows, |key| *key, |row| &row[..])
 }
 
 /// Converts a failed row checksum into a redb error.
@@ -288,9 +242,9 @@ fn write_marks(txn: &WriteTransaction, layer: &Layer) -> WriteResult {
     for (key, mark) in &layer.marks {
         let bytes = encode_key(key);
         let old = marks.remove(&*bytes)?.map(|old| old.value().to_vec());
-        if let Some(at) = old.and_then(|old| decode_checked::<CompletionMark>("a mark", &old).ok())
-        {
-            by_time.remove((at.at.0, &*bytes))?;
+        if let Some(old) = old {
+            let old: CompletionMark = decode_checked("a mark", &old).map_err(corruption_error)?;
+            by_time.remove((old.at.0, &*bytes))?;
         }
         if let Some(mark) = mark {
             let Time(at) = mark.at;

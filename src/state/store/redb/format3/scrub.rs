@@ -1,0 +1,224 @@
+//! Checks every tree against the others, without holding a read transaction between steps.
+//!
+//! Each record must have its index entries, and each index entry its record. Both rules hold in
+//! every checkpoint, so each step may read the newest one. The counts and the state hash describe a
+//! single checkpoint, and are compared only if none was written during the scrub.
+
+use super::super::integrity_checks::{IntegrityChecker, archived_subject, task_subject};
+use super::super::row_encoding::{decode_key, encode_key};
+use super::super::tables::Tables;
+use super::read_transaction::RunView;
+use super::schema::*;
+use crate::log::LogScrubStep;
+use crate::model::{Seq, Time};
+use crate::state::records::CompletionMark;
+use crate::state::records::changes_between_checkpoints::IndexEntry;
+use crate::state::records::label_index::labels;
+use crate::state::records::purged_task_history::ArchiveEntry;
+use crate::state::store::StoreResult;
+
+/// A look-up in another tree counts as reading this many bytes, to pace the scrub.
+const LOOKUP_BYTES: usize = 256;
+/// The look-ups for a task with one label: spec, history, id, label and stage.
+const LOOKUPS_PER_TASK: usize = 5;
+
+pub struct RunScrub {
+    /// The manifest's version when the scrub started.
+    version: u64,
+    /// The index in [`TreeId::ALL`] of the tree being checked, and the key to continue from.
+    tree: usize,
+    from: Vec<u8>,
+}
+
+impl RunScrub {
+    pub fn new(view: &RunView) -> RunScrub {
+        RunScrub {
+            version: view.manifest.version,
+            tree: 0,
+            from: Vec::new(),
+        }
+    }
+
+    pub fn position(&self) -> String {
+        match TreeId::ALL.get(self.tree) {
+            Some(TreeId::Headers) => {
+                format!("task {}", decode_seq(&self.from).map_or(0, |seq| seq.0))
+            }
+            Some(tree) => format!("table `{}`", tree.name()),
+            None => "counts and hash".to_owned(),
+        }
+    }
+
+    /// Checks about `bytes` more bytes in `view`.
+    pub(in super::super) fn step(
+        &mut self,
+        view: &RunView,
+        checker: &mut IntegrityChecker,
+        bytes: usize,
+    ) -> StoreResult<LogScrubStep> {
+        let Some(tree) = TreeId::ALL.get(self.tree).copied() else {
+            if view.manifest.version == self.version {
+                checker.check_totals(view.header());
+            }
+            return Ok(LogScrubStep {
+                bytes: 0,
+                done: true,
+            });
+        };
+        let lookups = match tree {
+            TreeId::Headers => LOOKUPS_PER_TASK,
+            _ => 1,
+        };
+        let (mut read, mut resume) = (0, None);
+        view.tree(tree).scan(&self.from, None, |key, value| {
+            if let Err(e) = (EntryCheck { view, checker }).check(tree, key, value) {
+                checker.add_finding(e.0);
+            }
+            read += key.len() + value.len() + lookups * LOOKUP_BYTES;
+            resume = (read >= bytes).then(|| after(Some(key)));
+            Ok(resume.is_none())
+        })?;
+        self.tree += usize::from(resume.is_none());
+        self.from = resume.unwrap_or_default();
+        Ok(LogScrubStep {
+            bytes: read as u64,
+            done: false,
+        })
+    }
+}
+
+struct EntryCheck<'a> {
+    view: &'a RunView,
+    checker: &'a mut IntegrityChecker,
+}
+
+impl EntryCheck<'_> {
+    fn check(&mut self, tree: TreeId, key: &[u8], value: &[u8]) -> StoreResult<()> {
+        match tree {
+            TreeId::Headers => self.check_task(decode_seq(key)?, value),
+            TreeId::Marks => self.check_mark(key, value),
+            TreeId::Schedules => {
+                self.checker.report.schedules += 1;
+                let id = String::from_utf8_lossy(key);
+                self.checker.check_schedule(&id, &decode_value(value)?);
+                Ok(())
+            }
+            TreeId::Archive => self.check_archived(key, value),
+            index => {
+                if let Some(subject) = self.orphan(index, key, value)? {
+                    let name = index.name();
+                    let finding = format!("`{name}` has an entry that does not match {subject}");
+                    self.checker.add_finding(finding);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Reports a finding unless `tree` maps `key` to `expected`.
+    fn require<T: bincode::Decode<()> + PartialEq>(
+        &mut self,
+        subject: impl Fn() -> String,
+        (tree, key): (TreeId, &[u8]),
+        expected: T,
+    ) -> StoreResult<()> {
+        if self.view.get(tree, key)? != Some(expected) {
+            let (subject, name) = (subject(), tree.name());
+            let finding = format!("{subject}: missing or wrong entry in `{name}`");
+            self.checker.add_finding(finding);
+        }
+        Ok(())
+    }
+
+    fn check_task(&mut self, seq: Seq, header: &[u8]) -> StoreResult<()> {
+        self.checker.report.tasks += 1;
+        let record = self.view.with_spec(seq, decode_value(header)?)?;
+        let rows = self.view.rows(seq)?;
+        self.checker
+            .check_record(self.view.header(), &record, &rows);
+        let (subject, key) = (|| task_subject(&record), encode_key(&record.task.key));
+        self.require(subject, (TreeId::Ids, &key), seq)?;
+        for label in labels(&record.task.spec) {
+            self.require(subject, (TreeId::Labels, &label_key(label, &key)), seq)?;
+        }
+        let (tree, position) = stage_position(IndexEntry::of(&record.task), seq);
+        let key = position_key(position);
+        self.require(subject, (tree, stage_key(tree, &key)), ())
+    }
+
+    fn check_mark(&mut self, key: &[u8], value: &[u8]) -> StoreResult<()> {
+        self.checker.report.marks += 1;
+        let (key, mark): (_, CompletionMark) = (decode_key(key)?, decode_value(value)?);
+        self.checker.check_mark(&key, &mark);
+        let by_time = mark_time_key(mark.at, &key);
+        self.require(
+            || format!("mark {key}"),
+            (TreeId::MarksByTime, &by_time),
+            (),
+        )
+    }
+
+    fn check_archived(&mut self, key: &[u8], value: &[u8]) -> StoreResult<()> {
+        self.checker.report.archived += 1;
+        let entry: ArchiveEntry = decode_value(value)?;
+        self.checker.check_archived(&entry, value.len());
+        let (subject, (at, seq)) = (|| archived_subject(&entry), decode_position(key)?);
+        if self.header(seq)?.is_some() {
+            let finding = format!("{}: also stored as a live task", subject());
+            self.checker.add_finding(finding);
+        }
+        let id = archive_id_key(&entry.0.task.key, seq);
+        self.require(subject, (TreeId::ArchiveIds, &id), at)
+    }
+
+    fn header(&self, seq: Seq) -> StoreResult<Option<Header>> {
+        self.view.get(TreeId::Headers, &seq_key(seq))
+    }
+
+    /// Returns the name of what an entry of `index` refers to, if that is missing or different.
+    fn orphan(&self, index: TreeId, key: &[u8], value: &[u8]) -> StoreResult<Option<String>> {
+        let (seq, matches) = match index {
+            TreeId::MarksByTime => {
+                let (at, key) = split_number(key)?;
+                let key = decode_key(key)?;
+                let matches = self.view.mark(&key)?.is_some_and(|mark| mark.at.0 == at);
+                return Ok((!matches).then(|| format!("mark {key}")));
+            }
+            TreeId::ArchiveIds => {
+                let (at, seq): (Time, Seq) = (decode_value(value)?, decode_last_seq(key)?);
+                let position = position_key((at, seq));
+                let entry: Option<ArchiveEntry> = self.view.get(TreeId::Archive, &position)?;
+                let matches = entry.is_some_and(|e| archive_id_key(&e.0.task.key, seq) == key);
+                return Ok((!matches).then(|| format!("archived task {}", seq.0)));
+            }
+            TreeId::Ids => {
+                let seq = decode_value(value)?;
+                let header = self.header(seq)?;
+                (seq, header.is_some_and(|h| encode_key(&h.task.key) == key))
+            }
+            TreeId::Labels => {
+                let seq = decode_value(value)?;
+                let matches = self.view.record(seq)?.is_some_and(|record| {
+                    let task_key = encode_key(&record.task.key);
+                    let mut labels = labels(&record.task.spec).into_iter();
+                    labels.any(|label| label_key(label, &task_key) == key)
+                });
+                (seq, matches)
+            }
+            TreeId::Waiting | TreeId::Open | TreeId::Finished | TreeId::Dead => {
+                let seq = decode_last_seq(key)?;
+                let matches = self.header(seq)?.is_some_and(|header| {
+                    let (tree, position) = stage_position(IndexEntry::of(&header.task), seq);
+                    tree == index && stage_key(tree, &position_key(position)) == key
+                });
+                (seq, matches)
+            }
+            // Specs and history rows, whose content is checked with their task.
+            _ => {
+                let seq = decode_seq(key)?;
+                (seq, self.header(seq)?.is_some())
+            }
+        };
+        Ok((!matches).then(|| format!("task {}", seq.0)))
+    }
+}

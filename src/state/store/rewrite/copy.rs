@@ -1,0 +1,94 @@
+//! The copying phase of a store rewrite: what to copy next, and which changes concern the part that
+//! is already copied.
+
+use std::sync::Arc;
+
+use super::{READ_BATCH, STEP_BYTES, STEP_ROWS};
+use crate::bugs::{self, Bug};
+use crate::model::{Seq, Time};
+use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::store::{StoreImage, StoreResult};
+
+/// How much of the store has been copied. Tasks precede the archive, because archiving a task
+/// reads its history from the same store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Copied {
+    Nothing,
+    /// All marks and schedules, and the tasks up to this sequence number.
+    Tasks(Option<Seq>),
+    /// All tasks too, and the archive up to this position.
+    Archive(Option<(Time, Seq)>),
+    All,
+}
+
+impl Copied {
+    /// Returns the next rows of `image`, and advances past them.
+    pub(super) fn advance(&mut self, image: &dyn StoreImage, floor: Time) -> StoreResult<Layer> {
+        let (mut layer, mut bytes) = (Layer::default(), 0);
+        while layer.deltas.len() < STEP_ROWS && bytes < STEP_BYTES {
+            *self = match *self {
+                Copied::Nothing => {
+                    let marks = image.marks()?.into_iter();
+                    layer.marks = marks.map(|(key, mark)| (key, Some(mark))).collect();
+                    let schedules = image.schedules()?.into_iter();
+                    let schedules = schedules.map(|s| (s.id.clone(), Some(Arc::new(s))));
+                    layer.schedules = schedules.collect();
+                    Copied::Tasks(None)
+                }
+                Copied::Tasks(after) => {
+                    let mut next = Copied::Archive(None);
+                    for (record, rows) in image.records_after(after, READ_BATCH)? {
+                        next = Copied::Tasks(Some(record.task.seq));
+                        bytes += record.task.spec.len();
+                        layer.import_task(record, rows);
+                    }
+                    next
+                }
+                Copied::Archive(after) => {
+                    let mut next = Copied::All;
+                    for entry in image.unexpired_archived_after(floor, after, READ_BATCH)? {
+                        next = Copied::Archive(Some(entry.0.position()));
+                        layer.import_archived(entry);
+                    }
+                    next
+                }
+                Copied::All => break,
+            };
+        }
+        Ok(layer)
+    }
+
+    /// Returns the changes in `layer` that affect copied rows. Later steps pick up the others.
+    pub(super) fn part_of(self, layer: &Layer) -> Layer {
+        let (last_task, last_archived) = match self {
+            Copied::Nothing => return Layer::default(),
+            Copied::Tasks(last) => (last, None),
+            Copied::Archive(last) => (Some(Seq(u64::MAX)), last),
+            Copied::All => (Some(Seq(u64::MAX)), Some((Time(u64::MAX), Seq(u64::MAX)))),
+        };
+        let is_copied = |seq: &Seq| Some(*seq) <= last_task;
+        let deltas = layer.deltas.iter().take_while(|(seq, _)| is_copied(seq));
+        // An index entry of a task that is not copied yet becomes a deletion, because it may
+        // replace the entry of a purged task with the same key.
+        let labels = layer.labels.iter();
+        let labels = labels.map(|(key, seq)| (key.clone(), seq.filter(is_copied)));
+        let mut part = Layer {
+            deltas: deltas.map(|(seq, delta)| (*seq, delta.clone())).collect(),
+            labels: labels.collect(),
+            marks: layer.marks.clone(),
+            schedules: layer.schedules.clone(),
+            ..Layer::default()
+        };
+        if !bugs::on(Bug::RewriteMissesIds) {
+            for (key, seq) in layer.ids.by_key() {
+                part.ids.insert(key.clone(), seq.filter(is_copied));
+            }
+        }
+        for (position, archived) in &layer.archived {
+            if Some(*position) <= last_archived {
+                part.add_archived(archived.clone());
+            }
+        }
+        part
+    }
+}

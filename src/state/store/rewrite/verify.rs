@@ -1,0 +1,62 @@
+//! Reads a rewritten store back, before the original is given up.
+
+use super::{READ_BATCH, STEP_BYTES, STEP_ROWS};
+use crate::model::Seq;
+use crate::state::records::schedule_hash::schedule_hash;
+use crate::state::records::state_hash::StateHash;
+use crate::state::store::{StoreFault, StoreImage, StoreResult};
+
+/// Recomputes the state hash of one checkpoint, which covers every task with its spec and history,
+/// and every mark and schedule.
+pub(super) struct Verification {
+    image: Box<dyn StoreImage>,
+    after: Option<Seq>,
+    sum: StateHash,
+}
+
+impl Verification {
+    pub(super) fn new(image: Box<dyn StoreImage>) -> Verification {
+        Verification {
+            image,
+            after: None,
+            sum: StateHash::ZERO,
+        }
+    }
+
+    /// Checks the next tasks and returns their number. Returns 0 once the hash has matched.
+    pub(super) fn step(&mut self) -> StoreResult<usize> {
+        let (mut tasks, mut bytes) = (0, 0);
+        while tasks < STEP_ROWS && bytes < STEP_BYTES {
+            let batch = self.image.records_after(self.after, READ_BATCH)?;
+            if batch.is_empty() {
+                break;
+            }
+            for (record, rows) in batch {
+                if !record.is_intact(&rows) {
+                    let key = record.task.key;
+                    return Err(StoreFault(format!("task {key} does not match its hash")));
+                }
+                self.sum.add(record.hash);
+                self.after = Some(record.task.seq);
+                (tasks, bytes) = (tasks + 1, bytes + record.task.spec.len());
+            }
+        }
+        if tasks == 0 {
+            self.finish()?;
+        }
+        Ok(tasks)
+    }
+
+    fn finish(&mut self) -> StoreResult<()> {
+        for (key, mark) in self.image.marks()? {
+            self.sum.add(mark.content_hash(&key));
+        }
+        for schedule in self.image.schedules()? {
+            self.sum.add(schedule_hash(&schedule));
+        }
+        match self.image.checkpoint_meta()?.map(|meta| meta.hash) == Some(self.sum) {
+            true => Ok(()),
+            false => Err(StoreFault("the copy does not match the state hash".into())),
+        }
+    }
+}
