@@ -1,5 +1,5 @@
-//! Benchmark adapter for etcd, with one key per task. Only submits are measured, because etcd
-//! cannot run due tasks and has no time index other than key order.
+//! Benchmark adapter for etcd, with one key per task and one per index entry. Only submits are
+//! measured, because etcd cannot run due tasks.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -19,8 +19,6 @@ use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{
     Client, Product, ProductInfo, TaskBatch, launch, parse_version, retry_until_ready,
 };
-use crate::request_template::payload;
-use crate::support::now_ms;
 use crate::support::ports::free_port;
 
 /// Protobuf tags of the length-delimited fields in etcd's messages.
@@ -49,14 +47,8 @@ pub async fn start(replicated: bool) -> Result<Option<impl Product>> {
     };
     for number in 0..etcd.members.len() {
         retry_until_ready(async || {
-            let mut client = etcd.connect(number).await?;
-            let due_ms = now_ms();
-            let tasks = TaskBatch {
-                first: 0,
-                count: 1,
-                due_ms,
-            };
-            client.submit(tasks).await
+            let put = encode_field(field::KEY, b"ready");
+            etcd.client(number).await?.call("Put", put).await
         })
         .await?;
     }
@@ -77,7 +69,8 @@ fn members(count: usize) -> Vec<Server> {
         Server::new(port, dir, move |dir| {
             let mut command = Command::new("etcd");
             command
-                .args(["--name", &n.to_string(), "--max-txn-ops", "500"])
+                .args(["--name", &n.to_string(), "--max-txn-ops", "1500"])
+                .args(["--quota-backend-bytes", "8589934592"])
                 .args(["--listen-client-urls", &url(port)])
                 .args(["--advertise-client-urls", &url(port)])
                 .args(["--listen-peer-urls", &peer])
@@ -91,32 +84,30 @@ fn members(count: usize) -> Vec<Server> {
     peers.iter().enumerate().map(member).collect()
 }
 
+impl Etcd {
+    async fn client(&self, number: usize) -> Result<EtcdClient> {
+        let port = self.members[number % self.members.len()].port;
+        let stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await?;
+        stream.set_nodelay(true)?;
+        let (sender, connection) = h2::client::handshake(stream).await?;
+        // The connection task ends when the sender is dropped. Its errors also fail the request.
+        tokio::spawn(connection.map(drop));
+        let base = format!("http://127.0.0.1:{port}/etcdserverpb.KV");
+        Ok(EtcdClient { sender, base })
+    }
+}
+
 impl Product for Etcd {
     fn info(&self) -> ProductInfo {
         ProductInfo {
             version: self.version.clone(),
-            settings: "`Put` over gRPC; batches are a transaction, with `--max-txn-ops 500`",
+            settings: "one transaction over gRPC, with a key for the task and for each index; \
+                       `--max-txn-ops 1500`, an 8 GiB quota",
         }
     }
 
     fn connect(&self, number: usize) -> BoxFuture<'_, Result<Box<dyn Client>>> {
-        let port = self.members[number % self.members.len()].port;
-        async move {
-            let stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await?;
-            stream.set_nodelay(true)?;
-            let (sender, connection) = h2::client::handshake(stream).await?;
-            // The connection task ends when the sender is dropped. Its errors also fail the
-            // request.
-            tokio::spawn(connection.map(drop));
-            let base = format!("http://127.0.0.1:{port}/etcdserverpb.KV");
-            let payload = payload();
-            Ok(Box::new(EtcdClient {
-                sender,
-                base,
-                payload,
-            }) as Box<dyn Client>)
-        }
-        .boxed()
+        async move { Ok(Box::new(self.client(number).await?) as Box<dyn Client>) }.boxed()
     }
 
     fn spawn_workers(&self, _: &Arc<Executions>, _: &mut JoinSet<Result<()>>) -> bool {
@@ -127,27 +118,28 @@ impl Product for Etcd {
 struct EtcdClient {
     sender: SendRequest<Bytes>,
     base: String,
-    payload: String,
 }
 
 impl Client for EtcdClient {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
-        let put = |id: String| {
-            // Keys sort by due time, as a worker would need.
-            let key = format!("tasks/{}/{id}", tasks.due_ms);
-            [
-                encode_field(field::KEY, key.as_bytes()),
-                encode_field(field::VALUE, self.payload.as_bytes()),
-            ]
-            .concat()
+        let mut message = Vec::new();
+        let mut put = |key: String, value: &str| {
+            let mut put = encode_field(field::KEY, key.as_bytes());
+            put.extend(encode_field(field::VALUE, value.as_bytes()));
+            message.extend(encode_field(
+                field::SUCCESS,
+                &encode_field(field::PUT, &put),
+            ));
         };
-        let (method, message) = if tasks.count == 1 {
-            ("Put", tasks.ids().flat_map(put).collect())
-        } else {
-            let operation = |id| encode_field(field::SUCCESS, &encode_field(field::PUT, &put(id)));
-            ("Txn", tasks.ids().flat_map(operation).collect::<Vec<u8>>())
-        };
-        self.call(method, message).boxed()
+        for task in tasks.tasks() {
+            let id = task.id;
+            put(format!("tasks/{id}"), &task.payload);
+            put(format!("due/{}/{id}", task.due_ms), "");
+            if let Some(label) = task.label {
+                put(format!("labels/{label}/{id}"), "");
+            }
+        }
+        self.call("Txn", message).boxed()
     }
 }
 

@@ -1,10 +1,12 @@
-//! Benchmark adapter for horolog, using this build's binary with default settings. Tasks are HTTP
-//! deliveries, and count as run once the receiver has read them.
+//! Benchmark adapter for horolog, with default settings. Tasks are HTTP deliveries,
+//! and count as run once the receiver has read them.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Buf as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,7 +18,8 @@ use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
 use crate::request_template::{RequestSpec, RequestTemplate};
 use crate::support::cluster::Cluster;
-use crate::support::node_process::binary;
+use crate::support::node_process;
+use crate::workload::Workload;
 
 const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
@@ -28,15 +31,29 @@ struct Horolog {
     kind: RequestSpec,
 }
 
-pub async fn start(replicated: bool) -> Result<impl Product> {
+/// Starts nodes from `program`, or else from this build's binary.
+pub async fn start(
+    replicated: bool,
+    program: Option<PathBuf>,
+    workload: Workload,
+) -> Result<impl Product> {
     let receiver = Arc::new(TcpListener::bind("127.0.0.1:0").await?);
     let url = format!("http://{}/", receiver.local_addr()?);
-    let output = binary().arg("--version").output()?;
+    let program = program.unwrap_or_else(node_process::program);
+    let output = Command::new(&program).arg("--version").output();
+    let output = output.with_context(|| format!("cannot run {}", program.display()))?;
+    let start = move || {
+        let mut cluster = Cluster::new(if replicated { 3 } else { 1 });
+        for node in &mut cluster.nodes {
+            node.binary = Some(program.clone());
+        }
+        cluster.start()
+    };
     Ok(Horolog {
-        cluster: launch(move || Cluster::new(if replicated { 3 } else { 1 }).start()).await?,
+        cluster: launch(start).await?,
         version: parse_version(&String::from_utf8_lossy(&output.stdout))?,
         receiver,
-        kind: RequestSpec::new("peers", &url, None),
+        kind: RequestSpec::new(workload, "peers", &url, None),
     })
 }
 
@@ -90,11 +107,7 @@ struct HttpClient {
 
 impl Client for HttpClient {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
-        let TaskBatch {
-            first,
-            count,
-            due_ms,
-        } = tasks;
+        let TaskBatch { first, count, .. } = tasks;
         let template = match &mut self.template {
             Some((cached_count, template)) if *cached_count == count => template,
             other => {
@@ -107,7 +120,7 @@ impl Client for HttpClient {
                 &mut other.insert((count, kind.template())).1
             }
         };
-        let request = template.fill(first, |_| due_ms);
+        let request = template.fill(first, |number| tasks.due_ms(number));
         self.connection.out.extend_from_slice(request);
         async move {
             self.connection.send().await?;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::latency_histogram::{LatencyHistogram, Quantiles, new_histogram, record_duration};
-use crate::product_traits::Product;
+use crate::product_traits::{Due, Product};
 use crate::report::Measurement;
-use crate::request_template::parse_task_id;
-use crate::submit_load::{self, average_cores, cpu_time};
+use crate::submit_load::{self, TaskSource, average_cores, cpu_time};
 use crate::support::{now_ms, now_us};
+use crate::workload::parse_task_id;
 
 /// Tasks per second in [`measure_lateness`].
 pub const RATE: u64 = 1_000;
@@ -111,13 +111,13 @@ pub async fn measure_lateness(
     product: &dyn Product,
     executions: &Executions,
     duration: Duration,
-    next_task: &mut u64,
+    source: &mut TaskSource,
 ) -> Result<Measurement> {
     let tasks = RATE * duration.as_secs();
-    let first = reserve_numbers(next_task, tasks);
-    executions.expect(first, tasks);
+    let all = source.take(tasks, Due::At(now_ms()));
+    executions.expect(all.first, tasks);
     let (begin, cpu_before) = (Instant::now(), cpu_time());
-    submit_load::paced(product, RATE, tasks, DELAY, first).await?;
+    submit_load::paced(product, RATE, all, DELAY).await?;
     let late = executions.wait_for_all(tasks).await?;
     Ok(Measurement {
         tasks,
@@ -134,13 +134,13 @@ pub async fn measure_burst(
     executions: &Executions,
     tasks: u64,
     rate: f64,
-    next_task: &mut u64,
+    source: &mut TaskSource,
 ) -> Result<Measurement> {
-    let first = reserve_numbers(next_task, tasks);
-    executions.expect(first, tasks);
     let lead = Duration::from_secs_f64(2.0 * tasks as f64 / rate) + BURST_MARGIN;
     let due_ms = now_ms() + lead.as_millis() as u64;
-    submit_load::fill(product, tasks, due_ms, first).await?;
+    let all = source.take(tasks, Due::At(due_ms));
+    executions.expect(all.first, tasks);
+    submit_load::fill(product, all).await?;
     let left = due_ms.saturating_sub(now_ms());
     ensure!(left > 0, "{tasks} tasks were not submitted within {lead:?}");
     tokio::time::sleep(Duration::from_millis(left)).await;
@@ -152,9 +152,4 @@ pub async fn measure_burst(
         latency: Quantiles::of(&late),
         client: average_cores(cpu_before, begin),
     })
-}
-
-fn reserve_numbers(next_task: &mut u64, tasks: u64) -> u64 {
-    *next_task += tasks;
-    *next_task - tasks
 }

@@ -40,6 +40,9 @@ mod request_template;
 mod submit_load;
 #[path = "../../tests/support/mod.rs"]
 mod support;
+#[allow(dead_code, unused_imports)]
+#[path = "../../src/cli/bench/load_generator/workload.rs"]
+mod workload;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Parser;
@@ -49,13 +52,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use lateness_and_burst_drain::Executions;
 use product_traits::{ALL, Contender, ProductKind};
 use report::{Benchmark, Report};
+use submit_load::TaskSource;
+use workload::Workload;
 
 /// How much longer than planned a measurement may take before it fails.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(120);
+/// The prefill fails if a product stores fewer tasks per second than this.
+const PREFILL_RATE_MIN: u64 = 500;
 
 /// Benchmarks horolog and other products on the same workload, and prints a Markdown table.
 #[derive(Debug, Parser)]
@@ -69,6 +77,21 @@ struct Options {
     /// Measure only these products.
     #[arg(long, value_name = "PRODUCT", value_enum, value_delimiter = ',')]
     only: Vec<ProductKind>,
+    /// Measure only single servers (1), or only the replicated configurations (3).
+    #[arg(long, value_name = "N", value_parser = ["1", "3"])]
+    nodes: Option<String>,
+    /// Also measure horolog from this binary.
+    #[arg(long, value_name = "PROGRAM")]
+    compare: Option<PathBuf>,
+    /// The kind of tasks to submit.
+    #[arg(long, value_enum, default_value_t)]
+    workload: Workload,
+    /// Store this many pending tasks in each product before measuring it.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=1_000_000_000))]
+    prefill: u64,
+    /// Skip the measurements in which tasks run.
+    #[arg(long)]
+    submits_only: bool,
     /// Smoke test: one round, one second per measurement, and a smaller burst of due tasks.
     #[arg(long)]
     quick: bool,
@@ -81,6 +104,15 @@ struct Options {
 }
 
 impl Options {
+    fn selects(&self, entry: &Contender) -> bool {
+        let nodes = if entry.replicated { "3" } else { "1" };
+        let product = match entry.reference {
+            true => self.compare.is_some(),
+            false => self.only.is_empty() || self.only.contains(&entry.kind),
+        };
+        product && self.nodes.as_ref().is_none_or(|only| only == nodes)
+    }
+
     fn duration(&self) -> Duration {
         Duration::from_secs(self.seconds.unwrap_or(if self.quick { 1 } else { 5 }))
     }
@@ -124,9 +156,8 @@ async fn measure(options: &Options) -> Result<ExitCode> {
     }
     let path = options.out();
     let mut report = Report::new(options, &path)?;
-    let chosen = |entry: &&Contender| options.only.is_empty() || options.only.contains(&entry.kind);
     for round in 1..=options.rounds() {
-        for entry in ALL.iter().filter(chosen) {
+        for entry in ALL.iter().filter(|entry| options.selects(entry)) {
             if report.is_skipped(entry) {
                 continue;
             }
@@ -149,7 +180,7 @@ async fn measure_product(
     round: u32,
     report: &mut Report,
 ) -> Result<()> {
-    let Some(product) = product_traits::start(entry).await? else {
+    let Some(product) = product_traits::start(entry, options).await? else {
         report.record_missing(entry);
         return Ok(());
     };
@@ -157,14 +188,24 @@ async fn measure_product(
     let mut record = |work, measurement| report.record(round, entry, work, measurement);
     let product: &dyn product_traits::Product = &*product;
     let timeout = options.duration() + TIMEOUT_MARGIN;
-    let mut next_task = 0;
+    let mut source = TaskSource::new(options.workload);
+    if options.prefill > 0 {
+        let (begin, tasks) = (Instant::now(), source.backlog(options.prefill));
+        let timeout = TIMEOUT_MARGIN + Duration::from_secs(options.prefill / PREFILL_RATE_MIN);
+        with_timeout(timeout, submit_load::fill(product, tasks)).await?;
+        let (name, seconds) = (entry.name, begin.elapsed().as_secs_f64());
+        eprintln!(
+            "round {round}, {name}: stored {} tasks in {seconds:.0} s",
+            tasks.count
+        );
+    }
     let mut batch_rate = 0.0;
     for work in [
         Benchmark::Singles(64),
         Benchmark::Singles(256),
         Benchmark::Batches,
     ] {
-        let submits = submit_load::closed_loop(product, work, options.duration(), &mut next_task);
+        let submits = submit_load::closed_loop(product, work, options.duration(), &mut source);
         let measurement = with_timeout(timeout, submits).await?;
         batch_rate = measurement.per_second;
         record(work, measurement)?;
@@ -172,7 +213,7 @@ async fn measure_product(
 
     let executions = Arc::new(Executions::default());
     let mut workers = JoinSet::new();
-    if !product.spawn_workers(&executions, &mut workers) {
+    if options.submits_only || !product.spawn_workers(&executions, &mut workers) {
         return Ok(());
     }
     let due = async {
@@ -180,7 +221,7 @@ async fn measure_product(
             product,
             &executions,
             options.duration(),
-            &mut next_task,
+            &mut source,
         );
         record(Benchmark::Late, with_timeout(timeout, measurement).await?)?;
         let measurement = lateness_and_burst_drain::measure_burst(
@@ -188,7 +229,7 @@ async fn measure_product(
             &executions,
             options.burst_size(),
             batch_rate,
-            &mut next_task,
+            &mut source,
         );
         record(Benchmark::Herd, with_timeout(timeout, measurement).await?)
     };

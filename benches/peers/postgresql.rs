@@ -1,5 +1,5 @@
-//! Benchmark adapter for PostgreSQL: a table with an index on the due time, and workers that claim
-//! rows with `FOR UPDATE SKIP LOCKED`.
+//! Benchmark adapter for PostgreSQL: a table with indexes on the id, the due time and the label,
+//! and workers that claim rows with `FOR UPDATE SKIP LOCKED`.
 
 use anyhow::{Context as _, Result, bail};
 use bytes::{Buf as _, BytesMut};
@@ -16,14 +16,22 @@ use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
     parse_version, retry_until_ready,
 };
-use crate::request_template::payload;
 use crate::support::now_ms;
 
 const WORKERS: usize = 2;
 /// Wire protocol version 3.0.
 const PROTOCOL: i32 = 3 << 16;
-const TABLE: &str = "CREATE TABLE tasks (id text PRIMARY KEY, due bigint NOT NULL, payload text NOT NULL); \
-                     CREATE INDEX ON tasks (due)";
+/// Text is compared bytewise, as in horolog. Tasks without a label are not in the label index.
+const TABLE: &str = "CREATE TABLE tasks (id text COLLATE \"C\" PRIMARY KEY, due bigint NOT NULL, \
+                     label text COLLATE \"C\", payload text NOT NULL); \
+                     CREATE INDEX ON tasks (due); \
+                     CREATE INDEX ON tasks (label) WHERE label IS NOT NULL";
+/// The default buffers and WAL size are far too small for millions of rows with random keys.
+const SETTINGS: &[&str] = &[
+    "--max_connections=300",
+    "--shared_buffers=2GB",
+    "--max_wal_size=4GB",
+];
 
 struct Postgres {
     server: Server,
@@ -31,7 +39,7 @@ struct Postgres {
 }
 
 pub async fn start() -> Result<Option<impl Product>> {
-    let start = || external_servers::postgres_with(&["-c", "max_connections=300"]);
+    let start = || external_servers::postgres_with(SETTINGS);
     let Some(server) = launch(start).await? else {
         return Ok(None);
     };
@@ -45,7 +53,8 @@ impl Product for Postgres {
     fn info(&self) -> ProductInfo {
         ProductInfo {
             version: self.version.clone(),
-            settings: "`fsync` and `synchronous_commit` are `on`, `max_connections=300`; a prepared \
+            settings: "`fsync` and `synchronous_commit` are `on`, `max_connections=300`, \
+                       `shared_buffers=2GB`, `max_wal_size=4GB`; three B-tree indexes; a prepared \
                        `INSERT`, batches by `COPY`",
         }
     }
@@ -54,10 +63,9 @@ impl Product for Postgres {
         async {
             let mut session = Session::connect(self.server.port).await?;
             session
-                .prepare("INSERT INTO tasks VALUES ($1, $2, $3)")
+                .prepare("INSERT INTO tasks VALUES ($1, $2, NULLIF($3, ''), $4)")
                 .await?;
-            let payload = payload();
-            Ok(Box::new(PostgresClient { session, payload }) as Box<dyn Client>)
+            Ok(Box::new(PostgresClient { session }) as Box<dyn Client>)
         }
         .boxed()
     }
@@ -76,21 +84,25 @@ impl Product for Postgres {
 
 struct PostgresClient {
     session: Session,
-    payload: String,
 }
 
 impl Client for PostgresClient {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
-        let due = tasks.due_ms.to_string();
         if tasks.count == 1 {
-            let id = tasks.ids().next().unwrap_or_default();
-            self.session.execute(&[&id, &due, &self.payload]);
+            for task in tasks.tasks() {
+                let (due, label) = (task.due_ms.to_string(), task.label.unwrap_or_default());
+                self.session
+                    .execute(&[&task.id, &due, &label, &task.payload]);
+            }
         } else {
             self.session.message(b'Q', b"COPY tasks FROM STDIN\0");
-            for id in tasks.ids() {
-                let row = format!("{id}\t{due}\t{}\n", self.payload);
-                self.session.message(b'd', row.as_bytes());
+            let mut rows = Vec::new();
+            for task in tasks.tasks() {
+                let (id, due, payload) = (task.id, task.due_ms, task.payload);
+                let label = task.label.as_deref().unwrap_or("\\N");
+                let _ = writeln!(rows, "{id}\t{due}\t{label}\t{payload}"); // Writing to a `Vec` cannot fail.
             }
+            self.session.message(b'd', &rows);
             self.session.message(b'c', b"");
         }
         async { self.session.round_trip().await.map(drop) }.boxed()

@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::lateness_and_burst_drain::Executions;
-use crate::{etcd, horolog, postgresql, rabbitmq, redis, request_template};
+use crate::workload::Workload;
+use crate::{Options, etcd, horolog, postgresql, rabbitmq, redis};
 
 /// Time allowed for a server to become ready after it starts.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,6 +37,8 @@ pub struct Contender {
     pub name: &'static str,
     /// Whether a task is replicated to several servers before it is acknowledged.
     pub replicated: bool,
+    /// Whether this is the binary given with `--compare`.
+    pub reference: bool,
 }
 
 const fn entry(kind: ProductKind, name: &'static str, replicated: bool) -> Contender {
@@ -43,17 +46,27 @@ const fn entry(kind: ProductKind, name: &'static str, replicated: bool) -> Conte
         kind,
         name,
         replicated,
+        reference: false,
+    }
+}
+
+const fn reference(name: &'static str, replicated: bool) -> Contender {
+    Contender {
+        reference: true,
+        ..entry(ProductKind::Horolog, name, replicated)
     }
 }
 
 /// All configurations, in the order in which they are measured and listed.
-pub const ALL: [Contender; 8] = [
+pub const ALL: [Contender; 10] = [
     entry(ProductKind::Horolog, "horolog", false),
+    reference("reference horolog", false),
     entry(ProductKind::Redis, "Redis", false),
     entry(ProductKind::Postgresql, "PostgreSQL", false),
     entry(ProductKind::Rabbitmq, "RabbitMQ", false),
     entry(ProductKind::Etcd, "etcd", false),
     entry(ProductKind::Horolog, "horolog, three nodes", true),
+    reference("reference horolog, three nodes", true),
     entry(ProductKind::Redis, "Redis with a replica", true),
     entry(ProductKind::Etcd, "etcd, three nodes", true),
 ];
@@ -88,29 +101,65 @@ pub trait Client: Send {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>>;
 }
 
-/// `count` consecutively numbered tasks with the same due time.
+/// `count` consecutively numbered tasks.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskBatch {
+    pub workload: Workload,
     pub first: u64,
     pub count: usize,
+    pub due: Due,
+}
+
+/// The due times of a batch, in epoch milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub enum Due {
+    At(u64),
+    /// In the order that the workload prescribes, starting at this time.
+    Backlog(u64),
+}
+
+/// The fields that every product stores for a task.
+pub struct Task {
+    pub id: String,
     pub due_ms: u64,
+    pub label: Option<String>,
+    pub payload: String,
 }
 
 impl TaskBatch {
-    pub fn ids(self) -> impl Iterator<Item = String> {
-        let numbers = (self.first..).take(self.count);
-        numbers.map(move |number| request_template::task_id(number, self.due_ms))
+    pub fn due_ms(self, number: u64) -> u64 {
+        match self.due {
+            Due::At(ms) => ms,
+            Due::Backlog(from) => self.workload.backlog_due(number, from),
+        }
+    }
+
+    pub fn tasks(self) -> impl Iterator<Item = Task> {
+        (self.first..).take(self.count).map(move |number| {
+            let due_ms = self.due_ms(number);
+            Task {
+                id: self.workload.id(number, due_ms),
+                due_ms,
+                label: self.workload.label(number),
+                payload: self.workload.payload(number),
+            }
+        })
     }
 }
 
 /// Starts a product, or returns `None` if it is not installed.
-pub async fn start(entry: &Contender) -> Result<Option<Box<dyn Product>>> {
+pub async fn start(entry: &Contender, options: &Options) -> Result<Option<Box<dyn Product>>> {
     fn boxed(product: impl Product + 'static) -> Box<dyn Product> {
         Box::new(product)
     }
     let replicated = entry.replicated;
     Ok(match entry.kind {
-        ProductKind::Horolog => Some(boxed(horolog::start(replicated).await?)),
+        ProductKind::Horolog => {
+            let program = options.compare.clone().filter(|_| entry.reference);
+            Some(boxed(
+                horolog::start(replicated, program, options.workload).await?,
+            ))
+        }
         ProductKind::Redis => redis::start(replicated).await?.map(boxed),
         ProductKind::Postgresql => postgresql::start().await?.map(boxed),
         ProductKind::Rabbitmq => rabbitmq::start().await?.map(boxed),

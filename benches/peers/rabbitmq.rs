@@ -1,5 +1,6 @@
 //! Benchmark adapter for RabbitMQ. Delayed tasks wait in a queue until their TTL expires, and are
-//! then dead-lettered to the queue that the worker consumes.
+//! then dead-lettered to the queue that the worker consumes. RabbitMQ has no indexes, so a task's
+//! id and label are only part of its message.
 
 use anyhow::{Result, bail, ensure};
 use bytes::{Buf as _, BytesMut};
@@ -18,7 +19,6 @@ use crate::lateness_and_burst_drain::Executions;
 use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, launch, parse_version,
 };
-use crate::request_template::payload;
 use crate::support::now_ms;
 use crate::support::ports::free_port;
 
@@ -170,7 +170,6 @@ impl Product for Rabbit {
             confirm.await?;
             let publisher = Publisher {
                 channel,
-                payload: payload(),
                 published: 0,
             };
             Ok(Box::new(publisher) as Box<dyn Client>)
@@ -190,20 +189,20 @@ impl Product for Rabbit {
 
 struct Publisher {
     channel: Channel,
-    payload: String,
     /// Number of messages published so far, which matches the server's delivery tags.
     published: u64,
 }
 
 impl Client for Publisher {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
-        let left = tasks.due_ms.saturating_sub(now_ms());
-        let queue = if left < SOON_MS { SOON } else { LATER };
-        let mut publish = vec![0; 3];
-        put_short_string(&mut publish, queue);
-        publish.push(1); // The mandatory flag: return the message if the queue does not exist.
-        for id in tasks.ids() {
-            let text = format!("{id} {}", self.payload);
+        let now = now_ms();
+        for task in tasks.tasks() {
+            let left = task.due_ms.saturating_sub(now);
+            let mut publish = vec![0; 3];
+            put_short_string(&mut publish, if left < SOON_MS { SOON } else { LATER });
+            publish.push(1); // The mandatory flag: return the message if the queue does not exist.
+            let label = task.label.unwrap_or_default();
+            let text = format!("{} {label} {}", task.id, task.payload);
             let mut header = vec![0, 60, 0, 0];
             header.extend_from_slice(&(text.len() as u64).to_be_bytes());
             header.extend_from_slice(&PROPERTIES.to_be_bytes());

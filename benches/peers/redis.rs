@@ -1,5 +1,5 @@
-//! Benchmark adapter for Redis: the usual delayed-task pattern of a sorted set scored by due time,
-//! with one worker that polls its head.
+//! Benchmark adapter for Redis: a hash of tasks by id, a sorted set scored by due time, and a sorted
+//! set of labels, all written in one transaction. One worker polls the earliest due times.
 
 use anyhow::{Result, bail, ensure};
 use bytes::Buf as _;
@@ -17,10 +17,14 @@ use crate::product_traits::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
     parse_version, retry_until_ready,
 };
-use crate::request_template::payload;
 use crate::support::now_ms;
 
-const KEY: &str = "tasks";
+/// A hash from the id to `LABEL PAYLOAD`.
+const TASKS: &str = "tasks";
+/// A sorted set of ids, scored by due time.
+const DUE: &str = "due";
+/// A sorted set of `LABEL:ID` with equal scores, which can be searched by prefix.
+const LABELS: &str = "labels";
 
 struct Redis {
     server: Server,
@@ -68,8 +72,10 @@ impl Product for Redis {
         ProductInfo {
             version: self.version.clone(),
             settings: match self.replica {
-                None => "`appendonly yes`, `appendfsync always`, `save \"\"`; `ZADD`",
-                Some(_) => "the same, and `WAIT 1 0` after each command that writes",
+                None => {
+                    "`appendonly yes`, `appendfsync always`, `save \"\"`; `HSET` and a `ZADD` for each index, in `MULTI`"
+                }
+                Some(_) => "the same, and `WAIT 1 0` after each transaction",
             },
         }
     }
@@ -79,7 +85,6 @@ impl Product for Redis {
             let client = RedisClient {
                 connection: BufferedConnection::connect(self.server.port).await?,
                 wait: self.replica.is_some(),
-                payload: payload(),
             };
             Ok(Box::new(client) as Box<dyn Client>)
         }
@@ -103,25 +108,30 @@ impl Product for Redis {
 struct RedisClient {
     connection: BufferedConnection,
     wait: bool,
-    payload: String,
 }
 
 impl Client for RedisClient {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
-        let due = tasks.due_ms.to_string();
-        write_array_header(&mut self.connection.out, 2 + 2 * tasks.count);
-        write_bulk_string(&mut self.connection.out, "ZADD");
-        write_bulk_string(&mut self.connection.out, KEY);
-        for id in tasks.ids() {
-            write_bulk_string(&mut self.connection.out, &due);
-            write_bulk_string(&mut self.connection.out, &format!("{id} {}", self.payload));
+        let (mut records, mut due, mut labels) = (Vec::new(), Vec::new(), Vec::new());
+        for task in tasks.tasks() {
+            if let Some(label) = &task.label {
+                labels.extend(["0".to_owned(), format!("{label}:{}", task.id)]);
+            }
+            let record = format!("{} {}", task.label.unwrap_or_default(), task.payload);
+            records.extend([task.id.clone(), record]);
+            due.extend([task.due_ms.to_string(), task.id]);
         }
         async move {
-            let added = send_durably(&mut self.connection, self.wait).await?;
-            let count = tasks.count;
+            let writes = [
+                ("HSET", TASKS, records),
+                ("ZADD", DUE, due),
+                ("ZADD", LABELS, labels),
+            ];
+            let added = commit(&mut self.connection, &writes, self.wait).await?;
+            let count = tasks.count.to_string();
             ensure!(
-                added == count.to_string(),
-                "{added} of {count} tasks were added"
+                added.iter().all(|added| *added == count),
+                "{added:?} of {count} tasks were added"
             );
             Ok(())
         }
@@ -135,32 +145,59 @@ async fn run_worker(port: u16, wait: bool, executions: Arc<Executions>) -> Resul
     let limit = CLAIM_BATCH_SIZE.to_string();
     loop {
         let now = now_ms().to_string();
-        let range = ["ZRANGEBYSCORE", KEY, "-inf", &now, "LIMIT", "0", &limit];
+        let range = ["ZRANGEBYSCORE", DUE, "-inf", &now, "LIMIT", "0", &limit];
         let due = call(&mut connection, &range).await?;
         if due.is_empty() {
             tokio::time::sleep(WORKER_POLL_INTERVAL).await;
             continue;
         }
-        write_array_header(&mut connection.out, 2 + due.len());
-        write_bulk_string(&mut connection.out, "ZREM");
-        write_bulk_string(&mut connection.out, KEY);
-        for task in &due {
-            let id = task.split(' ').next().unwrap_or_default();
+        let mut read = vec!["HMGET", TASKS];
+        read.extend(due.iter().map(String::as_str));
+        let records = call(&mut connection, &read).await?;
+        let mut labels = Vec::new();
+        for (id, record) in due.iter().zip(&records) {
             executions.record(id.as_bytes());
-            write_bulk_string(&mut connection.out, task);
+            let label = record.split(' ').next().filter(|label| !label.is_empty());
+            labels.extend(label.map(|label| format!("{label}:{id}")));
         }
-        send_durably(&mut connection, wait).await?;
+        let writes = [
+            ("HDEL", TASKS, due.clone()),
+            ("ZREM", DUE, due),
+            ("ZREM", LABELS, labels),
+        ];
+        commit(&mut connection, &writes, wait).await?;
     }
 }
 
-/// Sends the buffered write command and returns its reply once the write is durable, and replicated
-/// if `wait` is set.
-async fn send_durably(connection: &mut BufferedConnection, wait: bool) -> Result<String> {
+/// Runs `writes`, each a command with its key and arguments, in one transaction. Those without
+/// arguments are skipped. Returns the replies once the transaction is durable, and replicated if
+/// `wait` is set.
+async fn commit(
+    connection: &mut BufferedConnection,
+    writes: &[(&str, &str, Vec<String>)],
+    wait: bool,
+) -> Result<Vec<String>> {
+    let (out, mut queued) = (&mut connection.out, 0);
+    command(out, &["MULTI"]);
+    for (name, key, arguments) in writes.iter().filter(|write| !write.2.is_empty()) {
+        write_array_header(out, 2 + arguments.len());
+        write_bulk_string(out, name);
+        write_bulk_string(out, key);
+        arguments
+            .iter()
+            .for_each(|text| write_bulk_string(out, text));
+        queued += 1;
+    }
+    command(out, &["EXEC"]);
     if wait {
         command(&mut connection.out, &["WAIT", "1", "0"]);
     }
     connection.send().await?;
-    let reply = read_reply(connection).await?.concat();
+    // `MULTI` and each queued command are acknowledged separately.
+    for _ in 0..=queued {
+        read_reply(connection).await?;
+    }
+    let reply = read_reply(connection).await?;
     if wait {
         let replicas = self::read_reply(connection).await?;
         ensure!(

@@ -64,6 +64,9 @@ struct HostInfo {
     disk: String,
     seconds: u64,
     rounds: u32,
+    workload: &'static str,
+    /// Tasks that each product held before it was measured.
+    prefill: u64,
 }
 
 impl HostInfo {
@@ -96,6 +99,8 @@ impl HostInfo {
             disk,
             seconds: options.duration().as_secs(),
             rounds: options.rounds(),
+            workload: options.workload.name(),
+            prefill: options.prefill,
         })
     }
 }
@@ -216,10 +221,13 @@ impl Report {
             disk,
             seconds,
             rounds,
+            workload,
+            prefill,
         } = &self.machine;
         let client = self.rounds.iter().map(|round| round.figure.client);
         println!(
-            "\nMeasured on {at}; rounds: {rounds}, seconds for each figure: {seconds}. {processors} \
+            "\nMeasured on {at}; {workload} workload, {prefill} tasks prefilled; \
+             rounds: {rounds}, seconds for each figure: {seconds}. {processors} \
              processors ({processor}), of which the load generator kept at most {:.1} busy; {disk}; {system}.",
             client.fold(0.0, f64::max)
         );

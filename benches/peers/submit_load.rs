@@ -10,18 +10,51 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::latency_histogram::{LatencyHistogram, Quantiles, new_histogram, record_duration};
-use crate::product_traits::{Client, Product, TaskBatch};
+use crate::product_traits::{Client, Due, Product, TaskBatch};
 use crate::report::{Benchmark, Measurement};
 use crate::support::now_ms;
+use crate::workload::{BACKLOG_DELAY_MS, Workload};
 
 /// Number of tasks per batch.
 pub const BATCH: usize = 500;
 const BATCH_CONNECTIONS: usize = 4;
 const PACED_CONNECTIONS: usize = 16;
-/// Delay of tasks that must not fall due during the benchmark, in milliseconds.
-const FAR_MS: u64 = 3_600_000;
 /// The warm-up lasts the measurement's duration divided by this.
 const WARM_UP_DIVISOR: u32 = 5;
+
+/// Numbers the tasks that are submitted to one product.
+pub struct TaskSource {
+    workload: Workload,
+    next: u64,
+    /// The earliest due time of the tasks that must not fall due during the benchmark.
+    backlog_from: u64,
+}
+
+impl TaskSource {
+    pub fn new(workload: Workload) -> TaskSource {
+        TaskSource {
+            workload,
+            next: 0,
+            backlog_from: now_ms() + BACKLOG_DELAY_MS,
+        }
+    }
+
+    /// Returns the next `count` tasks.
+    pub fn take(&mut self, count: u64, due: Due) -> TaskBatch {
+        self.next += count;
+        TaskBatch {
+            workload: self.workload,
+            first: self.next - count,
+            count: count as usize,
+            due,
+        }
+    }
+
+    /// Returns the next `count` tasks, due long after the benchmark ends.
+    pub fn backlog(&mut self, count: u64) -> TaskBatch {
+        self.take(count, Due::Backlog(self.backlog_from))
+    }
+}
 
 async fn connect(product: &dyn Product, connections: usize) -> Result<Vec<Box<dyn Client>>> {
     let mut clients = Vec::new();
@@ -42,14 +75,15 @@ pub async fn closed_loop(
     product: &dyn Product,
     work: Benchmark,
     duration: Duration,
-    next_task: &mut u64,
+    source: &mut TaskSource,
 ) -> Result<Measurement> {
     let (connections, count) = match work {
         Benchmark::Singles(connections) => (connections, 1),
         _ => (BATCH_CONNECTIONS, BATCH),
     };
     let clients = connect(product, connections).await?;
-    let next = Arc::new(AtomicU64::new(*next_task));
+    let backlog = source.backlog(0);
+    let next = Arc::new(AtomicU64::new(backlog.first));
     let (begin, cpu_before) = (Instant::now(), cpu_time());
     let from = begin + duration / WARM_UP_DIVISOR;
     let to = from + duration;
@@ -67,11 +101,10 @@ pub async fn closed_loop(
                     return anyhow::Ok(stats);
                 }
                 let first = next.fetch_add(count as u64, Ordering::Relaxed);
-                let due_ms = now_ms() + FAR_MS;
                 let tasks = TaskBatch {
                     first,
                     count,
-                    due_ms,
+                    ..backlog
                 };
                 client.submit(tasks).await?;
                 let completed = Instant::now();
@@ -89,7 +122,7 @@ pub async fn closed_loop(
         tasks += stats.tasks;
         all.add(&stats.latency)?;
     }
-    *next_task = next.load(Ordering::Relaxed);
+    source.next = next.load(Ordering::Relaxed);
     ensure!(tasks > 0, "no submit completed in {duration:?}");
     Ok(Measurement {
         tasks,
@@ -99,27 +132,27 @@ pub async fn closed_loop(
     })
 }
 
-/// Submits single tasks at a fixed rate, each due after `delay`. Fails if the server cannot keep
-/// up, because lateness is meaningless for tasks that were submitted late.
+/// Submits `all` one by one at a fixed rate, each due after `delay`. Fails if the server cannot
+/// keep up, because lateness is meaningless for tasks that were submitted late.
 pub async fn paced(
     product: &dyn Product,
     rate: u64,
-    tasks: u64,
+    all: TaskBatch,
     delay: Duration,
-    first: u64,
 ) -> Result<()> {
     let clients = connect(product, PACED_CONNECTIONS).await?;
     let begin = Instant::now();
     let mut loops = JoinSet::new();
     for (k, mut client) in clients.into_iter().enumerate() {
         loops.spawn(async move {
-            for number in (k as u64..tasks).step_by(PACED_CONNECTIONS) {
+            for number in (k as u64..all.count as u64).step_by(PACED_CONNECTIONS) {
                 let planned = begin + Duration::from_micros(number * 1_000_000 / rate);
                 tokio::time::sleep_until(planned).await;
                 let tasks = TaskBatch {
-                    first: first + number,
+                    first: all.first + number,
                     count: 1,
-                    due_ms: now_ms() + delay.as_millis() as u64,
+                    due: Due::At(now_ms() + delay.as_millis() as u64),
+                    ..all
                 };
                 client.submit(tasks).await?;
                 let late = planned.elapsed();
@@ -134,18 +167,18 @@ pub async fn paced(
     Ok(())
 }
 
-/// Submits `tasks` tasks in batches, all due at `due_ms`.
-pub async fn fill(product: &dyn Product, tasks: u64, due_ms: u64, first: u64) -> Result<()> {
+/// Submits `all` in batches.
+pub async fn fill(product: &dyn Product, all: TaskBatch) -> Result<()> {
     let clients = connect(product, BATCH_CONNECTIONS).await?;
     let mut loops = JoinSet::new();
     for (k, mut client) in clients.into_iter().enumerate() {
         loops.spawn(async move {
-            let batches = (0..tasks).step_by(BATCH);
+            let batches = (0..all.count).step_by(BATCH);
             for from in batches.skip(k).step_by(BATCH_CONNECTIONS) {
                 let tasks = TaskBatch {
-                    first: first + from,
-                    count: BATCH.min((tasks - from) as usize),
-                    due_ms,
+                    first: all.first + from as u64,
+                    count: BATCH.min(all.count - from),
+                    ..all
                 };
                 client.submit(tasks).await?;
             }

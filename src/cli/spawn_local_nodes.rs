@@ -37,6 +37,8 @@ pub(super) struct NodeProcess {
 pub(super) struct LocalCluster {
     pub(super) nodes: Vec<NodeProcess>,
     port: u16,
+    /// Nodes reach node `i` at `port + advertised_offset + i - 1`: its peer port, or a relay.
+    advertised_offset: u16,
     scheme: &'static str,
     program: PathBuf,
     /// Environment variables set for every node.
@@ -54,26 +56,28 @@ impl LocalCluster {
         };
         // Enable the change feed by default, so that `task tail` works in a development cluster.
         let feed = (!is_set(FEED_KEEP_ENV)).then(|| (FEED_KEEP_ENV, "1d".to_owned()));
-        LocalCluster::start_inner(None, scheme, dir, port, count, Vec::from_iter(feed))
+        let ports = (port, PEER_PORT_OFFSET);
+        LocalCluster::start_inner(None, scheme, dir, ports, count, Vec::from_iter(feed))
     }
 
     /// Starts a benchmark cluster: without TLS, with extra settings, and optionally from another
-    /// binary.
+    /// binary. `ports` is the first HTTP port, and the offset from a node's HTTP port to the port
+    /// at which other nodes reach it.
     pub(super) fn start_with(
         program: Option<&Path>,
         dir: &Path,
-        port: u16,
+        ports: (u16, u16),
         count: u16,
         settings: Vec<(&'static str, String)>,
     ) -> Result<LocalCluster> {
-        LocalCluster::start_inner(program, "http", dir, port, count, settings)
+        LocalCluster::start_inner(program, "http", dir, ports, count, settings)
     }
 
     fn start_inner(
         program: Option<&Path>,
         scheme: &'static str,
         dir: &Path,
-        port: u16,
+        (port, advertised_offset): (u16, u16),
         count: u16,
         mut settings: Vec<(&'static str, String)>,
     ) -> Result<LocalCluster> {
@@ -92,6 +96,7 @@ impl LocalCluster {
         let mut nodes = LocalCluster {
             nodes: Vec::new(),
             port,
+            advertised_offset,
             scheme,
             program: match program {
                 Some(program) => program.to_owned(),
@@ -132,9 +137,13 @@ impl LocalCluster {
         format!("127.0.0.1:{}", self.port + PEER_PORT_OFFSET + id - 1)
     }
 
+    fn advertised(&self, id: u16) -> String {
+        format!("127.0.0.1:{}", self.port + self.advertised_offset + id - 1)
+    }
+
     /// Returns the `--cluster` flag that lists nodes 1 to `count`.
     fn cluster_flag(&self, count: u16) -> [String; 2] {
-        let list = (1..=count).map(|id| format!("{id}={}", self.peer(id)));
+        let list = (1..=count).map(|id| format!("{id}={}", self.advertised(id)));
         ["--cluster".into(), list.collect::<Vec<_>>().join(",")]
     }
 
@@ -147,7 +156,7 @@ impl LocalCluster {
     /// Starts a new node that waits to be added to the cluster, and returns its peer address.
     pub(super) fn start_standby(&mut self, id: u16) -> Result<String> {
         self.add(&self.root_dir()?, id, &self.cluster_flag(id))?;
-        Ok(self.peer(id))
+        Ok(self.advertised(id))
     }
 
     /// Returns the parent of the nodes' data directories.

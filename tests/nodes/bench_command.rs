@@ -8,6 +8,8 @@ fn bench(args: &str) -> Output {
     Command::new(env!("CARGO_BIN_EXE_horolog"))
         .arg("bench")
         .args(args.split(' '))
+        // The nodes inherit this. An election on a busy machine would invalidate the run.
+        .env("HOROLOG_RAFT_TIMING", "steady")
         .output()
         .expect("the binary runs")
 }
@@ -67,6 +69,105 @@ fn short_run_writes_consistent_report() {
     );
 }
 
+/// Runs a benchmark and returns its report. A busy machine may miss a target rate; any other
+/// problem fails the test.
+fn report_of(args: &str) -> Value {
+    let output = bench(&format!("{args} --seconds 1 --json"));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let report: Value = serde_json::from_slice(&output.stdout).expect(&stderr);
+    for problem in report["problems"].as_array().expect("problems") {
+        assert!(
+            problem.to_string().contains("were sent in time"),
+            "{stderr}"
+        );
+    }
+    report
+}
+
+#[track_caller]
+fn figure<'a>(figures: &'a Value, prefix: &str) -> &'a Value {
+    let mut all = figures.as_array().expect("figures").iter();
+    let found = all.find(|f| {
+        f["what"]
+            .as_str()
+            .is_some_and(|what| what.starts_with(prefix))
+    });
+    found.unwrap_or_else(|| panic!("no {prefix:?} in {figures}"))
+}
+
+#[test]
+fn growth_measures_stored_tasks_with_two_binaries() {
+    let reference = env!("CARGO_BIN_EXE_horolog");
+    let report = report_of(&format!(
+        "growth --pending 300 --rate 20 --compare {reference}"
+    ));
+    assert_eq!(report["workload"], "realistic");
+    assert_eq!(report["reference"]["binary"], reference);
+    for figures in [&report["figures"], &report["reference"]["figures"]] {
+        for name in ["get", "list by label", "cancel"] {
+            assert!(figure(figures, name)["latency"]["count"].as_u64() > Some(0));
+        }
+        for name in [
+            "batches, the third up to 200",
+            "store on disk",
+            "log on disk",
+            "peak memory",
+            "from kill to ready",
+        ] {
+            assert!(
+                figure(figures, name)["value"].as_f64() > Some(0.0),
+                "{name}"
+            );
+        }
+    }
+    assert!(figure(&report["reference"]["ratios"], "get")["p99"].as_f64() > Some(0.0));
+    // The counts are read after the restart.
+    let cancels = &figure(&report["figures"], "cancel")["latency"]["count"];
+    assert_eq!(report["books"][0]["cancelled"], *cancels);
+}
+
+#[test]
+fn peer_delay_applies_to_replication_of_prefilled_tasks() {
+    let report = report_of(
+        "submit --nodes 3 --connections 1 --rate 1 --workload ordered --prefill 10 --peer-delay 30ms",
+    );
+    assert_eq!(report["books"][0]["pending"], 10);
+    // A commit needs a round trip to a follower.
+    let latency = &figure(&report["figures"], "prefill")["latency"];
+    assert!(latency["p50_us"].as_u64() >= Some(60_000), "{latency}");
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn soak_plateau_accounts_for_cancelled_tasks() {
+    let report = report_of(
+        "plateau --cancel 90 --due-in 14s --minutes 1 --retention 5s --history 5s --rate 20",
+    );
+    // The run is valid only if exactly the tasks that were not cancelled have arrived.
+    let cancelled = &figure(&report["figures"], "tasks cancelled")["value"];
+    assert!(cancelled.as_f64() > Some(0.0));
+    assert!(figure(&report["figures"], "checkpoints")["value"].as_f64() > Some(0.0));
+}
+
+#[test]
+fn options_that_do_not_apply_are_rejected() {
+    for (args, message) in [
+        ("growth --prefill 10", "use --pending"),
+        ("fair --prefill 10", "leave out --prefill"),
+        ("batch --saturate", "only to plateau"),
+        ("batch --cancel 90", "only to plateau"),
+        ("baselines --peer-delay 2ms", "starts no nodes"),
+        ("batch --compare ./no-such-binary", "cannot run"),
+        ("plateau --cancel 90 --minutes 8", "choose 9 or more"),
+        ("failover --timing never", "--timing never"),
+    ] {
+        let output = bench(args);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{args}: {stderr}");
+        assert!(stderr.contains(message), "{args}: {stderr}");
+    }
+}
+
 /// A benchmark that kills nodes must reject `--server` before it sends any request.
 #[test]
 fn failover_bench_rejects_external_server() {
@@ -90,6 +191,10 @@ fn usage_error_exits_with_2() {
         "submit --rate 0",
         "submit --nodes 0",
         "floors --seconds 0",
+        "batch --peer-delay 2s",
+        "plateau --cancel 101",
+        "plateau --due-in 1s",
+        "plateau --saturate --rate 10",
     ] {
         assert_eq!(bench(args).status.code(), Some(2), "{args}");
     }

@@ -1,11 +1,18 @@
 //! Command-line arguments of `horolog bench`.
 
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
+use super::load_generator::workload::Workload;
 use super::scenarios::failover::LeaderFault;
 use super::scenarios::resource_usage_plateau;
 use crate::model::Span;
+
+/// Largest `--prefill`; task ids have room for ten times as many.
+const PREFILL_MAX: u64 = 1_000_000_000;
+/// Largest `--peer-delay`; beyond it, no Raft timing keeps a leader.
+const PEER_DELAY_MAX: Span = Span::seconds(1);
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
@@ -20,6 +27,18 @@ pub struct BenchArgs {
     /// Run the nodes from this binary instead of the current one.
     #[arg(long, value_name = "PROGRAM", conflicts_with = "server")]
     pub binary: Option<PathBuf>,
+    /// Repeat each benchmark with nodes from this binary, and report the ratios.
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "server")]
+    pub compare: Option<PathBuf>,
+    /// The kind of tasks to submit.
+    #[arg(long, value_enum, default_value_t)]
+    pub workload: Workload,
+    /// Store this many pending tasks in each cluster before measuring it.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=PREFILL_MAX))]
+    pub prefill: Option<u64>,
+    /// Delay the traffic between nodes by this long in each direction, such as 2ms.
+    #[arg(long, value_name = "DURATION", value_parser = parse_peer_delay, conflicts_with = "server")]
+    pub peer_delay: Option<Span>,
     /// Measure a running cluster instead of starting one. Separate node URLs with commas.
     #[arg(long, value_name = "URL")]
     pub server: Option<String>,
@@ -75,7 +94,7 @@ pub struct BenchArgs {
     /// Faults that `failover` injects into the leader. Default: all.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub fault: Vec<LeaderFault>,
-    /// Values of the setting `raft.timing` to measure in `failover`.
+    /// Values of the setting `raft.timing` to measure in `failover`. `default` leaves it unset.
     #[arg(long, value_delimiter = ',', default_values = ["steady", "fast"])]
     pub timing: Vec<String>,
     /// Duration of the `plateau` (steady load) benchmark, in minutes.
@@ -87,6 +106,17 @@ pub struct BenchArgs {
     /// How long nodes keep the histories of finished tasks in the `plateau` benchmark.
     #[arg(long, value_name = "DURATION", default_value = resource_usage_plateau::HISTORY, value_parser = Span::parse)]
     pub history: Span,
+    /// In `plateau`, cancel this percentage of the tasks halfway to their due time, like order
+    /// timeouts.
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub cancel: Option<u8>,
+    /// Time from submit to due time with --cancel. Default: 1m.
+    #[arg(long, value_name = "DURATION", value_parser = Span::parse, requires = "cancel")]
+    pub due_in: Option<Span>,
+    /// In `plateau`, submit batches as fast as the cluster can deliver them, instead of at a fixed
+    /// rate.
+    #[arg(long, conflicts_with_all = ["rate", "cancel"])]
+    pub saturate: bool,
     /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
@@ -110,7 +140,7 @@ pub enum Scenario {
     Lateness,
     /// CPU time, bytes written and context switches per task.
     Cost,
-    /// Cost of a submit as the backlog of pending tasks grows.
+    /// Cost per task as the backlog of pending tasks grows, then lookups and a restart.
     Growth,
     /// Memory and disk usage of a node as the backlog of pending tasks grows.
     Memory,
@@ -118,7 +148,8 @@ pub enum Scenario {
     Recover,
     /// How long deliveries pause when the leader is killed or paused, or transfers leadership.
     Failover,
-    /// Whether log, store, history and memory stop growing under steady load.
+    /// Whether disk, memory and cost per task level off under sustained load, and the number of
+    /// elections.
     Plateau,
     /// How evenly three nodes share the work, including while one is killed.
     Spread,
@@ -135,10 +166,56 @@ pub enum Scenario {
     Answer,
 }
 
+impl BenchArgs {
+    /// Rejects options that the selected benchmarks cannot honour.
+    pub(super) fn validate(&self) -> Result<()> {
+        use Scenario::{Fair, Far, Floors, Growth, Memory, Plateau, Recover};
+        for what in &self.what {
+            let name = what.name();
+            ensure!(
+                self.server.is_none() || !what.needs_own_nodes(),
+                "{name} needs nodes started by the benchmark: leave out --server"
+            );
+            match what {
+                Growth | Memory | Recover | Far if self.prefill.is_some() => {
+                    bail!("{name} fills the store itself: use --pending instead of --prefill")
+                }
+                Fair if self.prefill.is_some() => {
+                    bail!("{name} limits the submit rate: leave out --prefill")
+                }
+                _ => {}
+            }
+        }
+        ensure!(
+            self.what.contains(&Plateau) || (self.cancel.is_none() && !self.saturate),
+            "--cancel and --saturate apply only to plateau"
+        );
+        let for_nodes =
+            self.compare.is_some() || self.prefill.is_some() || self.peer_delay.is_some();
+        ensure!(
+            !for_nodes || self.what.iter().any(|what| *what != Floors),
+            "baselines starts no nodes: leave out --compare, --prefill and --peer-delay"
+        );
+        // Fail now, not after the first half of a long run.
+        if let Some(program) = &self.compare {
+            let version = std::process::Command::new(program)
+                .arg("--version")
+                .output();
+            version.with_context(|| format!("--compare: cannot run {}", program.display()))?;
+        }
+        Ok(())
+    }
+}
+
 impl Scenario {
+    fn name(self) -> String {
+        let value = self.to_possible_value();
+        value.map_or(String::new(), |value| value.get_name().to_owned())
+    }
+
     /// Returns true if the scenario kills nodes, reads their files or changes their settings, and
     /// so must start them itself.
-    pub fn needs_own_nodes(self) -> bool {
+    fn needs_own_nodes(self) -> bool {
         use Scenario::{Cost, Failover, Fair, Far, Memory, Plateau, Recover, Spread};
         matches!(
             self,
@@ -151,5 +228,12 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(rate) if rate > 0.0 && rate < 1e9 => Ok(rate),
         _ => Err("expected a number greater than 0 and less than 1e9".into()),
+    }
+}
+
+fn parse_peer_delay(text: &str) -> Result<Span, String> {
+    match Span::parse(text) {
+        Ok(delay) if delay <= PEER_DELAY_MAX => Ok(delay),
+        _ => Err(format!("expected a duration of at most {PEER_DELAY_MAX}")),
     }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,9 +10,11 @@ use tokio::time::Instant;
 use super::args::BenchArgs;
 use super::load_generator::Load;
 use super::load_generator::request_template::RequestSpec;
+use super::load_generator::workload::Workload;
+use super::peer_delay_relay::PeerDelayRelay;
 use super::report::system_info::{ResourceUsage, cpu_time};
 use super::report::task_accounting::TaskAccounting;
-use super::wait_until::poll_until;
+use super::wait_until::{poll_until, sleep_until};
 use super::webhook_receiver::BenchReceiver;
 use crate::api::response_types::{ClusterDto, NodeDto, TaskStats};
 use crate::cli::api_client::{ApiClient, ClientArgs};
@@ -23,12 +25,21 @@ use crate::model::{Span, Stage};
 /// Port range for benchmark clusters, below the ephemeral ports.
 const PORTS: std::ops::Range<u16> = 12_000..22_000;
 const PORTS_STEP: u16 = 10;
+/// With `--peer-delay`, nodes reach each other at this offset from their HTTP ports.
+const RELAY_PORT_OFFSET: u16 = 2 * PEER_PORT_OFFSET;
 /// Size to which a cluster may grow during a benchmark.
 const NODES_MAX: u16 = 4;
 /// Time allowed after the last due time for tasks to arrive and be recorded as done.
 const GRACE: Duration = Duration::from_secs(15);
 /// Extra request timeout for a checkpoint.
 const CHECKPOINT_TIMEOUT: Span = Span::minutes(2);
+/// The nodes are idle if, for this long, they use less CPU than `IDLE_CPU` and write less than
+/// `IDLE_WRITTEN_BYTES` each.
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
+const IDLE_CPU: Duration = Duration::from_millis(150);
+const IDLE_WRITTEN_BYTES: u64 = 256 << 10;
+/// How long the nodes may take to finish their background work.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// A cluster under test.
 pub struct BenchCluster {
@@ -36,7 +47,11 @@ pub struct BenchCluster {
     pub voters: usize,
     pub token: Option<String>,
     pub server: ApiClient,
+    pub workload: Workload,
     nodes: Option<LocalCluster>,
+    /// The parent of the nodes' data directories.
+    dir: PathBuf,
+    _relay: Option<PeerDelayRelay>,
 }
 
 impl BenchCluster {
@@ -48,14 +63,19 @@ impl BenchCluster {
         count: u16,
         settings: Vec<(&'static str, String)>,
     ) -> Result<BenchCluster> {
-        let mut nodes = None;
+        let (mut nodes, mut relay) = (None, None);
         let urls: Vec<String> = match &args.server {
             Some(urls) => urls.split(',').map(str::to_owned).collect(),
             None => {
+                let mut ports = (free_ports(count)?, PEER_PORT_OFFSET);
+                if let Some(delay) = args.peer_delay {
+                    relay = Some(start_relay(ports.0, count, delay)?);
+                    ports.1 = RELAY_PORT_OFFSET;
+                }
                 let started = nodes.insert(LocalCluster::start_with(
                     args.binary.as_deref(),
                     dir,
-                    free_ports(count)?,
+                    ports,
                     count,
                     settings,
                 )?);
@@ -68,7 +88,10 @@ impl BenchCluster {
             voters: 0,
             token: args.token.clone(),
             server: new_client(&urls[0], &args.token)?,
+            workload: args.workload,
             nodes,
+            dir: dir.to_owned(),
+            _relay: relay,
         };
         target.discover(&urls, args.leader_only).await?;
         Ok(target)
@@ -101,13 +124,18 @@ impl BenchCluster {
     /// Returns a load generator configuration that submits tasks of application `app`, to be
     /// delivered to `url`. See [`Load::new`].
     pub fn load(&self, app: &str, url: &str) -> Load {
-        let spec = RequestSpec::new(app, url, self.token.clone());
+        let spec = RequestSpec::new(self.workload, app, url, self.token.clone());
         Load::new(self.servers.clone(), spec)
     }
 
     /// Returns the cluster status as the first node reports it.
     pub async fn status(&self) -> Result<ClusterDto> {
         self.server.get("/v1/cluster").await?.parse()
+    }
+
+    /// Returns the Raft term, which each election increments.
+    pub async fn term(&self) -> Result<u64> {
+        Ok(self.status().await?.term)
     }
 
     /// Returns the report's durability label: `D2` if an acknowledged task is fsynced on one disk,
@@ -176,6 +204,24 @@ impl BenchCluster {
         let handles = self.nodes.as_ref()?.handles();
         let usage = handles.iter().map(|node| ResourceUsage::of(node.pid?));
         usage.reduce(|one, other| Some(one?.plus(other?)))?
+    }
+
+    /// Waits until the nodes have finished their background work, such as checkpoints and merges.
+    /// Returns at once if their resource usage is unknown.
+    pub async fn wait_until_idle(&self) -> Result<()> {
+        let deadline = Instant::now() + IDLE_TIMEOUT;
+        while let Some(before) = self.usage() {
+            sleep_until(Instant::now() + IDLE_PERIOD).await;
+            let used = self.usage().context("a node has exited")?.since(before);
+            let nodes = self.voters as u32;
+            if used.cpu < IDLE_CPU * nodes && used.written < IDLE_WRITTEN_BYTES * u64::from(nodes) {
+                break;
+            }
+            if Instant::now() > deadline {
+                bail!("the nodes are still busy {IDLE_TIMEOUT:?} after the last submit");
+            }
+        }
+        Ok(())
     }
 
     /// Returns the process id and data directory of the first node, or `None` if the benchmark did
@@ -254,10 +300,12 @@ impl BenchCluster {
             .context("the benchmark did not start these nodes")
     }
 
-    /// Stops the nodes, if the benchmark started them.
+    /// Stops the nodes and deletes their data, if the benchmark started them.
     pub async fn stop(self) {
         if let Some(nodes) = self.nodes {
             nodes.stop().await;
+            // Free the disk for the next cluster. Whatever remains is deleted when the run ends.
+            let _ = std::fs::remove_dir_all(&self.dir);
         }
     }
 }
@@ -270,14 +318,28 @@ fn new_client(url: &str, token: &Option<String>) -> Result<ApiClient> {
     ApiClient::new(&ClientArgs::for_url(url, token.clone()))
 }
 
-/// Finds a base port for which the HTTP and peer ports of all nodes are free.
+/// Starts a relay in front of the peer port of each node that the cluster may come to have.
+fn start_relay(base: u16, count: u16, delay: Span) -> Result<PeerDelayRelay> {
+    let loopback = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let route = |port| {
+        let address = loopback(port + RELAY_PORT_OFFSET);
+        let listener = TcpListener::bind(address);
+        let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+        Ok((listener, loopback(port + PEER_PORT_OFFSET)))
+    };
+    let routes = (base..base + count.max(NODES_MAX)).map(route);
+    PeerDelayRelay::start(routes.collect::<Result<_>>()?, delay.std())
+}
+
+/// Finds a base port for which the HTTP, peer and relay ports of all nodes are free.
 fn free_ports(count: u16) -> Result<u16> {
     let candidates: Vec<u16> = PORTS.step_by(usize::from(PORTS_STEP)).collect();
     // Start the search at a per-process offset, so that concurrent benchmarks pick different ports.
     let begin = std::process::id() as usize * 37 % candidates.len();
-    let free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     let count = count.max(NODES_MAX);
-    let all_free = |base: u16| (base..base + count).all(|p| free(p) && free(p + PEER_PORT_OFFSET));
+    let offsets = [0, PEER_PORT_OFFSET, RELAY_PORT_OFFSET];
+    let all_free = |base: u16| (base..base + count).all(|p| offsets.iter().all(|o| free(p + o)));
     let mut candidates = candidates.iter().cycle().skip(begin).take(candidates.len());
     match candidates.find(|base| all_free(**base)) {
         Some(base) => Ok(*base),
@@ -292,7 +354,7 @@ mod tests {
     #[test]
     fn skips_ports_in_use() {
         let base = free_ports(3).unwrap();
-        let taken = std::net::TcpListener::bind(("127.0.0.1", base + PEER_PORT_OFFSET + 1));
+        let taken = TcpListener::bind(("127.0.0.1", base + PEER_PORT_OFFSET + 1));
         let next = free_ports(3).unwrap();
         assert!(taken.is_err() || next != base);
     }

@@ -24,14 +24,14 @@ mod cluster_under_test;
 mod latency_histogram;
 mod load_generator;
 mod metrics_parser;
+mod peer_delay_relay;
 mod report;
 mod scenarios;
 mod wait_until;
 mod webhook_receiver;
 
 use anyhow::{Context as _, Result, bail};
-use clap::ValueEnum as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::dev_cluster::WorkDir;
@@ -40,10 +40,11 @@ use super::terminal_output::{plural, print_data, print_note};
 use args::Scenario;
 use baselines::minimal_http_server;
 use cluster_under_test::BenchCluster;
+use load_generator::request_template::UNREACHABLE_URL;
 use load_generator::{Load, LoadStats};
-use report::BenchReport;
 use report::progress_bar::BenchProgress;
 use report::task_accounting::TaskAccounting;
+use report::{BenchReport, Measurement};
 use scenarios::{
     backlog_growth, batch_submit, crash_recovery, delivery_lateness, failover, fairness,
     load_distribution, resource_cost, resource_usage_plateau, scale_out, single_submit,
@@ -56,6 +57,8 @@ const HOUR_MS: u64 = 3_600_000;
 const MIB: f64 = 1_048_576.0;
 /// The warm-up lasts the measurement time divided by this value.
 const WARM_UP_DIVISOR: u32 = 10;
+/// Timeout for submitting a backlog; long enough for any number of tasks.
+const FILL_TIMEOUT: Duration = Duration::from_secs(20 * 3_600);
 
 struct BenchRun {
     args: BenchArgs,
@@ -74,43 +77,21 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     if args.what.contains(&Scenario::Answer) {
         return minimal_http_server::serve();
     }
-    let needs_own_nodes = args.what.iter().find(|what| what.needs_own_nodes());
-    if let (Some(what), Some(_)) = (needs_own_nodes, &args.server) {
-        let what = what.to_possible_value();
-        let name = what.as_ref().map_or("this", |what| what.get_name());
-        bail!("{name} needs nodes started by the benchmark: leave out --server");
-    }
+    args.validate()?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let work_dir = WorkDir::temporary(&parent, "bench")?;
     let mut bench = BenchRun {
         args: args.clone(),
         dir: work_dir.path().to_owned(),
         clusters: 0,
-        report: BenchReport::new(work_dir.path(), args.seconds),
+        report: BenchReport::new(work_dir.path(), args),
         progress: BenchProgress::new(),
     };
     for what in &args.what {
-        match what {
-            Scenario::Floors => baselines::run(&mut bench)?,
-            Scenario::Submit => single_submit::run(&mut bench)?,
-            Scenario::Batch => batch_submit::run(&mut bench)?,
-            Scenario::Lateness => delivery_lateness::run(&mut bench)?,
-            Scenario::Cost => resource_cost::run(&mut bench)?,
-            Scenario::Growth => {
-                backlog_growth::run(&mut bench, backlog_growth::BacklogMetric::Growth)?
-            }
-            Scenario::Memory => {
-                backlog_growth::run(&mut bench, backlog_growth::BacklogMetric::Memory)?
-            }
-            Scenario::Recover => crash_recovery::run(&mut bench)?,
-            Scenario::Failover => failover::run(&mut bench)?,
-            Scenario::Plateau => resource_usage_plateau::run(&mut bench)?,
-            Scenario::Spread => load_distribution::run(&mut bench)?,
-            Scenario::Fair => fairness::run(&mut bench)?,
-            Scenario::Far => scale_out::run(&mut bench)?,
-            Scenario::Herd => thundering_herd::run(&mut bench)?,
-            Scenario::Queue => worker_queue::run(&mut bench)?,
-            Scenario::Answer => {}
+        let first = bench.report.figures.len();
+        bench.run_scenario(*what)?;
+        if let Some(program) = args.compare.as_ref().filter(|_| *what != Scenario::Floors) {
+            bench.run_reference(*what, program, first);
         }
     }
     let BenchRun { report, .. } = bench;
@@ -139,6 +120,41 @@ fn finish(args: &BenchArgs, report: &BenchReport) -> Result<()> {
 }
 
 impl BenchRun {
+    fn run_scenario(&mut self, what: Scenario) -> Result<()> {
+        match what {
+            Scenario::Floors => baselines::run(self),
+            Scenario::Submit => single_submit::run(self),
+            Scenario::Batch => batch_submit::run(self),
+            Scenario::Lateness => delivery_lateness::run(self),
+            Scenario::Cost => resource_cost::run(self),
+            Scenario::Growth => backlog_growth::run(self, backlog_growth::BacklogMetric::Growth),
+            Scenario::Memory => backlog_growth::run(self, backlog_growth::BacklogMetric::Memory),
+            Scenario::Recover => crash_recovery::run(self),
+            Scenario::Failover => failover::run(self),
+            Scenario::Plateau => resource_usage_plateau::run(self),
+            Scenario::Spread => load_distribution::run(self),
+            Scenario::Fair => fairness::run(self),
+            Scenario::Far => scale_out::run(self),
+            Scenario::Herd => thundering_herd::run(self),
+            Scenario::Queue => worker_queue::run(self),
+            Scenario::Answer => Ok(()),
+        }
+    }
+
+    /// Repeats a scenario with nodes from `program`, and compares the results with the figures from
+    /// index `first` on. A failure invalidates the run, but keeps the results so far.
+    fn run_reference(&mut self, what: Scenario, program: &Path, first: usize) {
+        let empty = BenchReport::new(&self.dir, &self.args);
+        let report = std::mem::replace(&mut self.report, empty);
+        let binary = self.args.binary.replace(program.to_owned());
+        if let Err(error) = self.run_scenario(what) {
+            self.report.problems.push(format!("{error:#}"));
+        }
+        self.args.binary = binary;
+        let reference = std::mem::replace(&mut self.report, report);
+        self.report.add_reference(program, reference, first);
+    }
+
     fn duration(&self) -> Duration {
         Duration::from_secs(self.args.seconds)
     }
@@ -175,12 +191,17 @@ impl BenchRun {
         self.rates(default)[0]
     }
 
-    /// Returns an application name that is unique to this run.
+    /// Returns an application name that no earlier run has used on the same cluster. The name is
+    /// part of every stored key, so it is no longer than necessary.
     fn unique_app(&self, suffix: &str) -> String {
-        format!("bench-{:x}-{suffix}", self.report.facts.at.0)
+        match self.args.server {
+            Some(_) => format!("bench-{:x}-{suffix}", self.report.facts.at.0),
+            None => format!("bench-{suffix}"),
+        }
     }
 
-    /// Returns a cluster to measure. `settings` apply only if the benchmark starts the cluster.
+    /// Returns a cluster to measure, with the tasks of `--prefill` stored. `settings` apply only if
+    /// the benchmark starts the cluster.
     async fn cluster(
         &mut self,
         nodes: u16,
@@ -188,7 +209,48 @@ impl BenchRun {
     ) -> Result<BenchCluster> {
         self.clusters += 1;
         let dir = self.dir.join(format!("cluster-{}", self.clusters));
-        BenchCluster::new(&self.args, &dir, nodes, settings).await
+        let target = BenchCluster::new(&self.args, &dir, nodes, settings).await?;
+        if let Some(tasks) = self.args.prefill {
+            self.progress.add_steps(1);
+            let name = format!("prefill-{}", self.clusters);
+            let stats = self.submit_backlog(&target, &name, tasks).await?;
+            let label = format!("prefill of {tasks} tasks, {}", target.size_label());
+            self.report
+                .add(Measurement::from_load("prefill", label, &stats));
+        }
+        Ok(target)
+    }
+
+    /// Submits tasks that are due long after the run ends, and waits until the nodes have finished
+    /// storing them.
+    async fn submit_backlog(
+        &mut self,
+        target: &BenchCluster,
+        name: &str,
+        tasks: u64,
+    ) -> Result<LoadStats> {
+        self.progress
+            .step(format!("submitting {tasks} pending tasks"));
+        let mut accounting = TaskAccounting::new(&self.unique_app(name));
+        let load = target.load(&accounting.app, UNREACHABLE_URL);
+        let stats = load.fill(tasks, FILL_TIMEOUT).run().await?;
+        accounting.add_load(&stats);
+        target.wait_until_idle().await?;
+        self.reconcile(target, accounting).await?;
+        Ok(stats)
+    }
+
+    /// Reports the number of elections since the cluster was in `term`.
+    async fn report_elections(
+        &mut self,
+        id: &'static str,
+        target: &BenchCluster,
+        term: u64,
+    ) -> Result<()> {
+        let elections = target.term().await?.saturating_sub(term);
+        let figure = Measurement::new(id, "elections during the run").value(elections as f64, "");
+        self.report.add(figure.goal("none", elections == 0));
+        Ok(())
     }
 
     /// Configures `load` to run for the standard measurement time, after a warm-up.

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
 use super::load_generator::http_parser::{head_end, header, parse_decimal};
-use super::load_generator::request_template::parse_task_id;
+use super::load_generator::workload::parse_task_id;
 use super::wait_until::poll_every;
 use crate::model::Clock;
 use crate::node::SystemClock;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
-use crate::cli::bench::load_generator::request_template::{payload, task_id};
+use crate::cli::bench::load_generator::workload::Workload;
 use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::executor::{Delivery as _, DeliveryRequest, Guard, HttpDelivery, Settings};
 use crate::model::{Body, Fence, Http, Key, Seq, Span, Time};
@@ -23,15 +23,20 @@ pub struct ClientStats {
 ///
 /// # Errors
 /// Fails if any request fails.
-pub fn measure(concurrency: usize, duration: Duration) -> Result<ClientStats> {
+pub fn measure(workload: Workload, concurrency: usize, duration: Duration) -> Result<ClientStats> {
     let sink = BenchReceiver::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(send_requests(concurrency, duration, sink.url()))
+    runtime.block_on(send_requests(workload, concurrency, duration, sink.url()))
 }
 
-async fn send_requests(concurrency: usize, duration: Duration, url: String) -> Result<ClientStats> {
+async fn send_requests(
+    workload: Workload,
+    concurrency: usize,
+    duration: Duration,
+    url: String,
+) -> Result<ClientStats> {
     let delivery = Arc::new(HttpDelivery::new(&Settings::new(1, Guard::open())));
     let numbers = Arc::new(AtomicU64::new(0));
     let begin = Instant::now();
@@ -43,7 +48,7 @@ async fn send_requests(concurrency: usize, duration: Duration, url: String) -> R
             while begin.elapsed() < duration {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
                 let start = Instant::now();
-                let delivered = delivery.deliver(new_request(number, &url)).await;
+                let delivered = delivery.deliver(new_request(workload, number, &url)).await;
                 record_duration(&mut latency, start.elapsed());
                 if let Some(failure) = delivered.failure {
                     anyhow::bail!("a request to the sink failed: {}", failure.text);
@@ -60,13 +65,13 @@ async fn send_requests(concurrency: usize, duration: Duration, url: String) -> R
     Ok(ClientStats { rate, latency })
 }
 
-fn new_request(number: u64, url: &str) -> DeliveryRequest {
+fn new_request(workload: Workload, number: u64, url: &str) -> DeliveryRequest {
     DeliveryRequest {
         seq: Seq(number),
         fence: Fence::default(),
         key: Key {
             app: "bench".into(),
-            id: task_id(number, 0).into(),
+            id: workload.id(number, 0).into(),
         },
         due: Time(0),
         group: None,
@@ -74,7 +79,7 @@ fn new_request(number: u64, url: &str) -> DeliveryRequest {
         started: Time(0),
         http: Http {
             url: url.into(),
-            body: Body::Json(payload()),
+            body: Body::Json(workload.payload(number)),
             ..Http::default()
         },
         timeout: Span::seconds(10),

@@ -99,7 +99,7 @@ fn measure_bare_server(
     let server = BareServer::start()?;
     let spec = RequestSpec {
         lines,
-        ..RequestSpec::new("bench", UNREACHABLE_URL, None)
+        ..RequestSpec::new(bench.args.workload, "bench", UNREACHABLE_URL, None)
     };
     let load = bench.timed(connections, Load::new(vec![server.address], spec));
     let before = server.cpu();
@@ -116,7 +116,7 @@ fn measure_bare_server(
 
 fn measure_http_client(bench: &mut BenchRun) -> Result<()> {
     bench.progress.step("X");
-    let calls = http_client::measure(CLIENT_CONCURRENCY, bench.duration())?;
+    let calls = http_client::measure(bench.args.workload, CLIENT_CONCURRENCY, bench.duration())?;
     bench.report.add(
         Measurement::new(
             "X",

@@ -9,8 +9,10 @@
 pub mod http_parser;
 pub mod precise_timer;
 pub mod request_template;
+pub mod workload;
 
 use anyhow::{Context as _, Result, bail};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,7 +25,7 @@ use tokio::time::Instant;
 use self::http_parser::{ParsedResponse, ResponseParser};
 use self::precise_timer::{Pacer, offset};
 use self::request_template::{RequestSpec, RequestTemplate};
-use super::HOUR_MS;
+use self::workload::BACKLOG_DELAY_MS;
 use super::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
 use crate::model::Clock;
 use crate::node::SystemClock;
@@ -37,8 +39,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How due times are assigned to the generated tasks.
 #[derive(Clone, Copy, Debug)]
 pub enum DueTimes {
-    /// All due this many milliseconds after the load starts.
-    At(u64),
+    /// All due when the load starts.
+    Immediately,
+    /// Due in the order that the workload prescribes, starting at this time in epoch milliseconds.
+    Backlog(u64),
     /// All due at this time, in epoch milliseconds.
     Exactly(u64),
     /// Due times are spread evenly between `from` and `to` milliseconds after each task's planned
@@ -48,6 +52,24 @@ pub enum DueTimes {
     Between { from: u64, to: u64 },
 }
 
+impl DueTimes {
+    /// Each task is due `ms` milliseconds after its planned submit time.
+    pub fn after(ms: u64) -> DueTimes {
+        DueTimes::Within {
+            from: ms,
+            to: ms + 1,
+        }
+    }
+}
+
+/// Cancels a share of the submitted tasks, on the connections that submitted them.
+#[derive(Clone, Copy, Debug)]
+pub struct Cancellation {
+    pub percent: u8,
+    /// Time from a task's submit to its cancel.
+    pub after: Duration,
+}
+
 /// Configuration of one load run.
 #[derive(Clone)]
 pub struct Load {
@@ -55,6 +77,8 @@ pub struct Load {
     pub connections: usize,
     pub spec: RequestSpec,
     pub due: DueTimes,
+    /// Cancels that are not yet due when the load ends are not sent.
+    pub cancellation: Option<Cancellation>,
     /// How long requests are sent and measured.
     pub duration: Duration,
     /// Initial period in which requests are sent but not measured, to warm connections and caches.
@@ -83,6 +107,9 @@ pub struct LoadStats {
     pub counted: u64,
     /// Tasks whose submit was acknowledged after their due time.
     pub too_late: u64,
+    pub cancelled: u64,
+    /// Cancels that the server did not accept.
+    pub cancels_rejected: u64,
     pub seconds: f64,
     /// In a fixed-rate run, the number of requests that should have been sent after the warm-up.
     pub intended: u64,
@@ -91,17 +118,33 @@ pub struct LoadStats {
 }
 
 impl LoadStats {
-    fn new() -> LoadStats {
+    pub fn new() -> LoadStats {
         LoadStats {
             latency: new_histogram(),
             created: 0,
             rejected: 0,
             counted: 0,
             too_late: 0,
+            cancelled: 0,
+            cancels_rejected: 0,
             seconds: 0.0,
             intended: 0,
             sent: 0,
         }
+    }
+
+    /// Adds the results of a later run.
+    pub fn add(&mut self, other: &LoadStats) {
+        self.latency += &other.latency;
+        self.created += other.created;
+        self.rejected += other.rejected;
+        self.counted += other.counted;
+        self.too_late += other.too_late;
+        self.cancelled += other.cancelled;
+        self.cancels_rejected += other.cancels_rejected;
+        self.seconds += other.seconds;
+        self.intended += other.intended;
+        self.sent += other.sent;
     }
 
     /// Returns tasks created per second.
@@ -127,13 +170,14 @@ struct LoadRun {
 }
 
 impl Load {
-    /// Creates a load generator configuration that submits tasks due in an hour.
+    /// Creates a load generator configuration that submits a backlog, due from tomorrow.
     pub fn new(servers: Vec<SocketAddr>, spec: RequestSpec) -> Load {
         Load {
             servers,
             connections: 1,
             spec,
-            due: DueTimes::At(HOUR_MS),
+            due: DueTimes::Backlog(SystemClock::default().wall().0 + BACKLOG_DELAY_MS),
+            cancellation: None,
             duration: Duration::ZERO,
             warm_up: Duration::ZERO,
             rate: None,
@@ -232,7 +276,8 @@ impl LoadRun {
 
     fn due_ms(&self, number: u64, intended: Instant) -> u64 {
         match self.load.due {
-            DueTimes::At(ms) => self.begin_ms + ms,
+            DueTimes::Immediately => self.begin_ms,
+            DueTimes::Backlog(from) => self.load.spec.workload.backlog_due(number, from),
             DueTimes::Exactly(ms) => ms,
             DueTimes::Within { from, to } => {
                 let since = intended.saturating_duration_since(self.begin);
@@ -254,7 +299,7 @@ impl LoadRun {
         let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         stats.created += created;
         stats.rejected += tasks - created.min(tasks);
-        if !matches!(self.load.due, DueTimes::At(_)) && self.clock.wall().0 >= due_ms {
+        if !matches!(self.load.due, DueTimes::Immediately) && self.clock.wall().0 >= due_ms {
             stats.too_late += tasks;
         }
         if intended >= self.begin + self.load.warm_up && now <= self.end() {
@@ -271,6 +316,8 @@ struct LoadConnection {
     stream: TcpStream,
     responses: ResponseParser,
     template: RequestTemplate,
+    /// Cancel requests with their send times, oldest first.
+    cancels: VecDeque<(Instant, String)>,
 }
 
 impl LoadConnection {
@@ -282,6 +329,7 @@ impl LoadConnection {
             stream,
             responses: ResponseParser::default(),
             template,
+            cancels: VecDeque::new(),
         }
     }
 
@@ -312,6 +360,7 @@ impl LoadConnection {
                 self.template = spec.clone().with_lines(tasks as usize).template();
             }
             self.submit(tasks, intended).await?;
+            self.send_due_cancels().await?;
         }
         Ok(())
     }
@@ -321,10 +370,32 @@ impl LoadConnection {
         let first = run.load.numbers.fetch_add(tasks, Ordering::Relaxed);
         let due = |number| run.due_ms(number, intended);
         let request = self.template.fill(first, due);
-        let (stream, responses) = (&mut self.stream, &mut self.responses);
-        let exchange = tokio::time::timeout(RESPONSE_TIMEOUT, exchange(stream, request, responses));
-        let response = exchange.await.context("a request timed out")??;
-        self.run.record(tasks, response, intended, due(first));
+        let response = exchange(&mut self.stream, request, &mut self.responses).await?;
+        run.record(tasks, response, intended, due(first));
+        if let Some(Cancellation { percent, after }) = run.load.cancellation {
+            for number in (first..first + tasks).filter(|n| scatter(*n) % 100 < percent.into()) {
+                let request = run.load.spec.cancel_request(number, due(number));
+                self.cancels.push_back((intended + after, request));
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_due_cancels(&mut self) -> Result<()> {
+        while let Some((at, request)) = self.cancels.front()
+            && *at <= Instant::now()
+        {
+            let response = exchange(&mut self.stream, request.as_bytes(), &mut self.responses);
+            let accepted = response.await?.status == 200;
+            self.cancels.pop_front();
+            let mut stats = self
+                .run
+                .stats
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            stats.cancelled += u64::from(accepted);
+            stats.cancels_rejected += u64::from(!accepted);
+        }
         Ok(())
     }
 }
@@ -334,15 +405,19 @@ async fn exchange(
     request: &[u8],
     responses: &mut ResponseParser,
 ) -> Result<ParsedResponse> {
-    stream.write_all(request).await?;
-    loop {
-        if let Some(response) = responses.next()? {
-            return Ok(response);
+    let exchange = async {
+        stream.write_all(request).await?;
+        loop {
+            if let Some(response) = responses.next()? {
+                return Ok(response);
+            }
+            if stream.read_buf(responses.buffer()).await? == 0 {
+                bail!("the server closed a connection");
+            }
         }
-        if stream.read_buf(responses.buffer()).await? == 0 {
-            bail!("the server closed a connection");
-        }
-    }
+    };
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
+    response.context("a request timed out")?
 }
 
 /// Deterministically scatters consecutive numbers over a wide range.
@@ -366,7 +441,7 @@ mod tests {
 
     #[test]
     fn last_batch_takes_the_remainder() {
-        let spec = RequestSpec::new("a", "http://a/", None);
+        let spec = RequestSpec::new(Default::default(), "a", "http://a/", None);
         let run = LoadRun {
             load: Load::new(Vec::new(), spec),
             begin: Instant::now(),

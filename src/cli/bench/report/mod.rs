@@ -1,5 +1,6 @@
 //! The benchmark report: tables, JSON output, and the validity of the run.
 
+mod binary_comparison;
 pub mod progress_bar;
 pub mod system_info;
 pub mod task_accounting;
@@ -7,10 +8,13 @@ pub mod task_accounting;
 use serde::Serialize;
 use std::path::Path;
 
+use self::binary_comparison::BinaryComparison;
 use self::system_info::SystemInfo;
 use self::task_accounting::TaskAccounting;
+use super::BenchArgs;
 use super::latency_histogram::{LatencyHistogram, Quantiles, format_latency, render_chart};
 use super::load_generator::LoadStats;
+use super::load_generator::workload::Workload;
 use crate::cli::terminal_output::{print_line, print_table};
 
 /// All results of a benchmark run.
@@ -19,7 +23,15 @@ pub struct BenchReport {
     pub facts: SystemInfo,
     /// Duration of each measurement, in seconds.
     pub seconds: u64,
+    pub workload: Workload,
+    /// Tasks that each cluster held before it was measured.
+    pub prefill: u64,
+    /// One-way delay between nodes.
+    pub peer_delay_ms: u64,
     pub figures: Vec<Measurement>,
+    /// The results of the binary given with `--compare`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reference: Option<BinaryComparison>,
     pub books: Vec<TaskAccounting>,
     /// Reasons why the run is invalid; empty if it is valid.
     pub problems: Vec<String>,
@@ -157,11 +169,15 @@ impl Measurement {
 }
 
 impl BenchReport {
-    pub fn new(dir: &Path, seconds: u64) -> BenchReport {
+    pub fn new(dir: &Path, args: &BenchArgs) -> BenchReport {
         BenchReport {
             facts: SystemInfo::read(dir),
-            seconds,
+            seconds: args.seconds,
+            workload: args.workload,
+            prefill: args.prefill.unwrap_or(0),
+            peer_delay_ms: args.peer_delay.map_or(0, |delay| delay.0),
             figures: Vec::new(),
+            reference: None,
             books: Vec::new(),
             problems: Vec::new(),
             drawings: Vec::new(),
@@ -170,6 +186,19 @@ impl BenchReport {
 
     pub fn add(&mut self, measurement: Measurement) {
         self.figures.push(measurement);
+    }
+
+    /// Adds the results of one scenario with nodes from `binary`, and compares them with this
+    /// report's figures from index `first` on.
+    pub fn add_reference(&mut self, binary: &Path, reference: BenchReport, first: usize) {
+        let binary = binary.display().to_string();
+        let problems = reference.problems.iter();
+        self.problems
+            .extend(problems.map(|problem| format!("{binary}: {problem}")));
+        let comparison = self
+            .reference
+            .get_or_insert_with(|| BinaryComparison::new(binary));
+        comparison.add(&self.figures[first..], reference.figures);
     }
 
     /// Invalidates the run if a fixed-rate load fell behind, because the results would then measure
@@ -204,20 +233,16 @@ impl BenchReport {
     /// Prints the report to standard output.
     pub fn print(&self) {
         print_line(&self.facts.summary());
-        let header = [
-            "id",
-            "measurement",
-            "value",
-            "p50",
-            "p99",
-            "max",
-            "CPU/task",
-            "synced on",
-            "baseline",
-            "ratio",
-            "goal",
-        ];
-        print_table(&header, self.figures.iter().map(Measurement::row));
+        print_line(&format!(
+            "{} workload, {} tasks prefilled, {} ms between nodes",
+            self.workload.name(),
+            self.prefill,
+            self.peer_delay_ms
+        ));
+        print_figures(&self.figures);
+        if let Some(reference) = &self.reference {
+            reference.print();
+        }
         for (title, lines) in &self.drawings {
             print_line(&format!("\n{title}"));
             lines.iter().for_each(|text| print_line(text));
@@ -238,6 +263,23 @@ impl BenchReport {
             print_table(&header, self.books.iter().map(accounting_row));
         }
     }
+}
+
+fn print_figures(figures: &[Measurement]) {
+    let header = [
+        "id",
+        "measurement",
+        "value",
+        "p50",
+        "p99",
+        "max",
+        "CPU/task",
+        "synced on",
+        "baseline",
+        "ratio",
+        "goal",
+    ];
+    print_table(&header, figures.iter().map(Measurement::row));
 }
 
 fn durability_label(class: &str) -> &'static str {
@@ -283,6 +325,7 @@ fn format_number(value: f64, unit: &str) -> String {
 mod tests {
     use super::*;
     use crate::cli::bench::latency_histogram::new_histogram;
+    use clap::{Args as _, FromArgMatches as _};
 
     fn figure(value: f64) -> Measurement {
         Measurement::new("S1", "64 connections")
@@ -315,7 +358,9 @@ mod tests {
 
     #[test]
     fn missing_tasks_invalidate_the_run() {
-        let mut report = BenchReport::new(Path::new("."), 1);
+        let command = BenchArgs::augment_args(clap::Command::new("bench"));
+        let args = BenchArgs::from_arg_matches(&command.get_matches_from(["bench"])).unwrap();
+        let mut report = BenchReport::new(Path::new("."), &args);
         report.add(figure(1.0));
         assert!(report.to_json().unwrap().contains("\"valid\": true"));
         let books = TaskAccounting {

@@ -1,6 +1,7 @@
 //! Reads machine details and process resource usage, mostly from `/proc`.
 
 use serde::Serialize;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -141,21 +142,60 @@ impl ResourceUsage {
 
 /// Returns the resident memory of a process, in bytes.
 pub fn resident_bytes(pid: u32) -> Option<u64> {
+    memory_field(pid, "VmRSS")
+}
+
+/// Returns the highest resident memory that a process has had, in bytes.
+pub fn peak_resident_bytes(pid: u32) -> Option<u64> {
+    memory_field(pid, "VmHWM")
+}
+
+fn memory_field(pid: u32, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib = proc_field(&status, "VmRSS");
+    let kib = proc_field(&status, name);
     let kib: u64 = kib.trim_end_matches(" kB").parse().ok()?;
     Some(kib << 10)
 }
 
-/// Returns the total size of all files under `dir`.
-pub fn dir_size(dir: &Path) -> u64 {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries
-        .map(|entry| match entry.file_type() {
-            Ok(kind) if kind.is_dir() => dir_size(&entry.path()),
-            _ => entry.metadata().map_or(0, |metadata| metadata.len()),
-        })
-        .sum()
+/// The disk space allocated to a node's data directory, in bytes. Holes in files do not count.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskUsage {
+    pub store: u64,
+    pub log: u64,
+    /// The whole directory, which also has the access log and the change feed.
+    pub total: u64,
+}
+
+impl DiskUsage {
+    pub fn of(dir: &Path) -> DiskUsage {
+        let mut usage = DiskUsage::default();
+        for entry in entries(dir) {
+            let bytes = allocated_bytes(&entry);
+            usage.total += bytes;
+            match entry.file_name().to_string_lossy().split('.').next() {
+                Some("state") => usage.store += bytes,
+                Some("log") => usage.log += bytes,
+                _ => {}
+            }
+        }
+        usage
+    }
+}
+
+/// Lists a directory. A running node may delete files at any time, so errors are skipped.
+fn entries(dir: &Path) -> impl Iterator<Item = std::fs::DirEntry> + use<> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten()
+}
+
+fn allocated_bytes(entry: &std::fs::DirEntry) -> u64 {
+    /// The unit of `st_blocks`, on every file system.
+    const BLOCK_BYTES: u64 = 512;
+    match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => {
+            entries(&entry.path()).map(|e| allocated_bytes(&e)).sum()
+        }
+        metadata => metadata.map_or(0, |metadata| metadata.blocks() * BLOCK_BYTES),
+    }
 }
 
 /// Returns the bytes available to this user on the file system of `dir`.
@@ -188,13 +228,27 @@ mod tests {
     }
 
     #[test]
-    fn measures_memory_and_directory_size() {
+    fn measures_memory() {
         assert!(resident_bytes(std::process::id()) > Some(1 << 20));
+        assert!(peak_resident_bytes(std::process::id()) > Some(1 << 20));
+    }
+
+    #[test]
+    fn disk_usage_counts_allocated_blocks() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir(dir.path().join("a")).unwrap();
-        std::fs::write(dir.path().join("a/b"), [0; 1000]).unwrap();
-        std::fs::write(dir.path().join("c"), [0; 10]).unwrap();
-        assert_eq!(dir_size(dir.path()), 1010);
+        std::fs::create_dir(dir.path().join("state")).unwrap();
+        // Random bytes, in case the file system compresses.
+        let data: Vec<u8> = (0..1 << 16).map(|_| rand::random()).collect();
+        for name in ["state/state.redb", "log.append", "identity"] {
+            let mut file = std::fs::File::create(dir.path().join(name)).unwrap();
+            std::io::Write::write_all(&mut file, &data).unwrap();
+            file.set_len(1 << 30).unwrap();
+            file.sync_all().unwrap();
+        }
+        let DiskUsage { store, log, total } = DiskUsage::of(dir.path());
+        for bytes in [store, log, total - store - log] {
+            assert!((1 << 16..1 << 24).contains(&bytes), "{bytes}");
+        }
     }
 
     #[test]

@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::cli::api_client::ApiClient;
 use crate::cli::bench::cluster_under_test::BenchCluster;
 use crate::cli::bench::load_generator::precise_timer::offset;
-use crate::cli::bench::load_generator::request_template::{task_id, task_json};
+use crate::cli::bench::load_generator::request_template::task_json;
+use crate::cli::bench::load_generator::workload::Workload;
 use crate::cli::bench::wait_until::sleep_until;
 use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::model::Clock as _;
@@ -64,6 +65,7 @@ impl SubmitProbe {
         let stop = CancellationToken::new();
         let submitter = ProbeSubmitter {
             server: target.client()?,
+            workload: target.workload,
             app: app.to_owned(),
             url: sink.url(),
             gaps: gaps.clone(),
@@ -112,6 +114,7 @@ fn lock(gaps: &Mutex<SubmitGaps>) -> std::sync::MutexGuard<'_, SubmitGaps> {
 
 struct ProbeSubmitter {
     server: ApiClient,
+    workload: Workload,
     app: String,
     url: String,
     gaps: Arc<Mutex<SubmitGaps>>,
@@ -125,7 +128,8 @@ impl ProbeSubmitter {
         while !self.stop.is_cancelled() {
             sleep_until(begin + offset(submitted, rate)).await;
             let due = clock.wall().0 + DELAY_MS;
-            let task = task_json(&self.app, &task_id(submitted, due), due, &self.url);
+            let id = self.workload.id(submitted, due);
+            let task = task_json(&self.app, &id, due, &self.url);
             // Retry with the same id: the task may have been accepted even though the response was
             // lost.
             while self.server.post("/v1/tasks").json(&task).await.is_err() {

@@ -1,30 +1,25 @@
 //! `horolog bench growth` and `horolog bench memory` (`S6` and `S7` in reports): one node with a
 //! growing backlog of pending tasks.
 //!
-//! The tasks are due over 30 days, starting tomorrow. At each power of ten, the node writes a
-//! checkpoint and is measured. The cost of a submit includes its share of checkpointing, so each
-//! measurement ends with a checkpoint.
+//! At each power of ten, the node writes a checkpoint and is measured. The cost of a submit
+//! includes its share of checkpoints and merges, so each measurement lasts until the node is idle.
+//!
+//! `growth` also compares the cost of each third of the tasks. At the final size it measures disk,
+//! peak memory, lookups of stored tasks and a restart.
 
-use anyhow::{Context as _, Result, ensure};
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::time::Duration;
-use tokio::time::Instant;
+use anyhow::{Context as _, Result};
 
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load_generator::request_template::UNREACHABLE_URL;
-use crate::cli::bench::load_generator::{DueTimes, Load};
+use super::backlog_cluster::{BacklogCluster, FillCost, backlog_sizes};
+use super::crash_recovery::time_to_ready;
+use super::stored_task_lookups;
+use crate::cli::bench::load_generator::Load;
 use crate::cli::bench::metrics_parser::count_above;
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::system_info::{dir_size, resident_bytes};
-use crate::cli::bench::report::task_accounting::TaskAccounting;
-use crate::cli::bench::{BenchRun, HOUR_MS, MIB, cpu_per_task};
+use crate::cli::bench::report::system_info::{DiskUsage, peak_resident_bytes, resident_bytes};
+use crate::cli::bench::{BenchRun, MIB, cpu_per_task};
 use crate::cli::block_on;
+use crate::cli::terminal_output::print_note;
 
-/// The smallest backlog size that is measured.
-const FIRST_STEP: u64 = 100_000;
-/// The largest backlog size that is measured, unless `--pending` is given.
-const DEFAULT_LAST_STEP: u64 = 1_000_000;
 /// Default submit rate for `growth`, per second.
 const RATE: f64 = 500.0;
 /// Default number of connections for `growth`.
@@ -40,8 +35,11 @@ const APPLY_WAIT_METRIC: &str = "horolog_fold_wait_seconds";
 /// Goal for how long a log entry may wait to be applied, in seconds. Must be a bucket bound of the
 /// histogram [`APPLY_WAIT_METRIC`].
 const APPLY_WAIT_MAX: &str = "0.005";
-/// Timeout for submitting the backlog; long enough for any number of tasks.
-const FILL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+/// Goal: CPU time per task in the last third of the backlog, relative to the first third.
+const GOAL_THIRDS: f64 = 1.5;
+const GOAL_WRITTEN_PER_TASK: f64 = 2_000.0;
+const GOAL_DISK_PER_TASK: f64 = 500.0;
+const GOAL_PEAK_BYTES: f64 = 512.0 * MIB;
 
 /// Selects the `growth` or the `memory` benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,108 +48,116 @@ pub enum BacklogMetric {
     Memory,
 }
 
-/// Returns the backlog sizes to measure at.
-pub fn backlog_sizes(pending: Option<u64>) -> Vec<u64> {
-    let last = pending.unwrap_or(DEFAULT_LAST_STEP);
-    let powers = std::iter::successors(Some(FIRST_STEP), |n| n.checked_mul(10));
-    let mut steps: Vec<u64> = powers.take_while(|n| *n < last).collect();
-    steps.push(last);
-    steps
-}
-
-/// A single-node cluster that is filled with pending tasks.
-pub struct BacklogCluster {
-    pub target: BenchCluster,
-    pub accounting: TaskAccounting,
-    numbers: Arc<AtomicU64>,
-}
-
-impl BacklogCluster {
-    pub async fn start(bench: &mut BenchRun, name: &str) -> Result<BacklogCluster> {
-        Ok(BacklogCluster {
-            target: bench.cluster(1, Vec::new()).await?,
-            accounting: TaskAccounting::new(&bench.unique_app(name)),
-            numbers: Arc::default(),
-        })
-    }
-
-    fn load(&self) -> Load {
-        let (from, to) = (24 * HOUR_MS, 31 * 24 * HOUR_MS);
-        Load {
-            due: DueTimes::Within { from, to },
-            numbers: self.numbers.clone(),
-            ..self.target.load(&self.accounting.app, UNREACHABLE_URL)
-        }
-    }
-
-    /// Submits until `tasks` tasks are pending, then writes a checkpoint. Returns the submit rate
-    /// per second.
-    pub async fn fill(&mut self, tasks: u64) -> Result<f64> {
-        let more = tasks.saturating_sub(self.accounting.submitted);
-        let begin = Instant::now();
-        let stats = self.load().fill(more, FILL_TIMEOUT).run().await?;
-        self.accounting.add_load(&stats);
-        let rate = stats.created as f64 / begin.elapsed().as_secs_f64();
-        self.checkpoint().await?;
-        Ok(rate)
-    }
-
-    /// Writes a checkpoint of everything acknowledged so far.
-    async fn checkpoint(&self) -> Result<()> {
-        let index = Some(self.target.stats(&self.accounting.app).await?.index);
-        self.target.checkpoint().await?;
-        let cluster = self.target.status().await?;
-        let reached = cluster.nodes.first().map(|node| node.checkpoint);
-        ensure!(
-            reached >= index,
-            "the checkpoint ends at log index {reached:?}, before {index:?}"
-        );
-        Ok(())
-    }
-
-    /// Returns how many entries waited longer than `APPLY_WAIT_MAX` to be applied.
-    async fn long_waits(&self) -> Result<u64> {
-        count_above(
-            &self.target.metrics().await?,
-            APPLY_WAIT_METRIC,
-            APPLY_WAIT_MAX,
-        )
-        .with_context(|| format!("the node has no metric {APPLY_WAIT_METRIC}"))
-    }
-
-    /// Checks that the server has every submitted task, then stops the nodes.
-    pub async fn finish(self, bench: &mut BenchRun) -> Result<()> {
-        bench.reconcile(&self.target, self.accounting).await?;
-        self.target.stop().await;
-        Ok(())
-    }
-}
-
 /// Runs the selected benchmark at each backlog size.
 pub fn run(bench: &mut BenchRun, metric: BacklogMetric) -> Result<()> {
-    block_on(measure(bench, metric))
-}
-
-async fn measure(bench: &mut BenchRun, metric: BacklogMetric) -> Result<()> {
     let steps = backlog_sizes(bench.args.pending);
     bench.progress.add_steps(steps.len());
-    let name = match metric {
-        BacklogMetric::Growth => "growth",
-        BacklogMetric::Memory => "memory",
-    };
-    let mut backlog = BacklogCluster::start(bench, name).await?;
+    match metric {
+        BacklogMetric::Growth => block_on(run_growth(bench, &steps)),
+        BacklogMetric::Memory => block_on(run_memory(bench, &steps)),
+    }
+}
+
+async fn run_memory(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
+    let mut backlog = BacklogCluster::start(bench, "memory").await?;
     let mut first = None;
-    for tasks in steps {
+    for &tasks in steps {
         bench.progress.step(format!("{tasks} pending tasks"));
-        let rate = backlog.fill(tasks).await?;
-        match metric {
-            BacklogMetric::Growth => measure_growth(bench, &mut backlog, tasks, &mut first).await?,
-            BacklogMetric::Memory => {
-                measure_memory(bench, &backlog, tasks, rate, &mut first).await?
-            }
-        }
+        let rate = backlog.fill(tasks).await?.rate();
+        measure_memory(bench, &backlog, tasks, rate, &mut first)?;
     }
     backlog.finish(bench).await
+}
+
+async fn run_growth(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
+    let mut backlog = BacklogCluster::start(bench, "growth").await?;
+    let total = steps.last().copied().unwrap_or(0);
+    let mut steps = steps.iter().copied().peekable();
+    let (mut first, mut thirds) = (None, Vec::new());
+    for end in [total / 3, total - total / 3, total] {
+        let mut parts = Vec::new();
+        while let Some(tasks) = steps.next_if(|tasks| *tasks <= end) {
+            bench.progress.step(format!("{tasks} pending tasks"));
+            parts.push(backlog.fill(tasks).await?);
+            measure_growth(bench, &mut backlog, tasks, &mut first).await?;
+        }
+        if backlog.accounting.submitted < end {
+            parts.push(backlog.fill(end).await?);
+        }
+        if let Some(cost) = parts.into_iter().reduce(FillCost::plus) {
+            print_note(&format!("{end} of {total} tasks: {:.0}/s", cost.rate()));
+            thirds.push((end, cost));
+        }
+    }
+    report_thirds(bench, &thirds);
+    let node = backlog.target.first_node();
+    let tasks = backlog.accounting.submitted;
+    if let Some((_, dir)) = &node {
+        report_disk(bench, DiskUsage::of(dir), tasks);
+    }
+    stored_task_lookups::measure(bench, &backlog).await?;
+    if let Some((pid, _)) = node {
+        if let Some(peak) = peak_resident_bytes(pid) {
+            let figure = Measurement::new("S7", format!("peak memory, {tasks} pending tasks"))
+                .value(peak as f64 / MIB, "MiB")
+                .goal("≤ 512 MiB", peak as f64 <= GOAL_PEAK_BYTES);
+            bench.report.add(figure);
+        }
+        let ready = backlog.kill_and_restart().await?;
+        let label = format!("from kill to ready, {tasks} pending tasks");
+        bench.report.add(time_to_ready(label, ready));
+    }
+    backlog.finish(bench).await
+}
+
+/// Reports the cost of each third of the backlog, given with the size at which it ends.
+fn report_thirds(bench: &mut BenchRun, thirds: &[(u64, FillCost)]) {
+    let written = |label: String, bytes| Measurement::new("S6", label).value(bytes, "B/task");
+    for (end, cost) in thirds {
+        let label = format!("batches, the third up to {end} tasks");
+        let figure = Measurement::new("S6", &label).value(cost.rate(), "/s");
+        bench.report.add(figure.cpu(cost.cpu_us()));
+        if let Some(bytes) = cost.written() {
+            bench
+                .report
+                .add(written(format!("{label}: written"), bytes));
+        }
+    }
+    if let [(_, first), _, (_, last)] = thirds
+        && let Some((first, last)) = first.cpu_us().zip(last.cpu_us())
+    {
+        let figure = Measurement::new("S6", "CPU per task: last third ÷ first third")
+            .value(last / first, "×")
+            .goal(format!("≤ {GOAL_THIRDS}"), last <= first * GOAL_THIRDS);
+        bench.report.add(figure);
+    }
+    let all = thirds.iter().map(|(_, cost)| *cost).reduce(FillCost::plus);
+    if let Some(bytes) = all.and_then(|all| all.written()) {
+        let figure = written("batches, all tasks: written".into(), bytes)
+            .cpu(all.and_then(|all| all.cpu_us()))
+            .goal("≤ 2 KB", bytes <= GOAL_WRITTEN_PER_TASK);
+        bench.report.add(figure);
+    }
+}
+
+fn report_disk(bench: &mut BenchRun, disk: DiskUsage, tasks: u64) {
+    let per_task = |label: &str, bytes: u64| {
+        let figure = Measurement::new("S7", format!("{label}, {tasks} pending tasks"));
+        figure.value(bytes as f64 / tasks as f64, "B/task")
+    };
+    bench.report.add(per_task("store on disk", disk.store));
+    bench.report.add(per_task("log on disk", disk.log));
+    let met = disk.total as f64 <= GOAL_DISK_PER_TASK * tasks as f64;
+    bench
+        .report
+        .add(per_task("data directory", disk.total).goal("≤ 500 B", met));
+}
+
+/// Returns how many entries waited longer than `APPLY_WAIT_MAX` to be applied.
+async fn long_waits(backlog: &BacklogCluster) -> Result<u64> {
+    let page = backlog.target.metrics().await?;
+    count_above(&page, APPLY_WAIT_METRIC, APPLY_WAIT_MAX)
+        .with_context(|| format!("the node has no metric {APPLY_WAIT_METRIC}"))
 }
 
 /// Measures submits at a steady rate while `tasks` tasks are pending.
@@ -167,9 +173,10 @@ async fn measure_growth(
         rate: Some(rate),
         ..bench.timed(bench.connections(&[CONNECTIONS])[0], backlog.load())
     };
-    let (before, waits) = (backlog.target.cpu_time_used(), backlog.long_waits().await?);
+    let (before, waits) = (backlog.target.cpu_time_used(), long_waits(backlog).await?);
     let stats = bench.run_load(&label, load).await?;
     backlog.checkpoint().await?;
+    backlog.target.wait_until_idle().await?;
     let cpu = cpu_per_task(before, backlog.target.cpu_time_used(), stats.created);
     backlog.accounting.add_load(&stats);
     let mut figure = Measurement::from_load("S6", label, &stats)
@@ -180,7 +187,7 @@ async fn measure_growth(
         figure = figure.goal(format!("CPU ≤ {GOAL_CPU} ×"), cpu <= initial * GOAL_CPU);
     }
     bench.report.add(figure);
-    let waits = backlog.long_waits().await? - waits;
+    let waits = long_waits(backlog).await? - waits;
     let text = format!("log entries that waited over 5 ms to be applied, {tasks} pending tasks");
     let figure = Measurement::new("S6", text).value(waits as f64, "");
     bench.report.add(figure.goal("none", waits == 0));
@@ -188,7 +195,7 @@ async fn measure_growth(
 }
 
 /// Measures the node's memory and disk usage after the checkpoint.
-async fn measure_memory(
+fn measure_memory(
     bench: &mut BenchRun,
     backlog: &BacklogCluster,
     tasks: u64,
@@ -201,8 +208,6 @@ async fn measure_memory(
         .context("the benchmark did not start this node")?;
     let resident = resident_bytes(pid).context("cannot read the node's memory usage")? as f64;
     let initial = *first.get_or_insert(resident);
-    let store = dir_size(&dir.join("state")) as f64;
-    let rest = dir_size(&dir) as f64 - store;
     let figure = Measurement::new("S7", format!("resident memory, {tasks} pending tasks"))
         .value(resident / MIB, "MiB")
         .goal(
@@ -210,32 +215,11 @@ async fn measure_memory(
             resident - initial <= GOAL_BYTES,
         );
     bench.report.add(figure);
-    let per_task = |label: &str, bytes: f64| {
-        let figure = Measurement::new("S7", format!("{label}, {tasks} pending tasks"));
-        figure.value(bytes / tasks as f64, "B/task")
-    };
-    bench.report.add(per_task("store on disk", store));
-    bench.report.add(per_task("log on disk", rest));
+    report_disk(bench, DiskUsage::of(&dir), tasks);
     let loaded = Measurement::new(
         "S7",
         format!("submits in batches, up to {tasks} pending tasks"),
     );
     bench.report.add(loaded.value(rate, "/s"));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backlog_sizes_are_powers_of_ten() {
-        assert_eq!(backlog_sizes(None), [100_000, 1_000_000]);
-        assert_eq!(
-            backlog_sizes(Some(10_000_000)),
-            [100_000, 1_000_000, 10_000_000]
-        );
-        assert_eq!(backlog_sizes(Some(250_000)), [100_000, 250_000]);
-        assert_eq!(backlog_sizes(Some(3_000)), [3_000]);
-    }
 }

@@ -56,6 +56,7 @@ async fn measure_cluster(
     let app = bench.unique_app(&format!("batch-{size}-{connections}"));
     let numbers = Arc::<AtomicU64>::default();
     let mut accounting = TaskAccounting::new(&app);
+    let term = target.term().await?;
     for baseline in baselines {
         let (lines, nodes) = (baseline.lines, target.size_label());
         let label = format!(
@@ -79,6 +80,9 @@ async fn measure_cluster(
                 .against("min(W, Hb)", baseline.rate)
                 .at_least(if target.voters > 1 { 0.40 } else { 0.70 }),
         );
+    }
+    if target.voters > 1 {
+        bench.report_elections("S2", &target, term).await?;
     }
     bench.reconcile(&target, accounting).await?;
     target.stop().await;

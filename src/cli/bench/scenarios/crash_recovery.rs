@@ -4,22 +4,20 @@
 //! lost, so that all tasks can be accounted for. Some tasks become due while the node is down, and
 //! must be delivered as soon as it is ready.
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::backlog_growth::{BacklogCluster, backlog_sizes};
-use crate::api::response_types::TaskPage;
-use crate::api::to_cursor;
+use super::backlog_cluster::{BacklogCluster, backlog_sizes};
 use crate::cli::api_client::{ApiClient, api_path};
-use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_id, task_json};
+use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_json};
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::wait_until::sleep_until;
 use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::bench::{BenchRun, HOUR_MS};
 use crate::cli::block_on;
-use crate::model::{Clock as _, Key};
+use crate::model::Clock as _;
 use crate::node::SystemClock;
 
 const CLIENTS: u64 = 8;
@@ -28,12 +26,8 @@ const LOAD_DURATION: Duration = Duration::from_secs(3);
 /// Time allowed at the start of a round for submitting the tasks that will become due while the
 /// node is down.
 const PREPARE_DURATION: Duration = Duration::from_secs(4);
-/// To check that tasks survive the restart, they are sampled at this many evenly spaced positions
-/// in the task list.
-const SAMPLE_POSITIONS: u64 = 100;
-/// Number of tasks read at each of the `SAMPLE_POSITIONS` positions in the task list, to check that
-/// they survive the restart.
-const SAMPLE_SIZE: usize = 100;
+/// Number of stored tasks that are read to check that they survive the restart.
+const SAMPLE_SIZE: usize = 10_000;
 /// Number of tasks that become due while the node is down.
 const OVERDUE: u64 = 500;
 /// Time from the kill until the [`OVERDUE`] tasks become due.
@@ -70,7 +64,8 @@ async fn run_round(
     tasks: u64,
 ) -> Result<()> {
     let app = backlog.accounting.app.clone();
-    let sample = sample_ids(&backlog.target.server, &app, tasks).await?;
+    let sample = backlog.shuffled().take(SAMPLE_SIZE);
+    let sample: Vec<String> = sample.map(|number| backlog.id(number)).collect();
     let sink = BenchReceiver::start()?;
     let kill_at = Instant::now() + PREPARE_DURATION + LOAD_DURATION;
     let overdue = (PREPARE_DURATION + LOAD_DURATION + OVERDUE_AFTER).as_millis() as u64;
@@ -93,11 +88,7 @@ async fn run_round(
         clients.spawn(submitter.until_failure(server));
     }
     sleep_until(kill_at).await;
-    let begin = Instant::now();
-    backlog.target.kill(1).await?;
-    backlog.target.restart(1)?;
-    backlog.target.wait_ready().await?;
-    let ready = begin.elapsed();
+    let ready = backlog.kill_and_restart().await?;
     let begin = Instant::now();
     let arrived = sink.wait_for_tasks(OVERDUE, OVERDUE_TIMEOUT).await;
     let arrived = arrived.then(|| begin.elapsed());
@@ -133,10 +124,7 @@ async fn run_round(
         "from kill to ready, {tasks} pending tasks, {acknowledged} submits before, {} read after",
         sample.len()
     );
-    let figure = Measurement::new("S8", label)
-        .value(ready.as_secs_f64() * 1e3, "ms")
-        .goal("≤ 2 s", ready <= GOAL);
-    bench.report.add(figure);
+    bench.report.add(time_to_ready(label, ready));
     if let Some(after) = arrived {
         let label = format!("from ready to the last of {OVERDUE} overdue tasks, {tasks} pending");
         let figure = Measurement::new("S8", label)
@@ -147,6 +135,13 @@ async fn run_round(
     Ok(())
 }
 
+/// Builds the report row for the time from a kill until the node is ready.
+pub fn time_to_ready(label: String, ready: Duration) -> Measurement {
+    Measurement::new("S8", label)
+        .value(ready.as_secs_f64() * 1e3, "ms")
+        .goal("≤ 2 s", ready <= GOAL)
+}
+
 /// Submits the tasks that become due while the node is down.
 async fn submit_overdue(
     backlog: &mut BacklogCluster,
@@ -155,32 +150,11 @@ async fn submit_overdue(
     due: u64,
 ) -> Result<()> {
     for number in 0..OVERDUE {
-        let task = task_json(app, &task_id(number, due), due, url);
+        let task = task_json(app, &backlog.target.workload.id(number, due), due, url);
         backlog.target.server.post("/v1/tasks").json(&task).await?;
     }
     backlog.accounting.submitted += OVERDUE;
     Ok(())
-}
-
-/// Samples task ids from evenly spaced positions in the task list.
-async fn sample_ids(server: &ApiClient, app: &str, tasks: u64) -> Result<Vec<String>> {
-    let mut ids: Vec<String> = Vec::new();
-    for position in 0..SAMPLE_POSITIONS {
-        let before = task_id(tasks / SAMPLE_POSITIONS * position, 0);
-        let before = Key::new(app, &before).map_err(|e| anyhow!("{before}: {e}"))?;
-        let request = server
-            .get("/v1/tasks")
-            .query("app", Some(app))
-            .query("limit", Some(SAMPLE_SIZE))
-            .query("cursor", Some(to_cursor(&before)));
-        let page = request.await?.parse::<TaskPage>();
-        let page = page.context("the server's response is not a list of tasks")?;
-        ids.extend(page.tasks.iter().map(|task| task.id.to_string()));
-    }
-    ids.sort_unstable();
-    ids.dedup();
-    ensure!(!ids.is_empty(), "the server lists no tasks");
-    Ok(ids)
 }
 
 /// Submits the tasks of one simulated client.

@@ -2,17 +2,15 @@
 //! receiver.
 
 use anyhow::Result;
-use std::time::Duration;
 
 use crate::cli::bench::baselines;
 use crate::cli::bench::baselines::timer_jitter::JitterProbe;
 use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load_generator::request_template::UNREACHABLE_URL;
 use crate::cli::bench::load_generator::{DueTimes, Load};
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::webhook_receiver::{Arrivals, BenchReceiver};
-use crate::cli::bench::{BenchRun, HOUR_MS, cpu_per_task};
+use crate::cli::bench::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
 
 /// Default rate, in tasks per second.
@@ -21,8 +19,6 @@ const RATE: f64 = 2_000.0;
 const CONNECTIONS: usize = 16;
 /// Default number of pending tasks.
 const PENDING: u64 = 100_000;
-/// Time allowed for submitting the pending tasks.
-const FILL_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Shortest delay from submit to due time, in milliseconds.
 const DUE_FROM_MS: u64 = 1_000;
 /// Longest delay from submit to due time, in milliseconds.
@@ -51,30 +47,16 @@ async fn measure_cluster(
     jitter: (u64, u64),
 ) -> Result<()> {
     let target = bench.cluster(size, Vec::new()).await?;
-    submit_pending(bench, &target).await?;
+    let pending = bench.args.pending.unwrap_or(PENDING);
+    if pending > 0 {
+        let name = format!("pending-{}", target.voters);
+        bench.submit_backlog(&target, &name, pending).await?;
+    }
     for rate in rates {
         measure_rate(bench, &target, *rate, jitter).await?;
     }
     target.stop().await;
     Ok(())
-}
-
-/// Submits the backlog: tasks that are due long after the run ends.
-async fn submit_pending(bench: &mut BenchRun, target: &BenchCluster) -> Result<()> {
-    let pending = bench.args.pending.unwrap_or(PENDING);
-    bench
-        .progress
-        .step(format!("submitting {pending} pending tasks"));
-    if pending == 0 {
-        return Ok(());
-    }
-    let mut accounting =
-        TaskAccounting::new(&bench.unique_app(&format!("pending-{}", target.voters)));
-    let load = target
-        .load(&accounting.app, UNREACHABLE_URL)
-        .due(DueTimes::At(24 * HOUR_MS));
-    accounting.add_load(&load.fill(pending, FILL_TIMEOUT).run().await?);
-    bench.reconcile(target, accounting).await.map(drop)
 }
 
 async fn measure_rate(

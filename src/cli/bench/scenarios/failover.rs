@@ -42,6 +42,12 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(90);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Goals for the median and maximum gap between deliveries when `raft.timing` is `fast`.
 const GOAL_FAST: (Duration, Duration) = (Duration::from_millis(700), Duration::from_millis(1_500));
+/// Goals for the median and maximum lateness of a round's latest task, when the leader is killed and
+/// `raft.timing` is unset.
+const GOAL_DEFAULT: (Duration, Duration) =
+    (Duration::from_millis(1_500), Duration::from_millis(2_500));
+/// The value of `--timing` that leaves `raft.timing` unset.
+const DEFAULT_TIMING: &str = "default";
 /// Goal for the median delivery gap during a leadership transfer.
 const GOAL_TRANSFER: Duration = Duration::from_millis(50);
 
@@ -81,8 +87,12 @@ struct FaultTrial {
 /// Measures each kind of leader fault with each value of `raft.timing`.
 pub fn run(bench: &mut BenchRun) -> Result<()> {
     let timings = bench.args.timing.clone();
-    let known = timings.iter().all(|name| Timing::parse(name).is_some());
-    ensure!(known, "--timing: expected steady or fast");
+    for name in &timings {
+        ensure!(
+            name == DEFAULT_TIMING || Timing::parse(name).is_some(),
+            "--timing {name}: expected `{DEFAULT_TIMING}` or a value of the setting raft.timing"
+        );
+    }
     let faults = match &bench.args.fault[..] {
         [] => LeaderFault::value_variants().to_vec(),
         values => values.to_vec(),
@@ -95,8 +105,8 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
 }
 
 async fn measure(bench: &mut BenchRun, timing: &str, all: &[LeaderFault]) -> Result<()> {
-    let settings = vec![("HOROLOG_RAFT_TIMING", timing.to_owned())];
-    let mut target = bench.cluster(3, settings).await?;
+    let setting = (timing != DEFAULT_TIMING).then(|| ("HOROLOG_RAFT_TIMING", timing.to_owned()));
+    let mut target = bench.cluster(3, Vec::from_iter(setting)).await?;
     for &fault in all {
         let label = format!("{}, timing {timing}", fault.name());
         bench.progress.step(&label);
@@ -203,8 +213,7 @@ impl FaultTrial {
         target: &BenchCluster,
         label: &str,
     ) -> Result<()> {
-        let median = Duration::from_micros(self.gaps.value_at_quantile(0.5));
-        let worst = Duration::from_micros(self.gaps.max());
+        let (median, worst) = median_and_worst(&self.gaps);
         let rounds = bench.args.rounds;
         let rejected = match self.rejected {
             0 => String::new(),
@@ -224,8 +233,14 @@ impl FaultTrial {
             figure = figure.goal("median ≤ 0.7 s, worst ≤ 1.5 s", met);
         }
         bench.report.add(figure);
-        let max_lateness = Measurement::new("S9", format!("{label}: maximum lateness"));
-        bench.report.add(max_lateness.latency(&self.max_lateness));
+        let mut figure = Measurement::new("S9", format!("{label}: maximum lateness"))
+            .latency(&self.max_lateness);
+        if self.fault == LeaderFault::Kill && label.ends_with(DEFAULT_TIMING) {
+            let (median, worst) = median_and_worst(&self.max_lateness);
+            let met = median <= GOAL_DEFAULT.0 && worst <= GOAL_DEFAULT.1;
+            figure = figure.goal("median ≤ 1.5 s, worst ≤ 2.5 s", met);
+        }
+        bench.report.add(figure);
         bench.report.add_chart(
             format!("{label}: longest gap between deliveries"),
             &self.gaps,
@@ -233,6 +248,11 @@ impl FaultTrial {
         self.accounting.add_arrivals(&self.sink.arrivals());
         bench.reconcile(target, self.accounting).await.map(drop)
     }
+}
+
+fn median_and_worst(rounds: &LatencyHistogram) -> (Duration, Duration) {
+    let median = Duration::from_micros(rounds.value_at_quantile(0.5));
+    (median, Duration::from_micros(rounds.max()))
 }
 
 /// Waits until there is a leader and every node has shards.

@@ -1,6 +1,7 @@
 //! Benchmark scenarios: typical workloads and failures.
 
 mod background_traffic;
+mod backlog_cluster;
 pub mod backlog_growth;
 pub mod batch_submit;
 pub mod crash_recovery;
@@ -12,5 +13,6 @@ pub mod resource_cost;
 pub mod resource_usage_plateau;
 pub mod scale_out;
 pub mod single_submit;
+mod stored_task_lookups;
 pub mod thundering_herd;
 pub mod worker_queue;

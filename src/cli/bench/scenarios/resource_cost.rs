@@ -15,7 +15,7 @@ use crate::cli::block_on;
 const RATES: [f64; 4] = [100.0, 500.0, 1_000.0, 2_000.0];
 /// Default number of connections.
 const CONNECTIONS: usize = 16;
-/// Delay from the start of the load to the due time, in milliseconds.
+/// Delay from submit to due time, in milliseconds.
 const DUE_MS: u64 = 2_000;
 
 /// Measures the cost per task on one and three nodes, at several rates.
@@ -42,7 +42,7 @@ async fn measure_cluster(bench: &mut BenchRun, size: u16, rates: &[f64]) -> Resu
             TaskAccounting::new(&bench.unique_app(&format!("cost-{size}-{rate:.0}")));
         let load = Load {
             connections: bench.connections(&[CONNECTIONS])[0],
-            due: DueTimes::At(DUE_MS),
+            due: DueTimes::after(DUE_MS),
             duration: bench.duration(),
             rate: Some(*rate),
             ..target.load(&accounting.app, &sink.url())

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::background_traffic::{ProbeResult, SubmitProbe};
-use super::backlog_growth::BacklogCluster;
+use super::backlog_cluster::BacklogCluster;
 use super::load_distribution::wait_until_balanced;
 use crate::api::response_types::ClusterDto;
 use crate::cli::bench::BenchRun;
@@ -72,7 +72,7 @@ async fn measure(bench: &mut BenchRun, pending: u64) -> Result<()> {
         .progress
         .step(format!("submitting {pending} pending tasks"));
     let mut backlog = BacklogCluster::start(bench, "far").await?;
-    let loaded = backlog.fill(pending).await?;
+    let loaded = backlog.fill(pending).await?.rate();
     let figure = Measurement::new("far", format!("submits in batches, {pending} tasks"));
     bench.report.add(figure.value(loaded, "/s"));
     let rate = bench.rate(RATE);
@@ -82,7 +82,11 @@ async fn measure(bench: &mut BenchRun, pending: u64) -> Result<()> {
         bench.progress.step(format!("node {id} joins"));
         probe.start_window();
         let begin = Instant::now();
-        backlog.target.join(id, id - 1)?;
+        match bench.args.peer_delay {
+            None => backlog.target.join(id, id - 1)?,
+            // A node that joins by itself advertises its own port, which would bypass the relay.
+            Some(_) => add_standby(&mut backlog, id, "/v1/cluster/nodes").await?,
+        }
         let label = format!("node {id} joins, {pending} pending tasks");
         await_promotion(bench, &backlog, &probe, (id, &label), begin).await?;
     }
@@ -170,11 +174,17 @@ async fn replace_node(
     report_duration(bench, label, begin.elapsed());
     probe.start_window();
     let begin = Instant::now();
-    let peer = backlog.target.start_standby(new)?;
-    let path = format!("/v1/cluster/nodes/{old}/replace");
-    let body = json!({ "id": new, "peer": peer });
-    let replace = async || {
-        let request = backlog.target.server.post(&path).json(&body);
+    add_standby(backlog, new, &format!("/v1/cluster/nodes/{old}/replace")).await?;
+    let label = format!("node {new} replaces node {old}, {pending} tasks");
+    await_promotion(bench, backlog, probe, (new, &label), begin).await
+}
+
+/// Starts node `id` and adds it to the cluster with a request to `path`.
+async fn add_standby(backlog: &mut BacklogCluster, id: u16, path: &str) -> Result<()> {
+    let begin = Instant::now();
+    let body = json!({ "id": id, "peer": backlog.target.start_standby(id)? });
+    let add = async || {
+        let request = backlog.target.server.post(path).json(&body);
         match request.extend_timeout(CATCH_UP_TIMEOUT).await {
             Ok(_) => Ok(Some(())),
             // The new node may not be listening yet.
@@ -182,9 +192,7 @@ async fn replace_node(
             Err(e) => Err(e),
         }
     };
-    poll_until(CATCH_UP_TIMEOUT.std(), replace).await?;
-    let label = format!("node {new} replaces node {old}, {pending} tasks");
-    await_promotion(bench, backlog, probe, (new, &label), begin).await
+    poll_until(CATCH_UP_TIMEOUT.std(), add).await.map(drop)
 }
 
 /// Waits until the nodes reach the same log index, and checks that their state hashes agree.

@@ -1,4 +1,4 @@
-//! `horolog bench submit` (`S1` in reports): submits one task per request, each due in an hour.
+//! `horolog bench submit` (`S1` in reports): submits one task per request.
 
 use anyhow::Result;
 use std::sync::Arc;

@@ -11,11 +11,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::cli::api_client::{ApiClient, ApiRequest, api_path};
-use crate::cli::bench::cluster_under_test::BenchCluster;
 use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
 use crate::cli::bench::load_generator::DueTimes;
 use crate::cli::bench::load_generator::precise_timer::{Pacer, offset};
-use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_id, task_json};
+use crate::cli::bench::load_generator::request_template::{UNREACHABLE_URL, task_json};
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::webhook_receiver::BenchReceiver;
@@ -69,12 +68,12 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
 
     bench.progress.step(format!("{tasks} tasks are due"));
     Pacer::new()?.until(due - HEAD_START).await?;
-    let (before, term) = (target.cpu_time_used(), current_term(&target).await?);
+    let (before, term) = (target.cpu_time_used(), target.term().await?);
     let stop = CancellationToken::new();
     let reads = spawn_open_loop(target.client()?, rate, stop.clone(), {
-        let herd = herd.clone();
+        let (herd, workload) = (herd.clone(), target.workload);
         move |server, n| {
-            let id = task_id(n * 7_919 % tasks, due_ms);
+            let id = workload.id(n * 7_919 % tasks, due_ms);
             server.get(api_path(["tasks", &herd, &id]))
         }
     });
@@ -102,19 +101,13 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
     let label = format!("deliveries of {tasks} tasks due at the same time");
     let figure = Measurement::new("herd", label);
     bench.report.add(figure.value(rate, "/s").cpu(cpu));
-    let elections = self::current_term(&target).await? - term;
-    let figure = Measurement::new("herd", "elections during the run").value(elections as f64, "");
-    bench.report.add(figure.goal("none", elections == 0));
+    bench.report_elections("herd", &target, term).await?;
 
     target.wait_for_completion(&accounting, &sink, 0).await?;
     accounting.add_arrivals(&sink.arrivals());
     bench.reconcile(&target, accounting).await?;
     target.stop().await;
     Ok(())
-}
-
-async fn current_term(target: &BenchCluster) -> Result<u64> {
-    Ok(target.status().await?.term)
 }
 
 /// Sends requests at a steady rate until stopped, without waiting for responses, like independent

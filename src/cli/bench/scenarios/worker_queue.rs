@@ -75,7 +75,7 @@ async fn measure_cluster(bench: &mut BenchRun, size: u16, workers: &[usize]) -> 
             tasks_max: tasks,
             ..target
                 .load(&app, "")
-                .due(DueTimes::At(0))
+                .due(DueTimes::Immediately)
                 .for_queue(&queue)
                 .batched(BATCH_SIZE)
         };
