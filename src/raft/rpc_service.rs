@@ -76,7 +76,7 @@ fn encode_result(result: Result<impl Encode, impl std::error::Error>) -> RpcResu
 }
 
 impl RpcService {
-    async fn route(&self, hello: &Hello, kind: u8, body: &[u8]) -> RpcResult {
+    async fn route(&self, hello: &Hello, kind: u8, body: &Bytes) -> RpcResult {
         let Components { nodes, members, .. } = &*self.cluster.0;
         let caller = nodes.classify_caller(hello, self.me().cluster);
         match kind {
@@ -120,7 +120,7 @@ impl RpcService {
         }
     }
 
-    async fn route_with_raft(&self, caller: CallerStatus, kind: u8, body: &[u8]) -> RpcResult {
+    async fn route_with_raft(&self, caller: CallerStatus, kind: u8, body: &Bytes) -> RpcResult {
         let Components {
             replica,
             nodes,
@@ -131,7 +131,8 @@ impl RpcService {
         } = &*self.cluster.0;
         let raft = replica.raft().ok_or("Raft is not running yet")?;
         match kind {
-            // Log entries or a heartbeat from the leader.
+            // Log entries or a heartbeat from the leader. Nothing may be awaited before the request
+            // is passed to Raft, or pipelined appends could overtake each other.
             rpc_kind::APPEND => {
                 let request = rpc_encoding::read_append_request(body).map_err(to_message)?;
                 if let Err(diverged) = detect_lost_commits::check(&replica.log, &request) {
@@ -219,7 +220,7 @@ impl RpcService {
 #[cfg(any(test, fuzzing))]
 pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     use super::{forwarding, membership, node_monitoring, proposal};
-    if let Ok(request) = rpc_encoding::read_append_request(bytes) {
+    if let Ok(request) = rpc_encoding::read_append_request(&Bytes::copy_from_slice(bytes)) {
         assert_eq!(rpc_encoding::append_request(&request), bytes);
     }
     if let Ok(response) = rpc_encoding::read_append_response(bytes) {

@@ -201,7 +201,7 @@ pub async fn start(
                 cluster
             }
         };
-        LogStorage(replica.log.clone()).mark_used().await?;
+        LogStorage::new(replica.log.clone()).mark_used().await?;
         members.set_cluster_id(cluster)?;
     }
     let raft = run_raft(replica, machine).await?;
@@ -401,6 +401,7 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
         ..ctx.timing.config(cluster)
     };
     let config = config.validate().map_err(|e| failed(e.to_string()))?;
+    let log = LogStorage::new(replica.log.clone());
     let raft = Raft::new(
         ctx.node,
         Arc::new(config),
@@ -410,8 +411,10 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
             runner: ctx.runner.clone(),
             vote_hold: replica.vote_hold.clone(),
             clock: ctx.clock.clone(),
+            apply_ctx: replica.apply_ctx.clone(),
+            appended: log.appended(),
         },
-        LogStorage(replica.log.clone()),
+        log,
         machine,
     );
     let raft = raft.await.map_err(|e| failed(e.to_string()))?;

@@ -100,6 +100,12 @@ impl Entry {
         );
         let (header, payload) = out.split_at_mut(HEADER_BYTES);
         payload.copy_from_slice(&self.payload);
+        header.copy_from_slice(&self.header());
+    }
+
+    /// Returns the bytes that precede the payload in the entry's encoding.
+    pub fn header(&self) -> [u8; HEADER_BYTES] {
+        let mut header = [0; HEADER_BYTES];
         let mut fields = &mut header[..];
         fields.put_slice(&MAGIC);
         fields.put_u8(FORMAT);
@@ -108,8 +114,9 @@ impl Entry {
         fields.put_u64_le(self.at.node);
         fields.put_u64_le(self.at.index);
         fields.put_u32_le(self.payload.len() as u32);
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..CRC_OFFSET]), payload);
+        let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..CRC_OFFSET]), &self.payload);
         header[CRC_OFFSET..].copy_from_slice(&crc.to_le_bytes());
+        header
     }
 
     /// Decodes an entry. The payload shares memory with `bytes`.

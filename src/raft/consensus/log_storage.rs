@@ -5,7 +5,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::openraft_types::{
     Entry, LogId, Types, Vote, VoteBytes, from_log, log_id, position, to_log,
@@ -20,7 +20,11 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Adapts `LogStore` to openraft.
 #[derive(Clone)]
-pub(crate) struct LogStorage(pub(crate) LogStore);
+pub(crate) struct LogStorage {
+    log: LogStore,
+    /// The index of the most recently appended entry.
+    appended: watch::Sender<u64>,
+}
 
 impl RaftLogReader<Types> for LogStorage {
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
@@ -41,7 +45,7 @@ impl RaftLogReader<Types> for LogStorage {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        let Some(bytes) = self.0.vote() else {
+        let Some(bytes) = self.log.vote() else {
             return Ok(None);
         };
         let vote: VoteBytes = decode(&bytes).map_err(io::Error::other)?;
@@ -54,9 +58,19 @@ impl RaftLogReader<Types> for LogStorage {
 }
 
 impl LogStorage {
+    pub(crate) fn new(log: LogStore) -> LogStorage {
+        let appended = watch::Sender::new(0);
+        LogStorage { log, appended }
+    }
+
+    /// Subscribes to the index of the most recently appended entry.
+    pub(crate) fn appended(&self) -> watch::Receiver<u64> {
+        self.appended.subscribe()
+    }
+
     fn entries(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let entries = self
-            .0
+            .log
             .read(start..end, max_bytes)
             .map_err(io::Error::other)?;
         entries
@@ -68,7 +82,7 @@ impl LogStorage {
     /// Writes an empty record to a new log, so that a log file that is later wiped can be told
     /// apart from one that has no entries yet.
     pub(crate) async fn mark_used(&self) -> io::Result<()> {
-        self.write_and_wait(|done| self.0.append(Vec::new(), done))
+        self.write_and_wait(|done| self.log.append(Vec::new(), done))
             .await
     }
 
@@ -90,7 +104,7 @@ impl RaftLogStorage<Types> for LogStorage {
     type LogReader = LogStorage;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        let bounds = self.0.bounds();
+        let bounds = self.log.bounds();
         Ok(LogState {
             last_purged_log_id: bounds.purged.map(log_id),
             last_log_id: bounds.last.map(log_id),
@@ -106,17 +120,17 @@ impl RaftLogStorage<Types> for LogStorage {
             return Ok(());
         }
         let bytes = Bytes::from(encode(&VoteBytes::from(vote)));
-        self.write_and_wait(|done| self.0.save_vote(bytes, done))
+        self.write_and_wait(|done| self.log.save_vote(bytes, done))
             .await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.0.set_committed(committed.as_ref().map(position));
+        self.log.set_committed(committed.as_ref().map(position));
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.0.committed().map(log_id))
+        Ok(self.log.committed().map(log_id))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
@@ -124,25 +138,29 @@ impl RaftLogStorage<Types> for LogStorage {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries = entries.into_iter().map(|entry| to_log(&entry)).collect();
-        self.0.append(
+        let entries: Vec<_> = entries.into_iter().map(|entry| to_log(&entry)).collect();
+        let last = entries.last().map(|entry| entry.at.index);
+        self.log.append(
             entries,
             Box::new(move |result| callback.io_completed(result)),
         );
+        if let Some(last) = last {
+            self.appended.send_replace(last);
+        }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let last = last.map(|id| id.index());
-        self.write_and_wait(|done| self.0.truncate_after(last, done))
+        self.write_and_wait(|done| self.log.truncate_after(last, done))
             .await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let upto = match bugs::on(Bug::PurgeBeyondCheckpoint) {
-            true => self.0.bounds().last.unwrap_or(position(&upto)),
+            true => self.log.bounds().last.unwrap_or(position(&upto)),
             false => position(&upto),
         };
-        self.write_and_wait(|done| self.0.purge(upto, done)).await
+        self.write_and_wait(|done| self.log.purge(upto, done)).await
     }
 }

@@ -1,5 +1,6 @@
 //! The openraft integration: type configuration, log storage, state machine, snapshots and network.
 
+mod append_pipeline;
 pub(crate) mod cached_feature_level;
 pub(crate) mod data_dir_consistency;
 pub(crate) mod detect_lost_commits;
@@ -14,6 +15,7 @@ pub(crate) mod recent_cluster_events;
 pub(crate) mod removed_nodes;
 pub(crate) mod rpc_encoding;
 pub(crate) mod snapshot_receiver;
+mod snapshot_sender;
 pub(crate) mod stage_and_install_snapshots;
 pub(crate) mod state_machine;
 #[cfg(test)]

@@ -1,40 +1,37 @@
 //! openraft's network traits, implemented over the peer RPC layer.
 
-use futures::FutureExt;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::watch;
 
+use super::append_pipeline::{AppendTransport, PendingResponse, pipeline};
 use super::election_blackout::VoteHold;
 use super::openraft_types::{LeaderId, Member, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
-use super::rpc_encoding::{self, ChunkResponse, SnapshotChunk};
 use super::stage_and_install_snapshots::SnapshotData;
-use crate::model::{Clock, CodecError, NodeId, decode, encode};
-use crate::raft::common::blocking_runner::{BlockingRunner, blocking};
+use super::state_machine::ApplyContext;
+use super::{rpc_encoding, snapshot_sender};
+use crate::model::{Clock, CodecError, Level, NodeId, decode, encode};
+use crate::raft::common::blocking_runner::BlockingRunner;
 use crate::raft::peer_rpc::{CallError, ConnectionClass, PeerClient, rpc_kind};
-use crate::state::{SnapshotEncoder, SnapshotError};
+use crate::state::SnapshotEncoder;
 
-/// Size of one snapshot chunk.
-const CHUNK_BYTES: usize = 1 << 20;
-/// Timeout for sending one snapshot chunk. A slow disk does not trigger it, because the receiver
-/// responds in time even if the chunk is not yet written.
-pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The slowest snapshot install rate assumed, in bytes per second.
-const MIN_INSTALL_RATE: u64 = 1 << 20;
-
-/// Minimum timeout for an append that carries entries. The follower responds after fsync, which on
-/// a slow disk takes longer than a heartbeat interval; a shorter timeout would resend forever and
-/// the follower would never catch up. A completely silent connection is closed sooner.
-const MIN_APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for sending an append, and for its response once the earlier ones have arrived. The
+/// follower responds after fsync, which on a slow disk takes longer than a heartbeat interval; a
+/// shorter timeout would resend forever and the follower would never catch up.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delay before retrying an unreachable follower.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,6 +44,9 @@ pub(crate) struct NetworkFactory {
     pub(crate) runner: Arc<dyn BlockingRunner>,
     pub(crate) vote_hold: Arc<VoteHold>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) apply_ctx: Arc<ApplyContext>,
+    /// The index of the last entry in this node's log.
+    pub(crate) appended: watch::Receiver<u64>,
 }
 
 impl RaftNetworkFactory<Types> for NetworkFactory {
@@ -54,29 +54,32 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
 
     async fn new_client(&mut self, target: NodeId, node: &Member) -> RaftClient {
         RaftClient {
-            peers: self.peers.clone(),
-            snapshot_transfers: self.snapshot_transfers.clone(),
-            runner: self.runner.clone(),
-            vote_hold: self.vote_hold.clone(),
-            clock: self.clock.clone(),
+            shared: self.clone(),
             node: target,
             address: node.peer.clone(),
+            is_for_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &Member) -> RaftClient {
+        RaftClient {
+            is_for_heartbeats: true,
+            ..self.new_client(target, node).await
         }
     }
 }
 
 /// The client through which openraft calls one peer.
 pub(crate) struct RaftClient {
-    peers: Arc<PeerClient>,
-    snapshot_transfers: Arc<SnapshotTransfers>,
-    runner: Arc<dyn BlockingRunner>,
-    vote_hold: Arc<VoteHold>,
-    clock: Arc<dyn Clock>,
+    shared: NetworkFactory,
     node: NodeId,
     address: String,
+    /// Heartbeats are appends too, but must not queue behind entries.
+    is_for_heartbeats: bool,
 }
 
-type RaftRpcError = RPCError<Types>;
+pub(super) type RaftRpcError = RPCError<Types>;
+type AppendResults<'a> = BoxStream<'a, Result<StreamAppendResult<Types>, RaftRpcError>>;
 
 fn to_rpc_error(e: CallError) -> RaftRpcError {
     match e {
@@ -93,21 +96,22 @@ fn malformed(e: CodecError) -> RaftRpcError {
 }
 
 impl RaftClient {
+    /// Returns the peer's current address. openraft caches the one that it joined with.
+    fn address(&self) -> String {
+        let recorded = self.shared.peers.recorded_address(self.node);
+        recorded.unwrap_or_else(|| self.address.clone())
+    }
+
     async fn call(
         &self,
         class: ConnectionClass,
         kind: u8,
-        body: bytes::Bytes,
+        body: Bytes,
         timeout: Duration,
-    ) -> Result<bytes::Bytes, RaftRpcError> {
-        // openraft caches a member's address for as long as it is a member, so look up the current
-        // one.
-        let recorded = self.peers.recorded_address(self.node);
-        let to = (self.node, recorded.as_deref().unwrap_or(&self.address));
-        self.peers
-            .call(to, class, kind, body, timeout)
-            .await
-            .map_err(to_rpc_error)
+    ) -> Result<Bytes, RaftRpcError> {
+        let to = (self.node, &*self.address());
+        let response = self.shared.peers.call(to, class, kind, body, timeout);
+        response.await.map_err(to_rpc_error)
     }
 
     /// Requests a vote, unless this node must stay out of elections because a lease may still be
@@ -119,7 +123,9 @@ impl RaftClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RaftRpcError> {
-        if !request.leadership_transfer && self.vote_hold.is_active(self.clock.steady()) {
+        if !request.leadership_transfer
+            && self.shared.vote_hold.is_active(self.shared.clock.steady())
+        {
             return Err(failed("a lease of the previous leader may still be valid"));
         }
         let body = rpc_encoding::vote_request(&request);
@@ -137,96 +143,71 @@ impl RaftClient {
         let SnapshotData::Local { image, index } = snapshot else {
             return Err(failed("a received snapshot cannot be forwarded"));
         };
-        let transfer = self.snapshot_transfers.begin(index);
-        let (mut outgoing, mut hasher) = (SnapshotEncoder::new(image), blake3::Hasher::new());
-        let (mut offset, mut final_hash) = (0, None);
-        loop {
-            let mut bytes = Vec::new();
-            let started = Instant::now();
-            if final_hash.is_none() {
-                (outgoing, bytes) = self.read_chunk(outgoing).await?;
-                hasher.update(&bytes);
-                final_hash = (bytes.len() < CHUNK_BYTES).then(|| *hasher.finalize().as_bytes());
-            }
-            // Before the next chunk, pause for as long as reading this one took. That leaves half
-            // of the disk's bandwidth to the Raft log and other work.
-            let resume_at = Instant::now() + started.elapsed();
-            let length = bytes.len() as u64;
-            let timeout = match final_hash {
-                None => CHUNK_TIMEOUT,
-                Some(_) => last_chunk_timeout(offset + length),
-            };
-            let chunk = SnapshotChunk {
-                vote: (&vote).into(),
-                index,
-                offset,
-                bytes,
-                last: final_hash,
-            };
-            if offset > 0 {
-                transfer.record_progress(offset, timeout);
-            }
-            offset += length;
+        let call = |chunk, timeout| async move {
             let body = encode(&chunk).into();
             let response = self.call(ConnectionClass::Snapshot, rpc_kind::SNAPSHOT, body, timeout);
-            match decode(&response.await?).map_err(malformed)? {
-                // After the last chunk, `Next` means that the install is still running.
-                ChunkResponse::Next => tokio::time::sleep_until(resume_at).await,
-                ChunkResponse::Installed(vote) => {
-                    transfer.record_progress(offset, CHUNK_TIMEOUT);
-                    return Ok(SnapshotResponse::new(vote.into()));
-                }
-                ChunkResponse::Restart => {
-                    return Err(failed(
-                        "the receiver asked to restart the snapshot transfer",
-                    ));
-                }
-            }
-        }
-    }
-
-    /// Reads the next snapshot chunk on a blocking thread.
-    async fn read_chunk(
-        &self,
-        mut outgoing: SnapshotEncoder,
-    ) -> Result<(SnapshotEncoder, Vec<u8>), RaftRpcError> {
-        let read = move || {
-            let chunk = outgoing.next_chunk(CHUNK_BYTES)?;
-            Ok::<_, SnapshotError>((outgoing, chunk))
+            decode(&response.await?).map_err(malformed)
         };
-        let read = blocking(&*self.runner, "reading a snapshot", read).await;
-        read.map_err(failed)?.map_err(failed)
+        let encoder = SnapshotEncoder::new(image);
+        let (runner, transfers) = (&*self.shared.runner, &self.shared.snapshot_transfers);
+        snapshot_sender::send(runner, transfers, (vote, index), encoder, call).await
     }
 }
 
-fn failed(reason: impl ToString) -> RaftRpcError {
-    NetworkError::new(&std::io::Error::other(reason.to_string())).into()
+impl AppendTransport for RaftClient {
+    /// Earlier releases handle concurrent appends in any order, which would cause needless
+    /// conflicts.
+    fn is_ordered(&self) -> bool {
+        self.shared.apply_ctx.levels.allows(Level::SCALE)
+    }
+
+    async fn send(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Result<PendingResponse, RaftRpcError> {
+        let (to, class) = ((self.node, &*self.address()), ConnectionClass::Append);
+        let (peers, body) = (&self.shared.peers, rpc_encoding::append_request(request));
+        let sent = peers.send(to, class, rpc_kind::APPEND, body, APPEND_TIMEOUT);
+        let call = sent.await.map_err(to_rpc_error)?;
+        Ok(Box::pin(async move {
+            let response = call.response(APPEND_TIMEOUT).await.map_err(to_rpc_error)?;
+            rpc_encoding::read_append_response(&response).map_err(malformed)
+        }))
+    }
 }
 
-/// Returns the timeout for sending the last chunk of a snapshot of size `bytes`. It allows for
-/// installing the whole snapshot, because nodes on older releases respond only after that.
-fn last_chunk_timeout(bytes: u64) -> Duration {
-    CHUNK_TIMEOUT + Duration::from_secs(bytes / MIN_INSTALL_RATE)
+pub(super) fn failed(reason: impl ToString) -> RaftRpcError {
+    NetworkError::new(&std::io::Error::other(reason.to_string())).into()
 }
 
 impl RaftNetworkV2<Types> for RaftClient {
     type SnapshotData = SnapshotData;
 
+    /// Sends a heartbeat. Entries go through `stream_append`.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RaftRpcError> {
-        let (class, timeout) = match request.entries.is_empty() {
-            true => (ConnectionClass::Urgent, option.soft_ttl()),
-            false => (
-                ConnectionClass::Append,
-                option.soft_ttl().max(MIN_APPEND_TIMEOUT),
-            ),
-        };
+        let (class, timeout) = (ConnectionClass::Urgent, option.soft_ttl());
         let body = rpc_encoding::append_request(&request);
         let response = self.call(class, rpc_kind::APPEND, body, timeout).await?;
         rpc_encoding::read_append_response(&response).map_err(malformed)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RaftRpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        if self.is_for_heartbeats {
+            return stream_append_sequential(self, requests, option);
+        }
+        let results = pipeline(self, requests, self.shared.appended.clone()).boxed();
+        std::future::ready(Ok(results)).boxed()
     }
 
     async fn vote(

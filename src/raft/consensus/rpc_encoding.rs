@@ -1,7 +1,7 @@
 //! The wire encoding of openraft's RPC messages.
 
 use bincode::{Decode, Encode};
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -10,42 +10,55 @@ use super::openraft_types::{
     PositionBytes, Types, VoteBytes, from_log, from_position_bytes, position_bytes, to_log,
 };
 use crate::log;
-use crate::model::{CodecError, NodeId, decode, encode};
+use crate::model::{CodecError, NodeId, decode, decode_first, encode};
 
+/// The start of an append request. Each entry follows as its length (`u64`) and its log encoding.
 #[derive(Encode, Decode)]
-struct AppendBytes {
+struct AppendHeader {
     vote: VoteBytes,
     prev: Option<PositionBytes>,
     commit: Option<PositionBytes>,
-    entries: Vec<Vec<u8>>,
+    entries: u64,
 }
 
 pub(crate) fn append_request(request: &AppendEntriesRequest<Types>) -> Bytes {
-    let bytes = AppendBytes {
+    let entries: Vec<_> = request.entries.iter().map(to_log).collect();
+    let mut out = encode(&AppendHeader {
         vote: (&request.vote).into(),
         prev: request.prev_log_id.as_ref().map(position_bytes),
         commit: request.leader_commit.as_ref().map(position_bytes),
-        entries: request
-            .entries
-            .iter()
-            .map(|e| to_log(e).encode().to_vec())
-            .collect(),
-    };
-    encode(&bytes).into()
+        entries: entries.len() as u64,
+    });
+    let lengths = entries.iter().map(|e| size_of::<u64>() + e.encoded_len());
+    out.reserve_exact(lengths.sum());
+    for entry in &entries {
+        out.put_u64_le(entry.encoded_len() as u64);
+        out.extend_from_slice(&entry.header());
+        out.extend_from_slice(&entry.payload);
+    }
+    out.into()
 }
 
-pub(crate) fn read_append_request(body: &[u8]) -> Result<AppendEntriesRequest<Types>, CodecError> {
-    let bytes: AppendBytes = decode(body)?;
-    let entries = bytes.entries.into_iter().map(|frame| {
-        let entry = log::Entry::decode(&Bytes::from(frame))
-            .map_err(|e| CodecError::Malformed(e.to_string()))?;
-        from_log(entry)
-    });
+/// Decodes an append request. The entries share memory with `body`.
+pub(crate) fn read_append_request(body: &Bytes) -> Result<AppendEntriesRequest<Types>, CodecError> {
+    let malformed = |reason: &str| CodecError::Malformed(reason.into());
+    let (header, used) = decode_first::<AppendHeader>(body)?;
+    let (mut rest, mut entries) = (body.slice(used..), Vec::new());
+    for _ in 0..header.entries {
+        let length = rest.try_get_u64_le().ok();
+        let length = length.filter(|length| *length <= rest.len() as u64);
+        let length = length.ok_or_else(|| malformed("the append request is truncated"))?;
+        let entry = log::Entry::decode(&rest.split_to(length as usize));
+        entries.push(from_log(entry.map_err(|e| malformed(&e.to_string()))?)?);
+    }
+    if !rest.is_empty() {
+        return Err(malformed("the append request has trailing bytes"));
+    }
     Ok(AppendEntriesRequest {
-        vote: bytes.vote.into(),
-        prev_log_id: bytes.prev.map(from_position_bytes),
-        leader_commit: bytes.commit.map(from_position_bytes),
-        entries: entries.collect::<Result<_, _>>()?,
+        vote: header.vote.into(),
+        prev_log_id: header.prev.map(from_position_bytes),
+        leader_commit: header.commit.map(from_position_bytes),
+        entries,
     })
 }
 
@@ -162,4 +175,42 @@ pub(crate) enum ChunkResponse {
     Next,
     Restart,
     Installed(VoteBytes),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::openraft_types::{Entry, Payload, Vote};
+    use super::*;
+
+    /// The released versions encode the entries as a `Vec<Vec<u8>>`.
+    #[test]
+    fn append_request_keeps_the_released_encoding() {
+        let entry = |index, payload| Entry {
+            log_id: from_position_bytes((3, 1, index)),
+            payload,
+        };
+        let batch = openraft::EntryPayload::Normal(Payload("events".into()));
+        let request = AppendEntriesRequest::<Types> {
+            vote: Vote::new_committed(3, 1),
+            prev_log_id: Some(from_position_bytes((2, 2, 6))),
+            leader_commit: None,
+            entries: vec![entry(7, openraft::EntryPayload::Blank), entry(8, batch)],
+        };
+        let entries = request.entries.iter().map(|e| to_log(e).encode().to_vec());
+        let released = Bytes::from(encode(&(
+            VoteBytes::from(&request.vote),
+            Some((2_u64, 2_u64, 6_u64)),
+            None::<PositionBytes>,
+            entries.collect::<Vec<_>>(),
+        )));
+        assert_eq!(append_request(&request), released);
+        assert_eq!(
+            append_request(&read_append_request(&released).unwrap()),
+            released
+        );
+        for length in 0..released.len() {
+            assert!(read_append_request(&released.slice(..length)).is_err());
+        }
+        assert!(read_append_request(&[&released[..], &[0]].concat().into()).is_err());
+    }
 }

@@ -1,9 +1,9 @@
 //! Receives a snapshot from the leader, chunk by chunk.
 //!
-//! Chunks are accepted in order and written by a background task, so the sender gets a timely
-//! response even if the disk is slow. The receiver responds when the chunk is written or after a
-//! timeout, whichever comes first. After the last chunk, the sender polls with empty chunks until
-//! the snapshot is installed.
+//! Chunks are accepted in order and written by a background task, so the sender can send the next
+//! one meanwhile. The receiver responds as soon as its queue has room, or after a timeout if the
+//! disk is slow. After the last chunk, the sender polls with empty chunks until the snapshot is
+//! installed.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,14 +11,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::local_replica_handle::Replica;
-use super::openraft_network_adapter::CHUNK_TIMEOUT;
 use super::openraft_types::{Vote, VoteBytes};
 use super::rpc_encoding::{ChunkResponse, SnapshotChunk};
+use super::snapshot_sender::{CHUNK_BYTES, CHUNK_TIMEOUT};
 use super::stage_and_install_snapshots::{IncomingSnapshot, SnapshotData, SnapshotStore};
 use crate::raft::common::blocking_runner::blocking;
 use crate::raft::common::node_health::LocalStatus;
 
-/// Longest wait for a chunk to be written before responding. Well below the sender's timeout.
+/// The response to a chunk is delayed while more bytes than this are waiting to be written.
+const MAX_BACKLOG_BYTES: u64 = 8 * CHUNK_BYTES as u64;
+/// Longest delay of the response to a chunk. Well below the sender's timeout.
 const RESPONSE_TIMEOUT: Duration = CHUNK_TIMEOUT.checked_div(6).unwrap();
 /// A transfer is abandoned if no chunk arrives for this long.
 const IDLE_TIMEOUT: Duration = CHUNK_TIMEOUT.saturating_mul(2);
@@ -78,23 +80,19 @@ impl SnapshotReceiver {
         })
     }
 
-    /// Accepts a chunk and responds once it is written, or after [`RESPONSE_TIMEOUT`].
+    /// Accepts a chunk and responds once there is room for the next, or after [`RESPONSE_TIMEOUT`].
     pub(crate) async fn receive_chunk(self: &Arc<Self>, chunk: SnapshotChunk) -> ChunkResponse {
         let (is_last, upto) = (
             chunk.last.is_some(),
             chunk.offset + chunk.bytes.len() as u64,
         );
-        // Respond to the first chunk immediately, because the sender starts retaining the log
-        // entries after the snapshot only when it gets that response.
-        let is_first = chunk.offset == 0 && !is_last;
         let Some(mut progress) = self.accept(chunk) else {
             return ChunkResponse::Restart;
         };
-        if is_first {
-            return ChunkResponse::Next;
-        }
+        // The first chunk always fits. That matters, because the sender starts retaining the log
+        // entries after the snapshot only when it gets the first response.
         let done = progress.wait_for(|progress| match progress {
-            WriteProgress::Bytes(bytes) => !is_last && *bytes >= upto,
+            WriteProgress::Bytes(bytes) => !is_last && *bytes + MAX_BACKLOG_BYTES >= upto,
             WriteProgress::Installed(_) => true,
         });
         match timeout(RESPONSE_TIMEOUT, done).await {

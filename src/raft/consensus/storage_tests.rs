@@ -38,7 +38,7 @@ impl StoreBuilder<Types, LogStorage, StateMachine, TempDir> for TestStoreBuilder
             (1, 1),
         )
         .map_err(failed)?;
-        Ok((dir, LogStorage(log), machine))
+        Ok((dir, LogStorage::new(log), machine))
     }
 }
 

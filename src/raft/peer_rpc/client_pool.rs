@@ -10,7 +10,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use super::cluster_secret::ClusterSecret;
 use super::connection_rejection::{PeerRejection, RejectionLog};
 use super::handshake::{self, NodeIdentity};
-use super::rpc_connection::{CallError, RpcConnection};
+use super::rpc_connection::{CallError, PendingCall, RpcConnection};
 use super::tls::explain_tls_error;
 use super::{ConnectionClass, Network, rpc_kind};
 use crate::model::{NodeId, decode, encode};
@@ -134,15 +134,30 @@ impl PeerClient {
         addresses.get(&node).map(|entry| entry.recorded.clone())
     }
 
-    /// Sends a raw request to a peer. `to` is the expected node id, or 0 to accept any node.
+    /// Sends a raw request to a peer and waits for the response. `to` holds the expected node id,
+    /// or 0 to accept any node.
     pub(crate) async fn call(
+        &self,
+        to: (NodeId, &str),
+        class: ConnectionClass,
+        kind: u8,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        let start = tokio::time::Instant::now();
+        let call = self.send(to, class, kind, body, timeout).await?;
+        call.response(timeout.saturating_sub(start.elapsed())).await
+    }
+
+    /// Connects if necessary and queues a raw request, without waiting for the response.
+    pub(crate) async fn send(
         &self,
         (to, address): (NodeId, &str),
         class: ConnectionClass,
         kind: u8,
         body: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, CallError> {
+    ) -> Result<PendingCall, CallError> {
         let address = &*self.resolve(to, address);
         let unsent = |reason: String| CallError::Unsent {
             address: address.into(),
@@ -152,7 +167,7 @@ impl PeerClient {
         let conn = tokio::time::timeout(timeout, self.connect(to, address, class))
             .await
             .map_err(|_| unsent("connecting took too long".into()))??;
-        conn.call(kind, body, timeout.saturating_sub(start.elapsed()))
+        conn.send(kind, body, timeout.saturating_sub(start.elapsed()))
             .await
     }
 

@@ -82,6 +82,36 @@ impl Drop for RpcConnection {
     }
 }
 
+/// A request that has been queued and awaits its response.
+pub(crate) struct PendingCall {
+    connection: Arc<RpcConnection>,
+    id: u64,
+    response: oneshot::Receiver<Frame>,
+}
+
+impl PendingCall {
+    /// Waits up to `timeout` for the response.
+    pub(crate) async fn response(mut self, timeout: Duration) -> Result<Bytes, CallError> {
+        match tokio::time::timeout(timeout, &mut self.response).await {
+            Ok(Ok(frame)) if frame.kind == FAILED => Err(self.connection.failed(&frame.body)),
+            Ok(Ok(frame)) => Ok(frame.body),
+            Ok(Err(_)) => Err(self.connection.lost("the connection broke")),
+            Err(_) => {
+                self.connection.close_if_silent();
+                Err(self.connection.lost("the request timed out"))
+            }
+        }
+    }
+}
+
+impl Drop for PendingCall {
+    fn drop(&mut self) {
+        if let Some(pending) = lock(&self.connection.pending).as_mut() {
+            pending.remove(&self.id);
+        }
+    }
+}
+
 impl RpcConnection {
     /// Wraps a stream whose handshake is complete.
     pub(crate) fn new(address: String, stream: Box<dyn Duplex>, macs: FrameMacs) -> RpcConnection {
@@ -106,37 +136,30 @@ impl RpcConnection {
         lock(&self.pending).is_some() && !self.outbox.is_closed()
     }
 
-    /// Sends a request and waits for its response.
-    pub(crate) async fn call(
-        &self,
+    /// Queues a request for the socket. Requests are sent in the order in which they are queued.
+    pub(crate) async fn send(
+        self: Arc<Self>,
         kind: u8,
         body: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, CallError> {
+    ) -> Result<PendingCall, CallError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (tx, rx) = oneshot::channel();
+        let (tx, response) = oneshot::channel();
         match lock(&self.pending).as_mut() {
             Some(pending) => pending.insert(id, tx),
             None => return Err(self.unsent("the connection is closed")),
         };
-        let response = tokio::time::timeout(timeout, async {
-            if self.outbox.send(Frame { id, kind, body }).await.is_err() {
-                return Err(self.unsent("the connection is closed"));
-            }
-            let frame = rx.await.map_err(|_| self.lost("the connection broke"))?;
-            match frame.kind {
-                FAILED => Err(self.failed(&frame.body)),
-                _ => Ok(frame.body),
-            }
-        });
-        match response.await {
-            Ok(response) => response,
+        let call = PendingCall {
+            connection: self.clone(),
+            id,
+            response,
+        };
+        match tokio::time::timeout(timeout, self.outbox.send(Frame { id, kind, body })).await {
+            Ok(Ok(())) => Ok(call),
+            Ok(Err(_)) => Err(self.unsent("the connection is closed")),
             Err(_) => {
-                if let Some(pending) = lock(&self.pending).as_mut() {
-                    pending.remove(&id);
-                }
                 self.close_if_silent();
-                Err(self.lost("the request timed out"))
+                Err(self.unsent("the connection is congested"))
             }
         }
     }

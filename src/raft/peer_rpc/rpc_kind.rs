@@ -19,8 +19,7 @@ macro_rules! kinds {
 
 kinds! {
     STATUS = 1 Urgent,
-    // Appends use the `Append` connection, except for Raft heartbeats (appends without entries),
-    // which use the `Urgent` one.
+    // Appends use the `Append` connection, except for Raft heartbeats, which use the `Urgent` one.
     APPEND = 2 Append,
     VOTE = 3 Urgent,
     PRE_VOTE = 4 Urgent,

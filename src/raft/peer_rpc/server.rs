@@ -5,9 +5,11 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader, BufWriter};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::unconstrained;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -34,7 +36,8 @@ pub(crate) trait RpcHandler: Send + Sync + 'static {
     fn me(&self) -> NodeIdentity;
     /// Decides whether to accept a peer that has proved that it knows the cluster secret.
     fn admit(&self, hello: &Hello) -> Result<(), PeerRejection>;
-    /// Handles one request.
+    /// Handles one request. Requests run concurrently, but an `APPEND` is polled once before the
+    /// connection's next request is read, so its work up to the first wait happens in order.
     fn handle(self: Arc<Self>, hello: Arc<Hello>, kind: u8, body: Bytes) -> ResponseFuture;
 }
 
@@ -125,9 +128,16 @@ async fn serve_connection(
             // They may be workers' long polls, which have their own limit and would otherwise use
             // up the permits and block the requests that extend workers' leases.
             let permit = (frame.kind != super::rpc_kind::QUERY).then_some(permit);
-            let response = handler
+            let mut response = handler
                 .clone()
                 .handle(hello.clone(), frame.kind, frame.body);
+            // Without `unconstrained`, tokio could make the handler yield before it has passed the
+            // append on.
+            if frame.kind == super::rpc_kind::APPEND
+                && let Poll::Ready(result) = futures::poll!(unconstrained(&mut response))
+            {
+                response = Box::pin(std::future::ready(result));
+            }
             let responses = responses.clone();
             tokio::spawn(async move {
                 let (kind, body) = match response.await {
@@ -167,7 +177,9 @@ async fn send(
 mod tests {
     use super::super::PeerListener;
     use super::*;
+    use crate::raft::peer_rpc::rpc_kind::APPEND;
     use crate::raft::peer_rpc::{CallError, ConnectionClass, PeerClient, Tcp};
+    use tokio::task::JoinHandle;
 
     const ME: NodeIdentity = NodeIdentity {
         cluster: 0,
@@ -189,8 +201,27 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn handler_error_is_returned_immediately() {
+    /// Passes each request's body to a channel, as the real handler passes appends to Raft, and
+    /// responds only when all requests have arrived.
+    struct ForwardingHandler(mpsc::Sender<Bytes>, tokio::sync::Barrier);
+
+    impl RpcHandler for ForwardingHandler {
+        fn me(&self) -> NodeIdentity {
+            ME
+        }
+        fn admit(&self, _: &Hello) -> Result<(), PeerRejection> {
+            Ok(())
+        }
+        fn handle(self: Arc<Self>, _: Arc<Hello>, _: u8, body: Bytes) -> ResponseFuture {
+            Box::pin(async move {
+                self.0.send(body.clone()).await.unwrap();
+                self.1.wait().await;
+                Ok(body)
+            })
+        }
+    }
+
+    async fn start(handler: impl RpcHandler) -> (String, CancellationToken, JoinHandle<()>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let stop = CancellationToken::new();
@@ -199,11 +230,37 @@ mod tests {
                 listener,
                 acceptor: Arc::new(Tcp),
             }),
-            Arc::new(FailingHandler),
+            Arc::new(handler),
             ClusterSecret::default(),
             stop.clone(),
         );
-        let server = tokio::spawn(server);
+        (address, stop, tokio::spawn(server))
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn appends_start_in_order_and_run_concurrently() {
+        const COUNT: usize = 400;
+        let (forward, mut forwarded) = mpsc::channel(COUNT);
+        let handler = ForwardingHandler(forward, tokio::sync::Barrier::new(COUNT));
+        let (address, stop, server) = start(handler).await;
+        let peers = PeerClient::new(ME, ClusterSecret::default(), Arc::new(Tcp));
+        let (class, long) = (ConnectionClass::Append, Duration::from_secs(60));
+        let mut calls = Vec::new();
+        for n in 0..COUNT {
+            let sent = peers.send((1, &address), class, APPEND, n.to_string().into(), long);
+            calls.push(sent.await.unwrap());
+        }
+        for (n, call) in calls.into_iter().enumerate() {
+            assert_eq!(call.response(long).await.unwrap(), n.to_string());
+            assert_eq!(forwarded.recv().await.unwrap(), n.to_string());
+        }
+        stop.cancel();
+        server.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn handler_error_is_returned_immediately() {
+        let (address, stop, server) = start(FailingHandler).await;
         let peers = PeerClient::new(ME, ClusterSecret::default(), Arc::new(Tcp));
         let long = Duration::from_secs(60);
         let response = peers
